@@ -25,14 +25,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lock tests. Programs that lock are processes of their own (roleLocker), which do what they are
-// told, a line at a time, and answer with a line. The same table of cases runs on a local
-// directory, to show that the cases are right, on one mount, and on two.
+// In these tests, the programs that lock are child processes (roleLocker) that read one command per
+// line and answer with a line. The same table of cases runs on a local directory, to validate the
+// cases, on one mount, and on two.
 
 // File descriptors that a locker inherits, in the order of lockerWith's files.
 const inherited = 3
 
-// playLocker does what standard input says.
+// playLocker executes the commands on standard input.
 func playLocker() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1) // so that it interrupts, and does not kill
@@ -49,9 +49,9 @@ func playLocker() error {
 	files := map[string]int{"inherited": inherited}
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() {
-		// The thread that waits must be known to whoever wants to interrupt it.
+		// The test must know the waiting thread in order to interrupt it.
 		runtime.LockOSThread()
-		answer, err := obey(files, strings.Fields(in.Text()))
+		answer, err := execute(files, strings.Fields(in.Text()))
 		if err != nil {
 			answer = "error " + errnoName(err)
 		}
@@ -60,8 +60,7 @@ func playLocker() error {
 	return in.Err()
 }
 
-// interrupting makes a signal that is handled end system calls, which Go's handlers do not: they
-// have them restarted.
+// interrupting makes a handled signal interrupt system calls. Go's handlers normally restart them.
 func interrupting(sig syscall.Signal) error {
 	const restart = 0x10000000 // SA_RESTART
 	return react(sig, func(a *sigaction) { a.flags &^= restart })
@@ -73,7 +72,7 @@ type sigaction struct {
 	mask                     uint64
 }
 
-// react changes what this process does about a signal.
+// react changes this process's action for a signal.
 func react(sig syscall.Signal, change func(*sigaction)) error {
 	var action sigaction
 	if _, _, e := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&action)), 8, 0, 0); e != 0 {
@@ -94,10 +93,10 @@ func errnoName(err error) string {
 	return err.Error()
 }
 
-// obey does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] ·
+// execute does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] ·
 // set|wait|ofd NAME r|w|u START LENGTH · get NAME r|w START LENGTH · read NAME · write NAME TEXT ·
 // map NAME · mapped.
-func obey(files map[string]int, c []string) (string, error) {
+func execute(files map[string]int, c []string) (string, error) {
 	if c[0] == "open" {
 		flag := map[string]int{"ro": unix.O_RDONLY, "rw": unix.O_RDWR}[c[3]]
 		fd, err := unix.Open(c[2], flag|unix.O_CREAT|unix.O_CLOEXEC, 0o666)
@@ -201,21 +200,21 @@ func lockerWith(t testing.TB, files ...*os.File) *locker {
 	return l
 }
 
-// patience is how long a test waits for what must happen.
-const patience = 60 * time.Second
+// waitTimeout is how long a test waits for an expected event.
+const waitTimeout = 60 * time.Second
 
 func (l *locker) line() string {
 	l.t.Helper()
 	select {
 	case line := <-l.lines:
 		return line
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		l.t.Fatal("the locker does not answer")
 		return ""
 	}
 }
 
-// begin gives an order.
+// begin sends a command.
 func (l *locker) begin(format string, args ...any) {
 	l.t.Helper()
 	if _, err := fmt.Fprintf(l.in, format+"\n", args...); err != nil {
@@ -223,7 +222,7 @@ func (l *locker) begin(format string, args ...any) {
 	}
 }
 
-// answer is how the order went.
+// answer returns the command's result.
 func (l *locker) answer() string {
 	l.t.Helper()
 	for {
@@ -233,7 +232,7 @@ func (l *locker) answer() string {
 	}
 }
 
-// do gives an order and wants an answer.
+// do sends a command and checks the result.
 func (l *locker) do(want, format string, args ...any) {
 	l.t.Helper()
 	l.begin(format, args...)
@@ -242,7 +241,7 @@ func (l *locker) do(want, format string, args ...any) {
 	}
 }
 
-// block gives an order that will wait, for a lock as a rule, and returns its thread once that is in
+// block sends a command that will block, usually on a lock, and returns its thread once that is in
 // the system call.
 func (l *locker) block(format string, args ...any) int {
 	l.t.Helper()
@@ -256,7 +255,7 @@ func (l *locker) block(format string, args ...any) int {
 		l.t.Fatal(err)
 	}
 	calls := []string{strconv.Itoa(unix.SYS_FLOCK), strconv.Itoa(unix.SYS_FCNTL), strconv.Itoa(unix.SYS_FTRUNCATE)}
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/syscall", l.cmd.Process.Pid, tid))
 		if number, _, _ := strings.Cut(string(call), " "); err == nil && slices.Contains(calls, number) {
 			return tid
@@ -273,11 +272,11 @@ func (l *locker) block(format string, args ...any) int {
 	}
 }
 
-// soon gives an order again and again until the answer is the one wanted: for what happens after a
-// process has died.
+// soon repeats a command until it has the expected result. It is for effects that follow the death
+// of a process.
 func (l *locker) soon(want, format string, args ...any) {
 	l.t.Helper()
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		l.begin(format, args...)
 		got := l.answer()
 		if got == want {
@@ -292,7 +291,8 @@ func (l *locker) soon(want, format string, args ...any) {
 // pid is its process id.
 func (l *locker) pid() int { return l.cmd.Process.Pid }
 
-// state is that of one of its threads, as proc_pid_stat(5) has it, "" of one that is gone.
+// state returns the state of one of its threads as in proc_pid_stat(5), or "" if the thread is
+// gone.
 func (l *locker) state(tid int) string {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", l.pid(), tid))
 	if err != nil {
@@ -311,14 +311,14 @@ func (l *locker) kill() {
 	})
 }
 
-// lockEnv is where a case runs: two ways to one directory.
+// lockEnv is where a case runs: two paths to one directory.
 type lockEnv struct {
 	t     testing.TB
-	a, b  string // the same file, seen through the one and the other
+	a, b  string // the same file by both paths
 	where string // "local", "one mount", "two mounts"
 }
 
-// two returns lockers that have the file open as "f", through the one way and the other.
+// two returns lockers that have the file open as "f", one by each path.
 func (e *lockEnv) two() (a, b *locker) {
 	e.t.Helper()
 	return e.opened(e.a), e.opened(e.b)
@@ -357,8 +357,8 @@ var processLockCases = []struct {
 		b.do("error EAGAIN", "flock f sh nb")
 		a.do("ok", "flock f sh")
 		b.do("ok", "flock f sh nb")
-		// Both want more, and do not wait for one another for ever: who waits gives its own up, as
-		// flock(2) says.
+		// Both upgrade their locks without a deadlock, because a waiter first releases its own
+		// lock, as flock(2) documents.
 		a.block("flock f ex")
 		b.begin("flock f ex")
 		b.line() // its thread
@@ -373,7 +373,7 @@ var processLockCases = []struct {
 			if line != "answer ok" {
 				t.Fatal(line)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("both wait")
 		}
 		first.do("ok", "flock f un")
@@ -448,7 +448,7 @@ var processLockCases = []struct {
 		a.do("ok", "set f r 100 0")
 		pid := a.pid()
 		if e.where != "local" && e.where != "one mount" {
-			pid = 0 // of another machine, perhaps
+			pid = 0 // the holder may be on another machine
 		}
 		b.do(fmt.Sprintf("w 10 20 %d", pid), "get f r 0 50")
 		b.do(fmt.Sprintf("r 100 0 %d", pid), "get f w 300 1")
@@ -502,7 +502,7 @@ var processLockCases = []struct {
 		b.do("ok", "set f w 1 1")
 		a.block("wait f w 1 1")
 		b.begin("wait f w 0 1")
-		// Whichever began to wait last is told. It gives way, and the other has both.
+		// The last one to wait gets the error. It releases its lock, and the other gets both.
 		loser, winner := b, a
 		select {
 		case line := <-a.lines:
@@ -522,10 +522,10 @@ var processLockCases = []struct {
 				if line != "answer error EDEADLK" {
 					t.Fatal(line)
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatal("nobody is told of the deadlock")
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("nobody is told of the deadlock")
 		}
 		loser.do("ok", "set f u 0 0")
@@ -715,7 +715,7 @@ func playCounter(path, how, times string) error {
 		return unix.FcntlFlock(uintptr(fd), unix.F_SETLKW, l)
 	}
 	// Go's runtime sends signals to threads, also while they wait.
-	patient := func(on bool) error {
+	bounded := func(on bool) error {
 		for {
 			if err := lock(on); !errors.Is(err, unix.EINTR) {
 				return err
@@ -723,7 +723,7 @@ func playCounter(path, how, times string) error {
 		}
 	}
 	for range n {
-		if err := patient(true); err != nil {
+		if err := bounded(true); err != nil {
 			return err
 		}
 		b := make([]byte, 8)
@@ -734,7 +734,7 @@ func playCounter(path, how, times string) error {
 		if _, err := unix.Pwrite(fd, b, 0); err != nil {
 			return err
 		}
-		if err := patient(false); err != nil {
+		if err := bounded(false); err != nil {
 			return err
 		}
 	}
@@ -780,11 +780,11 @@ func TestCounterUnderLocks(t *testing.T) {
 	}
 }
 
-// ttl is the sessions' lifetime in tests of their end.
+// ttl is the session lifetime in the tests of session expiry.
 const ttl = 3 * time.Second
 
-// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one for so long that its
-// session ends. Then its locks are free, and who had them hears it.
+// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one until its session expires.
+// Its locks are then free, and their former holders get errors.
 func TestLocksOfAMountThatIsGone(t *testing.T) {
 	suite.Long(t)
 	needFuse(t)

@@ -6,22 +6,23 @@ import (
 	"time"
 )
 
-// stalled is for how long a connection may carry nothing during a transfer. Programs keep a log
-// open, and write to it now and then.
-const stalled = 10 * time.Minute
+// stallTimeout is how long a connection may be silent during a transfer. It is long because
+// programs keep a log file open and write to it only occasionally.
+const stallTimeout = 10 * time.Minute
 
-// goOn returns when the transfer may move another piece, and gives its connection more time.
-func (v *Visit) goOn(ctx context.Context, w http.ResponseWriter, reads bool) error {
+// continueTransfer waits until the transfer may move another piece, and extends the deadlines of
+// its connection.
+func (v *Principal) continueTransfer(ctx context.Context, w http.ResponseWriter, reads bool) error {
 	if v.Confirmed != nil {
 		if err := v.Confirmed(ctx); err != nil {
 			return err
 		}
 	}
-	// A writer without deadlines has no connection that could stall.
-	conn, until := http.NewResponseController(w), time.Now().Add(stalled)
+	// A writer that does not support deadlines has no connection that could stall.
+	conn, until := http.NewResponseController(w), time.Now().Add(stallTimeout)
 	_ = conn.SetWriteDeadline(until)
 	if reads {
 		_ = conn.SetReadDeadline(until)
 	}
-	return context.Cause(ctx) // only now: what ends the context moves the deadlines, too
+	return context.Cause(ctx) // checked last: cancellation sets deadlines too, which this may have overwritten
 }

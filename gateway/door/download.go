@@ -12,27 +12,27 @@ import (
 	"dfs/client"
 )
 
-// Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
-// answers. It cuts them only at multiples of 32 KiB in the file, and each must not keep them.
-// ErrOverloaded: the transfer has got no place.
-func (v *Visit) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
-	l, err := v.Lanes.enter(ctx, v.User.UID, n)
+// Read passes n bytes of a file, starting at off, to each in order. It runs as a transfer of the
+// request that w answers. It splits the bytes only at multiples of 32 KiB in the file, and each
+// must not retain them. It returns ErrOverloaded if the transfer gets no slot.
+func (v *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
+	l, err := v.Scheduler.enter(ctx, v.User.UID, n)
 	if err != nil {
 		return err
 	}
 	defer l.leave()
 	d := &download{
-		lane: l, off: off, end: off + n, goOn: func(ctx context.Context) error { return v.goOn(ctx, w, false) },
+		transfer: l, off: off, end: off + n, proceed: func(ctx context.Context) error { return v.continueTransfer(ctx, w, false) },
 		read: func(ctx context.Context, p []byte, at int64) error { return readPiece(ctx, f, p, at, at == off) },
 	}
 	return d.run(ctx, each)
 }
 
-// readPiece fills p. The first piece decides what the answer is, and so has little time.
+// readPiece fills p. The first piece determines the response's status, so it has a short timeout.
 func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first bool) error {
 	if first {
 		var cancel context.CancelFunc
-		ctx, cancel = Quick(ctx)
+		ctx, cancel = WithMasterTimeout(ctx)
 		defer cancel()
 	}
 	n, err := f.WithContext(ctx).ReadAt(p, off)
@@ -45,14 +45,14 @@ func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first b
 	return err
 }
 
-// download is the state of one Read. While the client is being served, it belongs to the timer that
-// notices an idle connection.
+// download is the state of one Read. While a write to the HTTP client is in progress, the idle
+// timer owns the state.
 type download struct {
-	*lane
-	read func(ctx context.Context, p []byte, off int64) error
-	goOn func(context.Context) error
+	*transfer
+	read    func(ctx context.Context, p []byte, off int64) error
+	proceed func(context.Context) error
 
-	off, end int64      // in the file: the bytes that the client has yet to get
+	off, end int64      // file offsets of the bytes still to be sent
 	ahead    []*fetched // consecutive pieces, of which the first contains off
 	fetches  sync.WaitGroup
 	relay    []byte
@@ -71,7 +71,7 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dropped := make(chan struct{}, 1)
-	idle := time.AfterFunc(stalled, func() {
+	idle := time.AfterFunc(stallTimeout, func() {
 		d.fetches.Wait()
 		d.ahead = nil
 		d.idle()
@@ -101,23 +101,23 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 	return nil
 }
 
-// next returns the bytes that the client gets next.
+// next returns the next bytes to send.
 func (d *download) next(ctx context.Context) ([]byte, error) {
 	if len(d.ahead) == 0 {
-		if err := d.keepPlace(ctx); err != nil {
+		if err := d.ensureSlot(ctx); err != nil {
 			return nil, err
 		}
 		d.fetch(ctx, d.off)
 	}
 	t := d.ahead[0]
 	if d.off == t.from {
-		for len(d.ahead) < piecesOfUser && d.ahead[len(d.ahead)-1].to < d.end && d.widen() {
+		for len(d.ahead) < maxPiecesPerUser && d.ahead[len(d.ahead)-1].to < d.end && d.tryPipeline() {
 			d.fetch(ctx, d.ahead[len(d.ahead)-1].to)
 		}
 		if <-t.done; t.err != nil {
 			return nil, t.err
 		}
-		if err := d.goOn(ctx); err != nil {
+		if err := d.proceed(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -135,6 +135,6 @@ func (d *download) fetch(ctx context.Context, from int64) {
 	d.ahead = append(d.ahead, t)
 	d.fetches.Go(func() {
 		defer close(t.done)
-		t.err = d.atCluster(ctx, func() error { return d.read(ctx, t.buf[:t.to-t.from], t.from) })
+		t.err = d.doIO(ctx, func() error { return d.read(ctx, t.buf[:t.to-t.from], t.from) })
 	})
 }

@@ -6,23 +6,23 @@ import (
 	"strings"
 )
 
-// Features is a set of the kinds of headers that an operation obeys.
+// Features is the set of the kinds of headers that an operation supports.
 type Features uint
 
-// The kinds of headers. No operation obeys Content-Range or Content-Encoding in a request.
+// The kinds of headers. No operation supports Content-Range or Content-Encoding in a request.
 const (
 	Preconditions Features = 1 << iota
 	Ranges
 	Digests
 
-	// FileReads is what Visit.ServeFile obeys.
+	// FileReads is what Principal.ServeFile supports.
 	FileReads = Preconditions | Ranges
 )
 
 // Headers holds the headers of a request that change its meaning.
 type Headers struct {
 	Conditions Conditions
-	// Given has the names of those that the request contains.
+	// Given lists the names of the headers that the request contains.
 	Given []string
 
 	byteRange, ifRange string
@@ -30,9 +30,9 @@ type Headers struct {
 }
 
 // ParseHeaders reads the headers that change the meaning of a request. Every route calls it with
-// the features that it obeys, so that no route ignores such a header. It returns ErrHeader for one
-// that is malformed or not among the features, and ErrEncoding for an encoded body.
-func ParseHeaders(r *http.Request, obeyed Features) (h Headers, err error) {
+// the features that it supports, so that no route ignores such a header. It returns ErrHeader for a
+// malformed or unsupported header, and ErrEncoding for an encoded body.
+func ParseHeaders(r *http.Request, supported Features) (h Headers, err error) {
 	if coding := joined(r.Header, "Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
 		return h, ErrEncoding
 	}
@@ -63,9 +63,9 @@ func ParseHeaders(r *http.Request, obeyed Features) (h Headers, err error) {
 		value := joined(r.Header, name)
 		revalidates := name == "If-Modified-Since" || name == "If-None-Match" && value != "*"
 		switch {
-		case obeyed&known.feature == 0 && reads && revalidates:
+		case supported&known.feature == 0 && reads && revalidates:
 			continue // A response without validators is never current, so the full one is correct.
-		case obeyed&known.feature == 0, name == "If-Modified-Since" && !reads:
+		case supported&known.feature == 0, name == "If-Modified-Since" && !reads:
 			return h, fmt.Errorf("%w: this operation does not support %s", ErrHeader, name)
 		case value == "":
 			return h, fmt.Errorf("%w: %s is empty", ErrHeader, name)

@@ -19,10 +19,11 @@ import (
 
 const ok = http.StatusOK
 
-func TestAllRight(t *testing.T) {
-	v := visit(t, watched(busyCluster(100)), nil, 1000)
+func TestHealthyCluster(t *testing.T) {
+	v := browseAs(t, monitored(busyCluster(100)), nil, 1000)
 	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks short, 70 % full",
-		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas", "Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
+		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas",
+		"Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")
 	v.get("/?last=hour").is(ok, "60 minutes ago")
 	v.get("/servers").is(ok, "10.0.0.1:7400 leads node1", "10.0.0.2:7400 follows", "10.0.0.107:7410 live").lacks("rebalance")
@@ -33,8 +34,9 @@ func TestAllRight(t *testing.T) {
 
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
-	v := visit(t, watched(m), nil, 1000)
-	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more", "All data can be read", "Complete again in about 6 minutes",
+	v := browseAs(t, monitored(m), nil, 1000)
+	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more",
+		"All data can be read", "Complete again in about 6 minutes",
 		"systemctl restart dfs-chunkserver", "dfs admin forget 10.0.0.12:7410",
 		"10.0.0.12:7410 dead, silent for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
 	servers := page.links("/servers/")
@@ -45,26 +47,28 @@ func TestTrouble(t *testing.T) {
 	v.get(masters[1]).is(ok, "follows", "dfs admin masters lead "+m.masters[1].ID)
 	v.get("/servers/99").is(http.StatusNotFound)
 	v.get("/servers/master/99").is(http.StatusNotFound)
-	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410", "done in about 3 hours", "10.0.0.8:7410 10.0.0.9:7410 64 MiB")
+	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410",
+		"done in about 3 hours", "10.0.0.8:7410 10.0.0.9:7410 64 MiB")
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
-	v.d.watch.poll(t.Context())
-	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
+	v.d.monitor.poll(t.Context())
+	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read",
+		"Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
 }
 
-// TestNoPromise: pages say nothing good that the report does not bear out.
-func TestNoPromise(t *testing.T) {
+// TestNoFalseReassurance checks that the pages claim nothing good that the report does not support.
+func TestNoFalseReassurance(t *testing.T) {
 	m := busyCluster(5).inTrouble()
-	v := visit(t, watched(m), nil, 1000)
-	get := func(target string) answer { v.d.watch.poll(t.Context()); return v.get(target) }
+	v := browseAs(t, monitored(m), nil, 1000)
+	get := func(target string) answer { v.d.monitor.poll(t.Context()); return v.get(target) }
 	m.report.RepairsScanned = false
 	get("/").is(ok, "Replicas are being counted").lacks("All data can be read")
 	failed := busyCluster(5)
 	failed.report.RepairsScanned, failed.report.Servers[0].FailedDisks = false, 1
-	visit(t, watched(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
+	browseAs(t, monitored(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
 
 	m.report.RepairsScanned, m.report.Moves, m.report.Servers[3].ChunksLeft = true, client.Moves{}, -1
 	get("/activity").is(ok, "1,204 chunks: nothing can be copied now", "Draining").lacks("done in")
@@ -76,15 +80,16 @@ func TestNoPromise(t *testing.T) {
 	get("/servers/master/"+m.masters[1].ID).is(ok, "dfs local status").lacks("journalctl")
 }
 
-// TestEarlierRelease: a master that has no figures, and a cluster without chunkservers.
+// TestEarlierRelease covers a master that reports no metrics, and a cluster without chunkservers.
 func TestEarlierRelease(t *testing.T) {
-	v := visit(t, watched(&fakeMaster{}), nil, 1000)
+	v := browseAs(t, monitored(&fakeMaster{}), nil, 1000)
 	v.get("/").is(ok, "Critical", "Data not known", "No chunkserver has joined yet")
 	v.get("/activity").is(ok)
 }
 
-// TestWatch: browsers cost the master nothing, and wait for nothing while it is away.
-func TestWatch(t *testing.T) {
+// TestMonitor checks that page views put no load on the master, and do not block while it is
+// unavailable.
+func TestMonitor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := busyCluster(3)
 		silence := func(on bool) {
@@ -93,7 +98,7 @@ func TestWatch(t *testing.T) {
 			m.silent = on
 		}
 		silence(true)
-		v := visit(t, newDoor(m), nil, 1000)
+		v := browseAs(t, newFrontEnd(m), nil, 1000)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go v.d.Run(ctx)
@@ -108,12 +113,12 @@ func TestWatch(t *testing.T) {
 		for range 20 {
 			v.get("/").is(ok, "3 of 3 chunkservers").lacks("stale")
 		}
-		if kept := len(v.d.watch.last.Load().history); m.asked != asked || kept != 721 {
+		if kept := len(v.d.monitor.last.Load().history); m.asked != asked || kept != 721 {
 			t.Errorf("pages have asked %d times, and %d samples are kept", m.asked-asked, kept)
 		}
 
 		silence(true)
-		time.Sleep(9 * time.Second) // the question is still open
+		time.Sleep(9 * time.Second) // the poll is still outstanding
 		before := time.Now()
 		v.get("/").is(ok, "Unknown No master answers", "9 seconds old", "10.0.0.8:7410").lacks("All data can be read")
 		v.get("/servers").is(ok, "No master answers", "9 seconds old")
@@ -127,7 +132,7 @@ func TestWatch(t *testing.T) {
 }
 
 func TestRoutes(t *testing.T) {
-	v := visit(t, watched(busyCluster(3)), nil, 1000)
+	v := browseAs(t, monitored(busyCluster(3)), nil, 1000)
 	for _, r := range Routes() {
 		if a := v.do(http.MethodPut, strings.ReplaceAll(r.Pattern, "*", "x"), nil).is(http.StatusMethodNotAllowed); a.Header().Get("Allow") != r.Method {
 			t.Errorf("%v allows %q", r, a.Header().Get("Allow"))
@@ -143,7 +148,7 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestSignIn(t *testing.T) {
-	d := watched(busyCluster(3))
+	d := monitored(busyCluster(3))
 	refuse := func(r *http.Request, status int) answer {
 		w := httptest.NewRecorder()
 		d.Refuse(w, WithBase(r, url.URL{Path: "/a b"}), status, "it is <wrong>")
@@ -157,7 +162,8 @@ func TestSignIn(t *testing.T) {
 		httptest.NewRequest(http.MethodPost, "/upload/a", nil):           "/",
 		posted: "/servers",
 	} {
-		if page := refuse(r, http.StatusUnauthorized).is(http.StatusUnauthorized, "dfs web", "Key Secret"); !strings.Contains(page.Body.String(), `name="next" value="`+next+`"`) {
+		if page := refuse(r, http.StatusUnauthorized).is(http.StatusUnauthorized, "dfs web",
+			"Key Secret"); !strings.Contains(page.Body.String(), `name="next" value="`+next+`"`) {
 			t.Errorf("%s %s does not lead on to %s", r.Method, r.URL, next)
 		}
 	}
@@ -165,7 +171,7 @@ func TestSignIn(t *testing.T) {
 }
 
 func TestAssets(t *testing.T) {
-	v := visit(t, watched(busyCluster(5).inTrouble()), nil, 1000)
+	v := browseAs(t, monitored(busyCluster(5).inTrouble()), nil, 1000)
 	get := func(target string) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		v.d.Assets.ServeHTTP(w, httptest.NewRequest(http.MethodGet, strings.TrimPrefix(target, prefix), nil))
@@ -191,13 +197,16 @@ func TestAssets(t *testing.T) {
 	}
 }
 
-// BenchmarkPages makes pages about 100 chunkservers that were watched for an hour.
+// BenchmarkPages renders pages for 100 chunkservers with an hour of history.
 func BenchmarkPages(b *testing.B) {
-	d := watched(busyCluster(100).inTrouble())
-	v := visit(b, d, nil, 1000)
-	for name, target := range map[string]string{"overview": "/", "hour": "/?last=hour", "servers": "/servers", "chunkserver": "/servers/" + client.ServerID(100).String()} {
+	d := monitored(busyCluster(100).inTrouble())
+	v := browseAs(b, d, nil, 1000)
+	for name, target := range map[string]string{
+		"overview": "/", "hour": "/?last=hour", "servers": "/servers",
+		"chunkserver": "/servers/" + client.ServerID(100).String(),
+	} {
 		b.Run(name, func(b *testing.B) {
-			d.watch.poll(b.Context())
+			d.monitor.poll(b.Context())
 			for b.Loop() {
 				if a := v.get(target); a.Code != ok {
 					b.Fatal(a.words())

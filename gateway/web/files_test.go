@@ -22,12 +22,12 @@ import (
 	"dfs/testcluster"
 )
 
-// site is a door before a cluster, with a directory that belongs to ann.
+// site is a front end with a cluster, and a directory that belongs to ann.
 type site struct {
 	*testing.T
 	ctx      context.Context
 	root     *client.Client
-	ann, bob *visitor
+	ann, bob *browser
 	dir      string
 }
 
@@ -55,8 +55,8 @@ func startCluster(t *testing.T, masters int) (*testcluster.Cluster, *client.Clie
 }
 
 func newSite(t *testing.T, root *client.Client, dir string) site {
-	d := newDoor(root)
-	s := site{t, t.Context(), root, visit(t, d, root, 1000), visit(t, d, root, 1001), dir}
+	d := newFrontEnd(root)
+	s := site{t, t.Context(), root, browseAs(t, d, root, 1000), browseAs(t, d, root, 1001), dir}
 	s.must(root.Mkdir(s.ctx, dir, 0o755))
 	s.must(root.Chown(s.ctx, dir, 1000, 1000))
 	return s
@@ -68,7 +68,7 @@ func random(n int) []byte {
 	return p
 }
 
-// has wants the names in the directory, and the content of the first.
+// has checks the names in the directory, and the content of the first.
 func (s site) has(content []byte, names ...string) {
 	s.Helper()
 	all, err := s.root.ReadDir(s.ctx, s.dir)
@@ -95,25 +95,25 @@ func attached(name string, content []byte) string {
 	return field(`file"; filename="`+name, string(content))
 }
 
-func (v *visitor) upload(dir string, body ...io.Reader) answer {
+func (v *browser) upload(dir string, body ...io.Reader) answer {
 	return v.do(http.MethodPost, "/upload"+dir, io.MultiReader(body...), "Content-Type", "multipart/form-data; boundary=cut")
 }
 
-func (v *visitor) send(dir string, parts ...string) answer {
+func (v *browser) send(dir string, parts ...string) answer {
 	return v.upload(dir, strings.NewReader(strings.Join(parts, "")+formEnd))
 }
 
-func (v *visitor) mkdir(dir, name string) answer {
+func (v *browser) mkdir(dir, name string) answer {
 	return v.do(http.MethodPost, "/mkdir"+dir, strings.NewReader("name="+url.QueryEscape(name)), "Content-Type", "application/x-www-form-urlencoded")
 }
 
 // then follows a redirect.
-func (v *visitor) then(a answer) answer {
+func (v *browser) then(a answer) answer {
 	v.t.Helper()
 	return v.get(a.is(http.StatusSeeOther).Header().Get("Location"))
 }
 
-// meanwhile is a part of a body that has no bytes, and does something when it is its turn.
+// meanwhile is an empty part of a body that runs a function when it is read.
 type meanwhile func()
 
 func (m meanwhile) Read([]byte) (int, error) { m(); return 0, io.EOF }
@@ -126,9 +126,9 @@ func TestFiles(t *testing.T) {
 	}
 	defer other.Close()
 	for name, test := range map[string]func(site){
-		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "replace": replaces,
+		"names": oddNames, "pages": pagesOfNames, "rights": permissionsApply, "limits": limitsOfKey, "replace": replaces,
 		"download": func(s site) { downloads(s, other.As(client.Caller{})) },
-		"chunks":   pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
+		"chunks":   pagesOfChunks, "upload": uploads, "cut": abortedUploads, "mkdir": newDirectories, "usage": usage,
 	} {
 		t.Run(name, func(t *testing.T) { test(newSite(t, root, "/"+name)) })
 	}
@@ -142,7 +142,8 @@ func oddNames(s site) {
 		dir := fmt.Sprint(s.dir, "/", i)
 		s.ann.mkdir(s.dir, fmt.Sprint(i))
 		page := s.ann.then(s.ann.mkdir(dir, name)).is(ok, text(name), "This directory is empty")
-		page = s.ann.then(s.ann.do(http.MethodPost, page.links("/upload/")[0], strings.NewReader(field("name", url.PathEscape(name))+attached("file", []byte(name))+formEnd),
+		page = s.ann.then(s.ann.do(http.MethodPost, page.links("/upload/")[0],
+			strings.NewReader(field("name", url.PathEscape(name))+attached("file", []byte(name))+formEnd),
 			"Content-Type", "multipart/form-data; boundary=cut")).is(ok, "Stored 1 file")
 		if got, err := s.root.ReadFile(s.ctx, dir+"/"+name+"/"+name); string(got) != name {
 			s.Errorf("%q has %q: %v", name, got, err)
@@ -160,7 +161,7 @@ func oddNames(s site) {
 
 func pagesOfNames(s site) {
 	var b client.Batch
-	for i := range 2 * namesAtATime {
+	for i := range 2 * entriesPerPage {
 		if b.WriteFile(fmt.Sprintf("%s/%03d&\xff", s.dir, i), nil, 0o644); i%50 == 49 {
 			s.must(s.root.Commit(s.ctx, &b))
 			b = client.Batch{}
@@ -176,14 +177,18 @@ func pagesOfNames(s site) {
 	s.ann.get("/files"+s.dir+"?from=z/%00"+strings.Repeat("z", 300)).is(ok, "No name comes after that")
 }
 
-func rightsDecide(s site) {
+func permissionsApply(s site) {
 	ann, p := s.ann.FS, s.dir+"/f"
 	s.must(ann.WriteFile(s.ctx, p, random(5000), 0o640))
 	s.ann.get("/files"+p).is(ok, "ann (owner) read, write group staff read others nothing", "Where it is")
 	s.bob.get("/files"+p).is(ok, "You do not have the permission to read").lacks("/download/", "Where it is")
 	s.bob.get("/download" + p).is(http.StatusForbidden)
 	s.must(ann.SetACL(s.ctx, p, []client.ACLEntry{
-		{Tag: client.ACLOwner, Perm: 6}, {Tag: client.ACLUser, ID: 1001, Perm: 6}, {Tag: client.ACLOwnerGroup}, {Tag: client.ACLMask, Perm: 4}, {Tag: client.ACLOther},
+		{Tag: client.ACLOwner, Perm: 6},
+		{Tag: client.ACLUser, ID: 1001, Perm: 6},
+		{Tag: client.ACLOwnerGroup},
+		{Tag: client.ACLMask, Perm: 4},
+		{Tag: client.ACLOther},
 	}))
 	s.bob.get("/files"+p).is(ok, "Download", "bob read (the mask takes away: write) group staff nothing", "Where it is")
 	s.bob.get("/files"+s.dir).is(ok, "ann:staff rw-r-----+")
@@ -216,13 +221,15 @@ func downloads(s site, other *client.Client) {
 	content, target := append([]byte("<html>"), random(mib)...), "/download"+s.dir+"/a.html"
 	s.must(s.root.WriteFile(s.ctx, s.dir+"/a.html", content, 0o644))
 	whole := s.ann.get(target)
-	if h := whole.Header(); !bytes.Equal(whole.Body.Bytes(), content) || h.Get("Content-Type") != "application/octet-stream" || h.Get("Content-Disposition") != attachment("a.html") {
+	if h := whole.Header(); !bytes.Equal(whole.Body.Bytes(), content) || h.Get("Content-Type") != "application/octet-stream" ||
+		h.Get("Content-Disposition") != attachment("a.html") {
 		s.Errorf("%d bytes with %v", whole.Body.Len(), h)
 	}
 	rest := func() answer {
 		return s.ann.get(target, "Range", "bytes=70000-", "If-Range", whole.Header().Get("ETag"))
 	}
-	if a := rest(); a.Code != http.StatusPartialContent || !bytes.Equal(a.Body.Bytes(), content[70000:]) || a.Header().Get("Content-Range") != "bytes 70000-1048581/1048582" {
+	if a := rest(); a.Code != http.StatusPartialContent || !bytes.Equal(a.Body.Bytes(), content[70000:]) ||
+		a.Header().Get("Content-Range") != "bytes 70000-1048581/1048582" {
 		s.Errorf("the rest: %d, %d bytes with %v", a.Code, a.Body.Len(), a.Header())
 	}
 	content[0]++
@@ -261,7 +268,8 @@ func pagesOfChunks(s site) {
 func uploads(s site) {
 	large := random(mib + 1)
 	s.ann.then(s.ann.send(s.dir, attached("a", large), attached(`b%22\`, nil))).is(ok, "Stored 2 files", "a 1 MiB", "ann:staff rw-r--r--")
-	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict, "Stored 1 file. “a” was not stored. The name is taken")
+	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict,
+		"Stored 1 file. “a” was not stored. The name is taken")
 	s.has(large, "a", `b"\`, "c")
 	s.must(s.root.Chmod(s.ctx, s.dir+"/a", 0o600))
 	s.ann.then(s.ann.send(s.dir, field("replace", "yes"), attached("a", []byte("new")))).is(ok, "a 3 B", "rw-------")
@@ -278,13 +286,14 @@ func uploads(s site) {
 	s.has([]byte("new"), "a", `b"\`, "c")
 }
 
-// replaces: the new file is open to nobody to whom the old one was not.
+// replaces checks that the new file grants no access that the old one denied.
 func replaces(s site) {
 	const crew, strangers, bob = 1001, 7, 1001
 	s.ann.User.Groups = []uint32{crew}
 	s.ann.FS = s.root.As(s.ann.User)
 	acl := func(group, other client.ACLPerm, named ...client.ACLEntry) []client.ACLEntry {
-		return append(named, client.ACLEntry{Tag: client.ACLOwner, Perm: 4}, client.ACLEntry{Tag: client.ACLOwnerGroup, Perm: group}, client.ACLEntry{Tag: client.ACLOther, Perm: other})
+		return append(named, client.ACLEntry{Tag: client.ACLOwner, Perm: 4}, client.ACLEntry{Tag: client.ACLOwnerGroup, Perm: group},
+			client.ACLEntry{Tag: client.ACLOther, Perm: other})
 	}
 	s.must(s.root.SetDefaultACL(s.ctx, s.dir, acl(7, 7, client.ACLEntry{Tag: client.ACLUser, ID: bob, Perm: 7})))
 	p, content := s.dir+"/f", random(100_000)
@@ -314,8 +323,9 @@ func replaces(s site) {
 	s.ann.send(s.dir, replace, attached("link", nil)).is(http.StatusConflict, "symbolic link")
 }
 
-// cutUploads: a file has no name until it is whole, and then takes none that another has got.
-func cutUploads(s site) {
+// abortedUploads checks that a file has no name until it is complete, and does not take a name that
+// another file has got meanwhile.
+func abortedUploads(s site) {
 	form := attached("a", random(100_000)) + formEnd
 	half, rest := form[:50_000], form[50_000:]
 	s.ann.upload(s.dir, strings.NewReader(half)).is(http.StatusBadRequest, "“a” was not stored")
@@ -334,7 +344,8 @@ func cutUploads(s site) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.ann.ctx = ctx
 	begin := strings.TrimSuffix(attached("b", []byte("whole")), "\r\n")
-	if a := s.ann.upload(s.dir, strings.NewReader(begin), meanwhile(cancel), strings.NewReader("\r\n"+formEnd)); !strings.Contains(a.words(), "“b” may not have been stored") {
+	if a := s.ann.upload(s.dir, strings.NewReader(begin), meanwhile(cancel), strings.NewReader("\r\n"+formEnd)); !strings.Contains(a.words(),
+		"“b” may not have been stored") {
 		s.Errorf("after a commit that was given up: %s", a.words())
 	}
 }
@@ -350,7 +361,7 @@ func newDirectories(s site) {
 }
 
 func usage(s site) {
-	counted := func(v *visitor) answer {
+	counted := func(v *browser) answer {
 		for {
 			if a := v.get("/usage" + s.dir).is(ok); !strings.Contains(a.words(), "Count on") {
 				return a
@@ -362,7 +373,7 @@ func usage(s site) {
 	s.must(ann.WriteFile(s.ctx, s.dir+"/private/below/f", random(30<<10), 0o644))
 	s.must(ann.WriteFile(s.ctx, s.dir+"/open", random(10<<10), 0o644))
 	s.must(ann.Symlink(s.ctx, "private", s.dir+"/link"))
-	s.ann.d.counts.page = 2
+	s.ann.d.usage.page = 2
 	var b client.Batch
 	for i := range largestShown {
 		b.WriteFile(fmt.Sprint(s.dir, "/small", i), random(1024), 0o644)
@@ -375,22 +386,22 @@ func usage(s site) {
 	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
 	counted(s.ann).is(ok, "90 KiB on disks")
 	s.bob.get("/usage" + s.dir + "/private").is(http.StatusForbidden)
-	kept := len(s.ann.d.counts.all)
+	kept := len(s.ann.d.usage.all)
 	s.bob.get("/usage" + s.dir + "/missing").is(http.StatusNotFound)
-	if n := len(s.ann.d.counts.all); n != kept || n != 2 {
+	if n := len(s.ann.d.usage.all); n != kept || n != 2 {
 		s.Errorf("%d counts are kept, and were %d before one of a missing path", n, kept)
 	}
 
-	// The names that a walk holds stay within its room, and it finds all the same.
+	// A walk stays within its memory budget and still finds everything.
 	for i := range 30 {
 		b = client.Batch{}
 		b.Mkdir(fmt.Sprint(s.dir, "/private/", i), 0o755)
 		b.WriteFile(fmt.Sprint(s.dir, "/private/", i, "/f"), nil, 0o644)
 		s.must(ann.Commit(s.ctx, &b))
 	}
-	var walk tally
+	var walk usageWalk
 	for walk.push(listing{dir: &walkedDir{name: s.dir}}); len(walk.pending) > 0; {
-		if s.must(walk.step(s.ctx, ann, countPage, 10*perName)); len(walk.pending) > 10 {
+		if s.must(walk.step(s.ctx, ann, walkPage, 10*perName)); len(walk.pending) > 10 {
 			s.Fatalf("%d listings wait", len(walk.pending))
 		}
 	}
@@ -399,9 +410,9 @@ func usage(s site) {
 	}
 }
 
-func TestCountsKept(t *testing.T) {
+func TestUsageCacheBounds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := newCounts()
+		c := newUsageCache()
 		want := func(n int) {
 			t.Helper()
 			c.mu.Lock()
@@ -410,21 +421,21 @@ func TestCountsKept(t *testing.T) {
 				t.Errorf("%d counts are kept, want %d", len(c.all), n)
 			}
 		}
-		c.keep(countKey{uid: 1}, &tally{})
-		for i := range 2 * countsKept {
-			c.keep(countKey{uid: 2, path: fmt.Sprint(i)}, &tally{})
+		c.keep(usageKey{uid: 1}, &usageWalk{})
+		for i := range 2 * maxCachedWalks {
+			c.keep(usageKey{uid: 2, path: fmt.Sprint(i)}, &usageWalk{})
 		}
-		want(1 + countsOfUser)
-		for uid := range uint32(2 * countsKept) {
-			c.keep(countKey{uid: uid}, &tally{})
+		want(1 + maxWalksPerUser)
+		for uid := range uint32(2 * maxCachedWalks) {
+			c.keep(usageKey{uid: uid}, &usageWalk{})
 		}
-		want(countsKept)
-		time.Sleep(countKeptFor + time.Second)
+		want(maxCachedWalks)
+		time.Sleep(walkTTL + time.Second)
 		want(0)
 	})
 }
 
-// TestServersAway: each page answers within ten seconds, and says what is wrong.
+// TestServersAway checks that each page answers within ten seconds and says what is wrong.
 func TestServersAway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 1)
@@ -466,9 +477,9 @@ func TestServersAway(t *testing.T) {
 	})
 }
 
-// TestNoMajority: the last of three masters answers that it does not lead, which the page took for
-// a fault of its own.
-func TestNoMajority(t *testing.T) {
+// TestNoQuorum is a regression test: the last of three masters answers that it is not the leader,
+// which the page reported as an internal error.
+func TestNoQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 3)
 		s := newSite(t, root, "/d")

@@ -11,60 +11,60 @@ import (
 	"dfs/internal/wording"
 )
 
-// The size of a graph in its own units; the browser stretches it.
+// The size of a graph in SVG units. The browser scales it.
 const graphWidth, graphHeight = 720, 100
 
-// chart is a card with a figure, and a graph of its past.
+// chart is a card with a current value and a graph of its history.
 type chart struct {
 	Title, Figure string
-	Idle          string // why there is no figure
+	Idle          string // why there is no current value
 	Lines         []line
-	Top, Since    string // what the upper and the left edge stand for
-	Words         string // the graph, for somebody who does not see it
+	Top, Since    string // labels of the upper and the left edge
+	Words         string // text alternative for screen readers
 }
 
 // line is one measure in a chart.
 type line struct {
 	Name, Now  string
-	Path, Area string // as SVG has them
+	Path, Area string // SVG path data
 }
 
-// unit says how the values of a chart are written.
+// unit describes how the values of a chart are formatted and scaled.
 type unit struct {
 	format func(float64) string
-	step   float64 // from one prefix to the next
-	least  float64 // that the upper edge stands for
-	// sparse: a value of 0 is none, and leaves a gap.
+	step   float64 // factor between unit prefixes
+	least  float64 // minimum value of the upper edge
+	// sparse means that 0 is a missing value, which leaves a gap.
 	sparse bool
 }
 
 var (
 	inBytes = unit{format: wording.Rate, step: 1024, least: 1024}
-	inCalls = unit{format: often, step: 1000, least: 1}
+	inCalls = unit{format: formatRate, step: 1000, least: 1}
 	inTime  = unit{format: func(ns float64) string { return wording.Takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
 )
 
-// named is a measure with its word in the legend.
+// named is a measure with its label in the legend.
 type named struct {
 	name string
 	measure
 }
 
-// past is the load of one chunkserver, or of the cluster, over some time.
-type past struct {
+// series is the load history of one chunkserver, or of the cluster.
+type series struct {
 	at       []time.Time
 	values   [][measures]float32
 	now      [measures]float32
-	current  bool // now is of the last report
+	current  bool // now comes from the latest report
 	from, to time.Time
 }
 
-// pastOf returns the past that a request asks for: a quarter of an hour, or all that is remembered;
-// less while the gateway is younger.
-func (q *request) pastOf(s *snapshot, id client.ServerID) past {
-	p, over := past{to: s.At}, 15*time.Minute
+// seriesOf returns the history that a request asks for: the last 15 minutes or all of
+// historyLength. It is shorter if the gateway has not run for that long.
+func (q *request) seriesOf(s *snapshot, id client.ServerID) series {
+	p, over := series{to: s.At}, 15*time.Minute
 	if q.wantsHour() {
-		over = remembered
+		over = historyLength
 	}
 	samples := since(s.history, s.At.Add(-over))
 	if len(samples) > 0 {
@@ -72,9 +72,9 @@ func (q *request) pastOf(s *snapshot, id client.ServerID) past {
 	}
 	p.from = p.to.Add(-over)
 	for _, sample := range samples {
-		if i := slices.IndexFunc(sample.figures, func(f figures) bool { return f.of == id }); i >= 0 {
-			p.at, p.values = append(p.at, sample.at), append(p.values, sample.figures[i].values)
-			p.now, p.current = sample.figures[i].values, sample.at.Equal(s.At)
+		if i := slices.IndexFunc(sample.metrics, func(f metrics) bool { return f.of == id }); i >= 0 {
+			p.at, p.values = append(p.at, sample.at), append(p.values, sample.metrics[i].values)
+			p.now, p.current = sample.metrics[i].values, sample.at.Equal(s.At)
 		}
 	}
 	return p
@@ -82,7 +82,7 @@ func (q *request) pastOf(s *snapshot, id client.ServerID) past {
 
 func (q *request) wantsHour() bool { return q.r.URL.Query().Get("last") == "hour" }
 
-// charts are some of them in a row, with the choice of their time.
+// charts is a row of charts, with the selected time range.
 type charts struct {
 	All  []chart
 	Hour bool
@@ -90,23 +90,23 @@ type charts struct {
 
 func (q *request) charts(all ...chart) charts { return charts{all, q.wantsHour()} }
 
-func (p past) data() chart {
+func (p series) data() chart {
 	return p.chart("Data", inBytes, p.now[bytesRead]+p.now[bytesWritten], named{"read", bytesRead}, named{"written", bytesWritten})
 }
 
-func (p past) calls() chart {
-	return p.chart("Calls to the master", inCalls, p.now[looks]+p.now[changes], named{"looks", looks}, named{"changes", changes})
+func (p series) calls() chart {
+	return p.chart("Calls to the master", inCalls, p.now[lookups]+p.now[changes], named{"looks", lookups}, named{"changes", changes})
 }
 
-func (p past) smallWrite() chart {
+func (p series) smallWrite() chart {
 	return p.chart("Time of a small write", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
 }
 
-func (p past) copies() chart {
+func (p series) copies() chart {
 	return p.chart("Copies between chunkservers", inBytes, p.now[bytesCopied], named{"arriving", bytesCopied})
 }
 
-func (p past) chart(title string, u unit, figure float32, of ...named) chart {
+func (p series) chart(title string, u unit, figure float32, of ...named) chart {
 	now := func(v float32) string {
 		if !p.current || u.sparse && v == 0 {
 			return none
@@ -140,7 +140,7 @@ func (p past) chart(title string, u unit, figure float32, of ...named) chart {
 	return c
 }
 
-// roundUp returns the next round value in a unit whose prefixes are a step apart.
+// roundUp rounds v up to a round value, in a unit whose prefixes differ by the factor step.
 func roundUp(v, step float64) float64 {
 	prefix := 1.0
 	for v >= prefix*step {
@@ -154,9 +154,9 @@ func roundUp(v, step float64) float64 {
 	return prefix * step
 }
 
-// draw returns the line of a measure, and the area below it. Both have a gap where nothing is
-// known.
-func (p past) draw(m measure, top float64, sparse bool) (path, area string) {
+// draw returns the SVG paths of a measure's line and of the area below it. Both have gaps where
+// samples are missing.
+func (p series) draw(m measure, top float64, sparse bool) (path, area string) {
 	var lines, areas, run []byte
 	var last time.Time
 	end := func(first int) {

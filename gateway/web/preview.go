@@ -18,16 +18,16 @@ const previewBytes = 32 * dfs.KiB
 // previewPage shows the beginning and the end of a text file.
 type previewPage struct {
 	Crumbs         []crumb
-	File, Download string // addresses
+	File, Download string // URLs
 	Size           int64
-	Encoding       string // empty: the file is binary or empty
+	Encoding       string // empty if the file is binary or empty
 	Head, Tail     []piece
-	Omitted        int64 // bytes between Head and Tail; 0: Head is the whole file
+	Omitted        int64 // bytes between Head and Tail; 0 if Head is the whole file
 	Command        string
 }
 
 func (q *request) preview(p string) {
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	head, tail, size, err := readEnds(ctx, q.FS, p)
 	if err != nil {
@@ -52,7 +52,7 @@ func readEnds(ctx context.Context, tree *client.Client, p string) (head, tail ex
 	if err != nil {
 		return head, tail, 0, err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	a, err := tree.Inodes().GetAttr(ctx, f.Inode())
 	switch {
 	case err != nil:
@@ -72,7 +72,7 @@ func readEnds(ctx context.Context, tree *client.Client, p string) (head, tail ex
 		switch n, err := f.WithContext(ctx).ReadAt(e.bytes, e.offInFile); {
 		case n == len(e.bytes):
 		case errors.Is(err, io.EOF):
-			return head, tail, 0, mistake{http.StatusConflict, "The file was truncated while it was read. Reload the page."}
+			return head, tail, 0, userError{http.StatusConflict, "The file was truncated while it was read. Reload the page."}
 		default:
 			return head, tail, 0, err
 		}

@@ -23,10 +23,10 @@ import (
 //go:embed pages
 var pageFiles embed.FS
 
-// parsePages returns the templates by name. Each has frame.html and parts.html with it.
+// parsePages returns the templates by name. Each includes frame.html and parts.html.
 func parsePages() map[string]*template.Template {
 	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
-		"size": wording.Size, "rate": wording.Rate, "number": number, "often": often, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
+		"size": wording.Size, "rate": wording.Rate, "number": number, "often": formatRate, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
 		"text": text, "pieces": pieces, "capital": wording.Capital, "date": date, "timestamp": timestamp, "mood": mood,
 	}).ParseFS(pageFiles, "pages/frame.html", "pages/parts.html"))
 	pages := map[string]*template.Template{}
@@ -37,31 +37,31 @@ func parsePages() map[string]*template.Template {
 	return pages
 }
 
-// frame is what all pages have around them.
+// frame is the data of the layout that all pages share.
 type frame struct {
 	Base, Stamp string
 	Title       string
-	Icon        string // the name of the tab's icon
-	Section     string // that is marked in the menu
-	Who         *who   // nil: nobody is signed in, and there is no menu
+	Icon        string    // the name of the tab's icon
+	Section     string    // highlighted in the menu
+	Who         *userInfo // nil without a user; the page then has no menu
 	Version     string
-	Refresh     int       // seconds after which the script fetches the page again; 0: never
-	Seen        *snapshot // that the page is made of; nil: it is not about the cluster
+	Refresh     int       // seconds until the script refetches the page; 0 means never
+	Seen        *snapshot // source of the page; nil unless it is about the cluster
 	Body        any
 }
 
-// who describes the user.
-type who struct {
+// userInfo describes the user.
+type userInfo struct {
 	Name, Limits string
-	Files        string // where the user's tree begins
+	Files        string // URL of the root of the user's tree
 	SignedIn     bool
 }
 
-func (d *Door) frame(base url.URL, title string, body any) frame {
+func (d *FrontEnd) frame(base url.URL, title string, body any) frame {
 	return frame{Base: base.EscapedPath(), Stamp: d.stamp, Title: title, Icon: "icon", Body: body}
 }
 
-// frame returns that of a page for the user.
+// frame returns the layout data for the request's user.
 func (q *request) frame(section, title string, body any) frame {
 	f := q.d.frame(q.Base, title, body)
 	var limits []string
@@ -72,18 +72,18 @@ func (q *request) frame(section, title string, body any) frame {
 		limits = append(limits, "reading only")
 	}
 	f.Section, f.Version = section, q.d.cfg.Version
-	f.Who = &who{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
+	f.Who = &userInfo{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
 	return f
 }
 
-// live answers with a page about the cluster, which keeps itself up to date.
+// live renders a page about the cluster that refreshes itself.
 func (q *request) live(page string, s *snapshot, f frame) {
 	f.Seen, f.Refresh, f.Icon = s, int(pollEvery.Seconds()), "icon-"+mood(s.Verdict.Status)
 	q.d.render(q.w, http.StatusOK, page, f)
 }
 
-// render answers with a page: all of it, or none.
-func (d *Door) render(w http.ResponseWriter, status int, page string, f frame) {
+// render sends a page. It buffers the output, so that a template error never yields a partial page.
+func (d *FrontEnd) render(w http.ResponseWriter, status int, page string, f frame) {
 	var b bytes.Buffer
 	if err := d.pages[page].Execute(&b, f); err != nil {
 		d.cfg.Logger.Error("a page cannot be made", "page", page, "error", err)
@@ -95,7 +95,7 @@ func (d *Door) render(w http.ResponseWriter, status int, page string, f frame) {
 	h.Set("Content-Length", strconv.Itoa(b.Len()))
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(b.Bytes()) // a browser that has gone needs no word
+	_, _ = w.Write(b.Bytes()) // fails only if the browser has disconnected
 }
 
 func (q *request) redirect(to string) {
@@ -103,17 +103,17 @@ func (q *request) redirect(to string) {
 	q.w.WriteHeader(http.StatusSeeOther)
 }
 
-// refusal is the page that says why there is no other.
+// refusal is the data of the error page.
 type refusal struct {
 	Why    string
 	Advice []health.Step
-	Crumbs []crumb // of the path that it is about
+	Crumbs []crumb // of the affected path
 }
 
-func (d *Door) refusalOf(status int, why string) refusal {
+func (d *FrontEnd) refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.watch.cluster.Masters()),
+			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.Masters()),
 		}}
 	}
 	return refusal{Why: why}
@@ -123,7 +123,7 @@ func (q *request) refuse(status int, why string) {
 	q.d.render(q.w, status, "refusal", q.frame("", headline(status), q.d.refusalOf(status, why)))
 }
 
-// fail answers that something about a path has failed.
+// fail renders the error page for a failed operation on a path.
 func (q *request) fail(p string, err error) {
 	status, why := q.explain(err)
 	body := q.d.refusalOf(status, why)
@@ -143,21 +143,21 @@ func headline(status int) string {
 	return "That does not work"
 }
 
-// mistake is an error in a request, in words for its user.
-type mistake struct {
+// userError is an error with an HTTP status and a message for the user.
+type userError struct {
 	status int
 	why    string
 }
 
-func (m mistake) Error() string { return m.why }
+func (m userError) Error() string { return m.why }
 
 func badRequest(format string, args ...any) error {
-	return mistake{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+	return userError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// explain returns the status for an error, and a sentence about it.
+// explain returns the HTTP status and the message for an error.
 func (q *request) explain(err error) (status int, why string) {
-	if m, ok := errors.AsType[mistake](err); ok {
+	if m, ok := errors.AsType[userError](err); ok {
 		return m.status, m.why
 	}
 	if status := door.Status(err); status != 0 {
@@ -188,7 +188,7 @@ func (q *request) explain(err error) (status int, why string) {
 		}
 	}
 	switch {
-	case door.Away(err):
+	case door.IsUnavailable(err):
 		return http.StatusServiceUnavailable, "No master answers, or no chunkserver that is needed."
 	case errors.Is(err, client.ErrInvalid):
 		return http.StatusBadRequest, sentence(err.Error())
@@ -198,10 +198,10 @@ func (q *request) explain(err error) (status int, why string) {
 	return http.StatusInternalServerError, sentence(err.Error())
 }
 
-// mood returns the class by which the style sheet knows a status.
+// mood returns the CSS class for a status.
 func mood(s health.Status) string {
 	return [...]string{health.OK: "ok", health.Warning: "warn", health.Critical: "bad", health.Unknown: "bad"}[s]
 }
 
-// tag is a state: a word in a colour.
+// tag is a coloured status label.
 type tag struct{ Mood, Text string }

@@ -14,19 +14,20 @@ import (
 	"dfs/gateway/door"
 )
 
-// fieldBytes bounds a form, or a field of one, that has no file in it.
+// fieldBytes bounds the size of a form or form field that holds no file.
 const fieldBytes = 4096
 
-// uploadFiles bounds the files of one upload, whose names are kept.
+// uploadFiles bounds the number of files in one upload, because their names stay in memory.
 const uploadFiles = 10_000
 
-// toChange returns the directory in which a request wants to make something, or answers why not.
-func (q *request) toChange(p string) (*client.FileInfo, bool) {
+// targetDir returns the directory in which a request wants to create an entry. On failure it sends
+// the error page and returns false.
+func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 	if q.ReadOnly {
 		q.refuse(http.StatusForbidden, "You may only read.")
 		return nil, false
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	dir, err := q.FS.Stat(ctx, p)
 	if err == nil && !dir.IsDir() {
@@ -38,29 +39,30 @@ func (q *request) toChange(p string) (*client.FileInfo, bool) {
 	return dir, err == nil
 }
 
-// unchanged answers that a change in a directory has failed. what is a sentence about the change.
-func (q *request) unchanged(p string, dir *client.FileInfo, what string, err error) {
+// changeFailed reports that a change in a directory has failed. what is a sentence about the
+// change.
+func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
 	if door.KeyEnded(q.r.Context()) {
 		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
 	}
-	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // there is no listing to be had
-		q.fail(p, mistake{status, what + " " + why})
+	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // a listing would fail too
+		q.fail(p, userError{status, what + " " + why})
 		return
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	q.directory(ctx, p, dir, status, what+" "+why)
 }
 
-// undecided reports whether a change may have been made in spite of an error.
-func undecided(err error) bool {
-	return door.Away(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+// outcomeUnknown reports whether a change may have taken effect despite an error.
+func outcomeUnknown(err error) bool {
+	return door.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
 }
 
-// mkdir makes the directory that the field name asks for.
+// mkdir creates the directory that the form field "name" specifies.
 func (q *request) mkdir(p string) {
-	dir, ok := q.toChange(p)
+	dir, ok := q.targetDir(p)
 	if !ok {
 		return
 	}
@@ -70,26 +72,27 @@ func (q *request) mkdir(p string) {
 	if err != nil {
 		err = badRequest("The form is too long, or not well-formed.")
 	} else if err = checkName(name); err == nil {
-		ctx, cancel := door.Quick(q.r.Context())
+		ctx, cancel := door.WithMasterTimeout(q.r.Context())
 		defer cancel()
-		err = q.FS.Mkdir(ctx, child(p, name), door.Usual(0o777).In(dir))
+		err = q.FS.Mkdir(ctx, child(p, name), door.DefaultModes(0o777).In(dir))
 	}
 	switch {
-	case undecided(err):
-		q.unchanged(p, dir, "The directory may not have been made.", err)
+	case outcomeUnknown(err):
+		q.changeFailed(p, dir, "The directory may not have been made.", err)
 	case err != nil:
-		q.unchanged(p, dir, "The directory was not made.", err)
+		q.changeFailed(p, dir, "The directory was not made.", err)
 	default:
 		q.redirect(q.link("/files", child(p, name)))
 	}
 }
 
-// upload stores the files of a form while they arrive, up to the first that fails. Fields count for
-// what follows them: replace allows to replace files, and name, escaped as in an address, is that
-// of the next file. With check nothing is stored, and 204 says that nothing stands in the way: a
-// browser that is still sending may lose a refusal, so the script asks first, without the bytes.
+// upload stores the files of a form as they arrive, and stops at the first failure. Fields apply to
+// the parts that follow them: "replace" allows replacing files, and "name" is the URL-escaped name
+// of the next file. With "check", upload stores nothing and answers 204 if the upload would be
+// accepted. A browser that is still sending may miss a refusal, so the script first checks without
+// the bytes.
 func (q *request) upload(p string) {
-	dir, ok := q.toChange(p)
+	dir, ok := q.targetDir(p)
 	if !ok {
 		return
 	}
@@ -111,7 +114,7 @@ func (q *request) upload(p string) {
 	switch {
 	case u.name != "" && u.check:
 		what = "Nothing was stored, because of “" + text(u.name) + "”."
-	case u.name != "" && u.perhaps:
+	case u.name != "" && u.uncertain:
 		what = "“" + text(u.name) + "” may not have been stored."
 	case u.name != "":
 		what = "“" + text(u.name) + "” was not stored."
@@ -121,27 +124,27 @@ func (q *request) upload(p string) {
 	if u.stored > 0 {
 		what = "Stored " + count(u.stored, "file") + ". " + what
 	}
-	q.unchanged(p, dir, what, err)
+	q.changeFailed(p, dir, what, err)
 }
 
-// uploading is how far an upload has got.
+// uploading is the progress of one upload request.
 type uploading struct {
 	*request
-	path    string
-	dir     *client.FileInfo
-	replace bool
-	check   bool   // nothing is to be stored
-	checked bool   // a file could be made
-	name    string // of the file that is next, or under way
-	perhaps bool   // the master has not said whether that one has got its name
-	stored  int64
-	names   map[string]bool // of the files so far
+	path      string
+	dir       *client.FileInfo
+	replace   bool
+	check     bool   // dry run
+	checked   bool   // the dry run was able to create a file
+	name      string // of the next or current file
+	uncertain bool   // it is unknown whether that file was published
+	stored    int64
+	names     map[string]bool // of the files so far
 }
 
 func (u *uploading) all(form *multipart.Reader) error {
 	for {
 		part, err := form.NextRawPart()
-		if err == io.EOF { // and no error that wraps it: that is a form without its end
+		if err == io.EOF { // not errors.Is: a wrapped EOF means a truncated form
 			return nil
 		} else if err != nil {
 			return badRequest("The form has not arrived whole, or is not well-formed.")
@@ -150,7 +153,7 @@ func (u *uploading) all(form *multipart.Reader) error {
 			if u.name == "" {
 				u.name = sent
 			}
-			if u.name == "" { // a browser's word for no file
+			if u.name == "" { // browsers send this if no file was chosen
 				continue
 			}
 			if err := u.store(part); err != nil {
@@ -175,11 +178,11 @@ func (u *uploading) all(form *multipart.Reader) error {
 	}
 }
 
-// formEscapes undoes what browsers do to the name of a file (HTML, multipart/form-data encoding).
+// formEscapes reverses the browsers' escaping of file names (HTML, multipart/form-data encoding).
 var formEscapes = strings.NewReplacer("%22", `"`, "%0A", "\n", "%0D", "\r")
 
-// fileName returns the name of the file in a part of a form. Part.FileName would take a backslash
-// for an escape, which it is not with browsers, and would make a name of a path.
+// fileName returns the file name in a part of a form. Part.FileName would treat a backslash as an
+// escape, which browsers do not, and would reduce a path to its last element.
 func fileName(part *multipart.Part) (name string, isFile bool) {
 	_, rest, quoted := strings.Cut(part.Header.Get("Content-Disposition"), `; filename="`)
 	if end := strings.LastIndexByte(rest, '"'); quoted && end >= 0 {
@@ -188,40 +191,40 @@ func fileName(part *multipart.Part) (name string, isFile bool) {
 	return part.FileName(), part.FileName() != ""
 }
 
-// taken adds to the error of a name that a file has what the user can do.
-func taken(err error) error {
+// explainExists replaces ErrExist with a message that tells the user what to do.
+func explainExists(err error) error {
 	if errors.Is(err, client.ErrExist) {
-		return mistake{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+		return userError{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
 	}
 	return err
 }
 
-// store writes a file without a name, and gives it one when it is whole and on stable storage.
+// store writes an unnamed file, and publishes it when it is complete and durable.
 func (u *uploading) store(content io.Reader) error {
 	if err := checkName(u.name); err != nil {
 		return err
 	}
 	switch {
 	case u.names[u.name]:
-		return mistake{http.StatusConflict, "Two of the files have this name."}
+		return userError{http.StatusConflict, "Two of the files have this name."}
 	case len(u.names) == uploadFiles:
 		return badRequest("One upload takes up to %s.", count(uploadFiles, "file"))
 	}
 	u.names[u.name] = true
-	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.Usual(0o666), Replace: u.replace, KeepRights: true}
-	ctx, cancel := door.Quick(u.r.Context())
+	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.DefaultModes(0o666), Replace: u.replace, KeepPermissions: true}
+	ctx, cancel := door.WithMasterTimeout(u.r.Context())
 	defer cancel()
-	switch old, err := d.InTheWay(ctx); {
-	case old != nil && !old.Mode().IsRegular(): // the page of a link shows what it leads to
-		return mistake{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
+	switch old, err := d.Existing(ctx); {
+	case old != nil && !old.Mode().IsRegular(): // a link's page shows its target, not the link
+		return userError{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
 	case err != nil || u.checked:
-		return taken(err)
+		return explainExists(err)
 	}
 	f, err := d.Begin(ctx, u.dir)
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	if u.checked = u.check; u.checked {
 		return nil
 	}
@@ -229,8 +232,8 @@ func (u *uploading) store(content io.Reader) error {
 		return err
 	}
 	err = d.Publish(u.r.Context())
-	if u.perhaps = undecided(err); err == nil {
+	if u.uncertain = outcomeUnknown(err); err == nil {
 		u.stored++
 	}
-	return taken(err)
+	return explainExists(err)
 }

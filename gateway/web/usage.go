@@ -17,61 +17,62 @@ import (
 	"dfs/internal/quote"
 )
 
-// "What takes it up?" The tree has no sums, so it is walked. The walk goes on for a moment with
-// each request for its page, as that request's user: it costs nothing once nobody looks, and ends
-// with the key.
+// This file implements the disk usage page. The master keeps no totals per directory, so the
+// gateway walks the tree. Each request for the page advances the walk briefly, as that request's
+// user. So a walk costs nothing once no browser shows it, and stops when the key becomes invalid.
 
 const (
-	countFor     = 2 * time.Second // with each request
-	countsAtOnce = 2               // that ask the master
-	countsKept   = 32
-	countsOfUser = 4               // that are kept
-	countBytes   = 256 << 10       // of names that a walk holds, and two more for each level of the tree
-	countKeptFor = 5 * time.Minute // after its last step
-	countPage    = 5000            // names of a directory that are taken before those below them
-	largestShown = 50
+	walkTime           = 2 * time.Second // per request
+	maxConcurrentWalks = 2               // bounds the load on the master
+	maxCachedWalks     = 32
+	maxWalksPerUser    = 4               // in the cache
+	walkBytes          = 256 << 10       // memory for a walk's names, plus two names per level of the tree
+	walkTTL            = 5 * time.Minute // after a walk's last step
+	walkPage           = 5000            // entries read from a directory before descending
+	largestShown       = 50
 )
 
-// counts are the walks that users have asked for.
-type counts struct {
-	page  int           // countPage, but in tests
-	turns chan struct{} // has an element for each that is walking
+// usageCache holds the walks that users have requested.
+type usageCache struct {
+	page  int           // walkPage, except in tests
+	slots chan struct{} // semaphore for running walks
 
 	mu  sync.Mutex
-	all map[countKey]*tally // at most countsKept
+	all map[usageKey]*usageWalk // at most maxCachedWalks
 }
 
-type countKey struct {
+type usageKey struct {
 	uid         uint32
 	scope, path string
 }
 
-func newCounts() *counts {
-	return &counts{page: countPage, turns: make(chan struct{}, countsAtOnce), all: map[countKey]*tally{}}
+func newUsageCache() *usageCache {
+	return &usageCache{page: walkPage, slots: make(chan struct{}, maxConcurrentWalks), all: map[usageKey]*usageWalk{}}
 }
 
-// tally is one walk.
-type tally struct {
-	used   time.Time     // when it was asked for last; counts.mu guards it
-	expiry *time.Timer   // counts.mu guards it
-	turn   chan struct{} // a request that has put an element here may use the rest
+// usageWalk is the state of one walk.
+type usageWalk struct {
+	used   time.Time     // guarded by usageCache.mu: time of the last request
+	expiry *time.Timer   // guarded by usageCache.mu
+	lock   chan struct{} // mutex for the fields below; send to acquire it
 
 	stepped time.Time
-	pending []listing // the last comes next; empty: it is done
-	held    int       // bytes, that pending takes
-	shares  []*share  // the names in the directory
-	rest    share     // those that are too small to be listed
-	closed  int64     // directories that the user may not list
+	pending []listing // a stack; empty when the walk is done
+	held    int       // bytes of memory that pending uses
+	shares  []*share  // one per entry of the top directory
+	rest    share     // sum of the entries that are too small to list
+	denied  int64     // directories that the user may not list
 }
 
 // listing is a directory, or the rest of one, that is still to be counted.
 type listing struct {
 	dir   *walkedDir
 	after string
-	share *share // that it belongs to; nil: it is the top
+	share *share // the share that it counts toward; nil for the top directory
 }
 
-// walkedDir is a directory of a walk. The top has no parent, and its path for a name.
+// walkedDir is a directory in a walk. The top directory has no parent, and its name is its full
+// path.
 type walkedDir struct {
 	parent *walkedDir
 	name   string
@@ -88,46 +89,46 @@ func (p *walkedDir) path() string {
 	return child(p.name, strings.Join(names, "/"))
 }
 
-// perName is about how many bytes a walk needs for a name, besides its own.
+// perName is the approximate overhead of one name in a walk, in bytes.
 const perName = 96
 
 func (l listing) bytes() int { return perName + len(l.dir.name) + len(l.after) }
 
-func (t *tally) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
+func (t *usageWalk) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
 
-// share is what a name and all below it take.
+// share is the usage of one directory entry and its subtree.
 type share struct {
 	Name         string
 	IsDir        bool
 	Bytes, Files int64
-	OnDisks      int64 // bytes, of all replicas that are wanted
+	OnDisks      int64 // raw bytes at the target replication
 }
 
 func (s *share) add(o share) {
 	s.Bytes, s.Files, s.OnDisks = s.Bytes+o.Bytes, s.Files+o.Files, s.OnDisks+o.OnDisks
 }
 
-// of returns the walk that is kept for a key, or else a new one that is not.
-func (c *counts) of(key countKey) *tally {
+// get returns the cached walk for a key, or else a new one that is not cached yet.
+func (c *usageCache) get(key usageKey) *usageWalk {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return cmp.Or(c.all[key], &tally{turn: make(chan struct{}, 1)})
+	return cmp.Or(c.all[key], &usageWalk{lock: make(chan struct{}, 1)})
 }
 
-// keep keeps a walk for countKeptFor from now on. Where there are too many, of the user or in all,
-// that one goes which was not asked for the longest.
-func (c *counts) keep(key countKey, t *tally) {
+// keep caches a walk for another walkTTL. If the user or the cache has too many walks, it evicts
+// the least recently used one.
+func (c *usageCache) keep(key usageKey, t *usageWalk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dropLocked(key)
-	all := slices.SortedFunc(maps.Keys(c.all), func(a, b countKey) int { return c.all[a].used.Compare(c.all[b].used) })
-	if own := slices.DeleteFunc(slices.Clone(all), func(k countKey) bool { return k.uid != key.uid }); len(own) >= countsOfUser {
+	all := slices.SortedFunc(maps.Keys(c.all), func(a, b usageKey) int { return c.all[a].used.Compare(c.all[b].used) })
+	if own := slices.DeleteFunc(slices.Clone(all), func(k usageKey) bool { return k.uid != key.uid }); len(own) >= maxWalksPerUser {
 		c.dropLocked(own[0])
-	} else if len(all) >= countsKept {
+	} else if len(all) >= maxCachedWalks {
 		c.dropLocked(all[0])
 	}
 	c.all[key], t.used = t, time.Now()
-	t.expiry = time.AfterFunc(countKeptFor, func() {
+	t.expiry = time.AfterFunc(walkTTL, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.all[key] == t {
@@ -136,24 +137,24 @@ func (c *counts) keep(key countKey, t *tally) {
 	})
 }
 
-func (c *counts) dropLocked(key countKey) {
+func (c *usageCache) dropLocked(key usageKey) {
 	if t := c.all[key]; t != nil {
 		t.expiry.Stop()
 		delete(c.all, key)
 	}
 }
 
-// step counts the next listing, as far as its names fit into half of the room that is left: those
-// below them need some, too. After an error nothing of it is counted.
-func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) error {
+// step counts the next listing, as far as its names fit into half of the remaining memory budget.
+// The other half is left for subdirectories. After an error, none of the listing is counted.
+func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes int) error {
 	last := len(t.pending) - 1
-	l, room, more := t.pending[last], (bytes-t.held)/2, false
+	l, budget, more := t.pending[last], (bytes-t.held)/2, false
 	var found []*client.FileInfo
 	err := tree.ReadDirFunc(ctx, l.dir.path(), l.after, func(info *client.FileInfo) error {
 		found = append(found, info)
 		if info.IsDir() || l.share == nil {
-			room -= perName + len(info.Name())
-			more = room <= 0
+			budget -= perName + len(info.Name())
+			more = budget <= 0
 		}
 		if more = more || len(found) == page; more {
 			return fs.SkipAll
@@ -165,15 +166,15 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) 
 	case l.share == nil:
 		return err
 	case errors.Is(err, client.ErrPermission), errors.Is(err, client.ErrNameTooLong):
-		t.closed++
-	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // these have gone meanwhile
+		t.denied++
+	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // else it was removed meanwhile
 		return err
 	}
 	t.pending, t.held, t.stepped = slices.Delete(t.pending, last, last+1), t.held-l.bytes(), time.Now()
 	if more {
 		t.push(listing{l.dir, strings.Clone(found[len(found)-1].Name()), l.share})
 	}
-	if l.share == nil { // all below the names so far is counted
+	if l.share == nil { // the subtrees of all earlier entries are complete
 		t.shares, t.rest = t.largest()
 	}
 	for _, info := range found {
@@ -194,8 +195,8 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) 
 	return nil
 }
 
-// largest returns the shares that are listed, and the sum of the others.
-func (t *tally) largest() (listed []*share, rest share) {
+// largest returns the shares to list, and the sum of the others.
+func (t *usageWalk) largest() (listed []*share, rest share) {
 	listed, rest = slices.Clone(t.shares), t.rest
 	slices.SortFunc(listed, func(a, b *share) int {
 		return cmp.Or(cmp.Compare(b.OnDisks, a.OnDisks), cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Name, b.Name))
@@ -207,23 +208,24 @@ func (t *tally) largest() (listed []*share, rest share) {
 	return listed[:n], rest
 }
 
-// advance walks on for a moment, unless others keep the master busy for as long.
-func (c *counts) advance(ctx context.Context, t *tally, tree *client.Client) error {
-	until := time.Now().Add(countFor)
+// advance continues a walk for walkTime. It does nothing if other walks hold all slots for that
+// long.
+func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Client) error {
+	until := time.Now().Add(walkTime)
 	select {
-	case c.turns <- struct{}{}:
-		defer func() { <-c.turns }()
-	case <-time.After(countFor):
+	case c.slots <- struct{}{}:
+		defer func() { <-c.slots }()
+	case <-time.After(walkTime):
 		return nil
 	}
 	for {
-		if err := t.step(ctx, tree, c.page, countBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
+		if err := t.step(ctx, tree, c.page, walkBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
 			return err
 		}
 	}
 }
 
-// usagePage says what takes up the room below a directory.
+// usagePage is the data of the page that shows the disk usage below a directory.
 type usagePage struct {
 	Crumbs      []crumb
 	Rows        []shareRow
@@ -231,7 +233,7 @@ type usagePage struct {
 	Done        bool
 	Age         time.Duration
 	Closed      int64
-	Self, Files string // addresses
+	Self, Files string // URLs
 	Command     string
 }
 
@@ -242,13 +244,13 @@ type shareRow struct {
 }
 
 func (q *request) usage(p string) {
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	page, err := q.count(ctx, p)
 	switch {
 	case err != nil:
 		q.fail(p, err)
-	case q.r.URL.Query().Has("anew"): // or each refresh would begin anew
+	case q.r.URL.Query().Has("anew"): // drop the parameter, or each refresh would restart the walk
 		q.redirect(page.Self)
 	default:
 		f := q.frame("files", "What takes up "+text(p), page)
@@ -259,33 +261,33 @@ func (q *request) usage(p string) {
 	}
 }
 
-// count goes on with the user's walk of a directory, and says how it stands.
+// count advances the user's walk of a directory and returns the totals so far.
 func (q *request) count(ctx context.Context, p string) (usagePage, error) {
-	key := countKey{q.User.UID, q.Scope, p}
-	t := q.d.counts.of(key)
+	key := usageKey{q.User.UID, q.Scope, p}
+	t := q.d.usage.get(key)
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case t.lock <- struct{}{}:
+		defer func() { <-t.lock }()
 	case <-ctx.Done():
 		return usagePage{}, ctx.Err()
 	}
-	if time.Since(t.stepped) > countKeptFor || q.r.URL.Query().Has("anew") {
-		t.pending, t.held, t.shares, t.rest, t.closed = nil, 0, nil, share{}, 0
+	if time.Since(t.stepped) > walkTTL || q.r.URL.Query().Has("anew") {
+		t.pending, t.held, t.shares, t.rest, t.denied = nil, 0, nil, share{}, 0
 		t.push(listing{dir: &walkedDir{name: p}})
 	}
 	var err error
 	if len(t.pending) > 0 {
-		err = q.d.counts.advance(ctx, t, q.FS)
+		err = q.d.usage.advance(ctx, t, q.FS)
 	}
-	if !t.stepped.IsZero() { // the directory is there, and the user may list it
-		q.d.counts.keep(key, t)
+	if !t.stepped.IsZero() { // the directory exists, and the user may list it
+		q.d.usage.keep(key, t)
 	}
 	if err != nil {
 		return usagePage{}, err
 	}
 	listed, rest := t.largest()
 	page := usagePage{
-		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.closed,
+		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.denied,
 		Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + quote.Operand(p),
 	}
 	for _, s := range listed {

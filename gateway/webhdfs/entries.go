@@ -17,16 +17,16 @@ import (
 // disabled, so its clients silently skip an entry of type SYMLINK.
 
 const (
-	groupEntries = 64 // entries whose links are resolved before any of them is sent
-	linksAtOnce  = 16 // links that are resolved concurrently
+	groupEntries       = 64 // entries whose links are resolved before any of them is sent
+	maxConcurrentLinks = 16 // links that are resolved concurrently
 )
 
-// nameOnly reports whether an entry comes without attributes, as from a directory that the user may
-// read and not search.
+// nameOnly reports whether an entry has no attributes, as in a directory that the user may read but
+// not search.
 func nameOnly(i *client.FileInfo) bool { return i.Attr.Nlink == 0 }
 
-// entries calls each for the entries of a directory that follow a name, or for a file itself.
-// fs.SkipAll from each ends it without an error.
+// entries calls each for the entries of a directory that follow the name after, or once if the path
+// is a file. If each returns fs.SkipAll, entries stops without an error.
 func (q *request) entries(ctx context.Context, after string, each func(fileStatus) error) error {
 	l := lister{request: q, each: each, onPath: sync.OnceValues(func() (map[dfs.InodeID]bool, error) { return q.directoriesOnPath(ctx) })}
 	err := q.FS.ReadDirFunc(ctx, q.path, after, func(i *client.FileInfo) error {
@@ -50,7 +50,7 @@ func (q *request) entries(ctx context.Context, after string, each func(fileStatu
 	switch {
 	case err != nil:
 		return err
-	case a.Mode.IsDir(): // it has taken the place of the file
+	case a.Mode.IsDir(): // a directory has replaced the file meanwhile
 		return q.entries(ctx, after, each)
 	}
 	return each(q.statusOf("", a))
@@ -69,7 +69,7 @@ func (l *lister) flush(ctx context.Context) error {
 	group := l.group
 	l.group = group[:0]
 	var links errgroup.Group
-	links.SetLimit(linksAtOnce)
+	links.SetLimit(maxConcurrentLinks)
 	for i, entry := range group {
 		if entry.Type() == fs.ModeSymlink {
 			links.Go(func() (err error) {
@@ -99,7 +99,7 @@ func (l *lister) flush(ctx context.Context) error {
 func (l *lister) follow(ctx context.Context, link *client.FileInfo) (*client.FileInfo, error) {
 	target, err := l.FS.Stat(ctx, path.Join(l.path, link.Name()))
 	switch {
-	case leadsNowhere(err) && !(errors.Is(err, client.ErrPermission) && l.shutOut()):
+	case cannotFollow(err) && !(errors.Is(err, client.ErrPermission) && l.keyRejected()):
 		return link, nil
 	case err != nil || !target.IsDir():
 		return target, err
@@ -117,7 +117,7 @@ func (q *request) directoriesOnPath(ctx context.Context) (map[dfs.InodeID]bool, 
 	for p := q.path; ; p = path.Dir(p) {
 		if info, err := q.FS.Peek(ctx, p, false); err == nil {
 			dirs[info.Attr.Inode] = true
-		} else if !leadsNowhere(err) {
+		} else if !cannotFollow(err) {
 			return nil, err
 		}
 		if p == "/" {

@@ -7,37 +7,38 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Names in dfs are bytes, and names in JSON are Unicode. A byte that is not part of UTF-8 stands
-// there as a character of a private range, so that a client can ask for all that it has listed.
-// Names that hold such characters themselves are shown byte by byte in the same way.
+// Names in dfs are bytes, but names in JSON are Unicode. Each byte that is not valid UTF-8 is
+// therefore escaped as a private-use character, so that a client can request every name that it has
+// listed. If a name itself contains such a character, its bytes are escaped in the same way.
 const (
-	standInBase  = 0xEF00 // plus the byte
-	firstStandIn = standInBase + 0x80
-	lastStandIn  = standInBase + 0xFF
-	colonStandIn = standInBase + ':'
+	escapeBase  = 0xEF00 // plus the byte
+	firstEscape = escapeBase + 0x80
+	lastEscape  = escapeBase + 0xFF
+	colonEscape = escapeBase + ':'
 )
 
-func isStandIn(c rune) bool { return firstStandIn <= c && c <= lastStandIn || c == colonStandIn }
+func isEscape(c rune) bool { return firstEscape <= c && c <= lastEscape || c == colonEscape }
 
-// listed is shown for a name that the client makes a path of. Hadoop's takes what stands before a
-// colon for a scheme, and then fails on the whole directory.
-func (q *request) listed(name string) string {
+// listedName is encodeName for a name from which the client builds a path. It also escapes colons
+// for Hadoop, which takes the text before a colon for a URI scheme and then fails on the whole
+// directory.
+func (q *request) listedName(name string) string {
 	if isHadoop(q.r) {
-		return strings.ReplaceAll(shown(name), ":", string(colonStandIn))
+		return strings.ReplaceAll(encodeName(name), ":", string(colonEscape))
 	}
-	return shown(name)
+	return encodeName(name)
 }
 
-// shown returns a name or a path as clients get it.
-func shown(name string) string {
-	if utf8.ValidString(name) && !strings.ContainsFunc(name, isStandIn) {
+// encodeName escapes a name or path for clients.
+func encodeName(name string) string {
+	if utf8.ValidString(name) && !strings.ContainsFunc(name, isEscape) {
 		return name
 	}
 	var b strings.Builder
 	for name != "" {
 		c, n := utf8.DecodeRuneInString(name)
-		if c == utf8.RuneError && n == 1 || isStandIn(c) {
-			c, n = standInBase+rune(name[0]), 1
+		if c == utf8.RuneError && n == 1 || isEscape(c) {
+			c, n = escapeBase+rune(name[0]), 1
 		}
 		b.WriteRune(c)
 		name = name[n:]
@@ -45,13 +46,13 @@ func shown(name string) string {
 	return b.String()
 }
 
-// stored is the reverse of shown. Bytes that are not UTF-8 stay as they are.
-func stored(name string) string {
+// decodeName is the inverse of encodeName. Invalid UTF-8 stays as it is.
+func decodeName(name string) string {
 	var b strings.Builder
 	for name != "" {
 		c, n := utf8.DecodeRuneInString(name)
-		if isStandIn(c) {
-			b.WriteByte(byte(c - standInBase))
+		if isEscape(c) {
+			b.WriteByte(byte(c - escapeBase))
 		} else {
 			b.WriteString(name[:n])
 		}
@@ -60,39 +61,39 @@ func stored(name string) string {
 	return b.String()
 }
 
-// checkStandIns refuses a path that would be listed otherwise than it is given, since its stand-ins
-// are the bytes of a character: two names would lead to one file.
-func checkStandIns(given string) error {
+// checkEscapes refuses a non-canonical name, whose escaped bytes form a valid character. Otherwise
+// two names would refer to one file.
+func checkEscapes(given string) error {
 	var listed strings.Builder
 	for i, c := range given {
 		switch _, n := utf8.DecodeRuneInString(given[i:]); {
-		case c == colonStandIn:
+		case c == colonEscape:
 			c = ':'
 		case c == utf8.RuneError && n == 1:
-			c = standInBase + rune(given[i])
+			c = escapeBase + rune(given[i])
 		}
 		listed.WriteRune(c)
 	}
-	if shown(stored(given)) != listed.String() {
-		return invalidPath.saying("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
+	if encodeName(decodeName(given)) != listed.String() {
+		return invalidPath.errorf("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
 	}
 	return nil
 }
 
-// clusterPath returns the path that a client means, without doubled slashes and one at its end.
-// What else would have to be cleaned is refused, as by HDFS: a proxy before the gateway may have
-// taken it for another path.
+// clusterPath decodes a client's path and removes repeated and trailing slashes. Like HDFS, it
+// refuses a path that needs any other cleaning, because a proxy in front of the gateway may have
+// interpreted it differently.
 func clusterPath(given string) (string, error) {
 	refuse := func(why string) (string, error) {
-		return "", invalidPath.saying("Invalid path name %q: %s", shown(given), why)
+		return "", invalidPath.errorf("Invalid path name %q: %s", encodeName(given), why)
 	}
 	if !strings.HasPrefix(given, "/") {
 		return refuse("it does not begin with a slash")
 	}
-	if err := checkStandIns(given); err != nil {
+	if err := checkEscapes(given); err != nil {
 		return "", err
 	}
-	names := strings.FieldsFunc(stored(given), func(c rune) bool { return c == '/' })
+	names := strings.FieldsFunc(decodeName(given), func(c rune) bool { return c == '/' })
 	for _, name := range names {
 		switch {
 		case name == "." || name == "..":
@@ -100,21 +101,22 @@ func clusterPath(given string) (string, error) {
 		case strings.Contains(name, "\x00"):
 			return refuse("a name cannot contain NUL")
 		case len(name) > dfs.NameMax:
-			return "", nameTooLong.saying("The maximum path component name limit of %q is exceeded: limit=%d length=%d", shown(name), dfs.NameMax, len(name))
+			return "", nameTooLong.errorf("The maximum path component name limit of %q is exceeded: limit=%d length=%d",
+				encodeName(name), dfs.NameMax, len(name))
 		}
 	}
 	path := "/" + strings.Join(names, "/")
 	if len(path) > dfs.PathMax {
-		return "", invalidPath.saying("Invalid path name: it has %d bytes, and the limit is %d", len(path), dfs.PathMax)
+		return "", invalidPath.errorf("Invalid path name: it has %d bytes, and the limit is %d", len(path), dfs.PathMax)
 	}
 	return path, nil
 }
 
-// checkNew refuses a path whose part that is yet to be made has a colon, as HDFS does. One
-// that the client has written by its stand-in passes: it copies what it has listed.
+// checkNew refuses to create a name that contains a colon, as HDFS does. It accepts an escaped
+// colon, which comes from a client that copies a name it has listed.
 func (q *request) checkNew(path, newPart string) error {
 	if strings.Contains(newPart, ":") && strings.Contains(q.r.URL.Path+q.params.Get("destination"), ":") {
-		return invalidPath.saying("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)
+		return invalidPath.errorf("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)
 	}
 	return nil
 }

@@ -7,10 +7,11 @@ import (
 	"dfs/internal/aclspec"
 )
 
-// operation answers a request, or returns an error and has written nothing. ctx is of door.Quick.
+// operation answers a request, or returns an error without having written anything. ctx comes from
+// door.WithMasterTimeout.
 type operation func(ctx context.Context) error
 
-// operation returns that of a method and a name, as in "GET OPEN"; nil if there is none.
+// operation returns the handler for a method and name such as "GET OPEN", or nil if there is none.
 func (q *request) operation(name string) operation {
 	switch name {
 	case "GET OPEN":
@@ -98,21 +99,21 @@ func (q *request) operation(name string) operation {
 	case "PUT REMOVEACL":
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
 	case "POST CONCAT":
-		return q.lacks("way to join files")
+		return q.notSupported("way to join files")
 	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
-		return q.lacks("quotas")
+		return q.notSupported("quotas")
 	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":
-		return q.lacks("storage policies")
+		return q.notSupported("storage policies")
 	case "GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY":
-		return q.lacks("erasure coding")
+		return q.notSupported("erasure coding")
 	case "GET GETSNAPSHOTDIFF", "GET GETSNAPSHOTDIFFLISTING", "GET GETSNAPSHOTLIST", "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT",
 		"PUT CREATESNAPSHOT", "PUT RENAMESNAPSHOT", "DELETE DELETESNAPSHOT":
-		return q.lacks("snapshots")
+		return q.notSupported("snapshots")
 	}
 	return nil
 }
 
-// features returns the kinds of headers that an operation obeys. APPEND takes no digest, because
+// features returns the kinds of headers that an operation supports. APPEND takes no digest, because
 // readers see its bytes before the body is complete.
 func features(op string) door.Features {
 	switch op {
@@ -126,13 +127,14 @@ func features(op string) door.Features {
 	return 0
 }
 
-// always makes an operation that lists what dfs has none of, for clients that ask in passing.
+// always returns an operation with a fixed answer. It gives empty lists to clients that routinely
+// ask about features that dfs lacks.
 func (q *request) always(answer object) operation {
 	return func(context.Context) error { return q.reply(answer) }
 }
 
-func (q *request) lacks(what string) operation {
+func (q *request) notSupported(what string) operation {
 	return func(context.Context) error {
-		return unsupported.saying("op=%s is not supported: dfs has no %s", q.op, what)
+		return unsupported.errorf("op=%s is not supported: dfs has no %s", q.op, what)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/namespace"
 )
 
-// fileStatus is FileStatus of the protocol.
+// fileStatus is the protocol's FileStatus.
 type fileStatus struct {
 	AccessTime       int64  `json:"accessTime"`
 	ACLBit           bool   `json:"aclBit,omitempty"`
@@ -31,46 +31,46 @@ type fileStatus struct {
 	Type             string `json:"type"`
 }
 
-// statusOf describes an inode under a name. A device, pipe or socket is an empty file.
+// statusOf describes an inode under a name. A device, pipe or socket appears as an empty file.
 func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
 		FileID: uint64(a.Inode), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
-		PathSuffix: q.listed(name), Permission: octal(a.Mode), Type: "FILE",
+		PathSuffix: q.listedName(name), Permission: octal(a.Mode), Type: "FILE",
 	}
 	switch a.Mode.Type() {
 	case fs.ModeDir:
-		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's word for "not known"
+		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's value for "unknown"
 	case fs.ModeSymlink:
-		s.Type, s.Symlink = "SYMLINK", q.listed(a.Target)
+		s.Type, s.Symlink = "SYMLINK", q.listedName(a.Target)
 	case 0:
 		s.Length, s.BlockSize, s.Replication = a.Size, a.ChunkSize, a.Replication
 	}
 	return s
 }
 
-// octal returns the bits of a mode that HDFS knows: it has neither setuid nor setgid.
+// octal formats the mode bits that HDFS knows, which exclude setuid and setgid.
 func octal(m fs.FileMode) string { return strconv.FormatUint(uint64(client.StatMode(m)&0o1777), 8) }
 
-// stat describes what the request's path leads to.
+// stat returns the attributes of the request's path, following symbolic links.
 func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Stat(ctx, q.path)
 	if err != nil {
-		return nil, q.found(err)
+		return nil, q.notFoundError(err)
 	}
 	return &info.Attr, nil
 }
 
-// peek is stat for operations that need no length, and so no chunkserver.
+// peek is like stat, for operations that need no exact length and thus no chunkserver.
 func (q *request) peek(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Peek(ctx, q.path, false)
 	if err != nil {
-		return nil, q.found(err)
+		return nil, q.notFoundError(err)
 	}
 	return &info.Attr, nil
 }
 
-// peekFile is peek for operations on the bytes of a file.
+// peekFile is like peek, but requires a regular file.
 func (q *request) peekFile(ctx context.Context) (*client.Attr, error) {
 	a, err := q.peek(ctx)
 	if err == nil && !a.Mode.IsRegular() {
@@ -79,8 +79,8 @@ func (q *request) peekFile(ctx context.Context) (*client.Attr, error) {
 	return a, err
 }
 
-// exact returns the attributes of an entry of a listing with the true length. The protocol cannot
-// say "at least", and clients read no further than a listing says.
+// exact returns the attributes of a directory entry with its exact length. The protocol cannot
+// express a lower bound, and clients read no further than the listed length.
 func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo) (*client.Attr, error) {
 	if !entry.Attr.SizeIsBound {
 		return &entry.Attr, nil
@@ -91,7 +91,7 @@ func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo
 	case absent(err): // removed meanwhile
 		return &entry.Attr, nil
 	}
-	return nil, retriable.saying("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
+	return nil, retriable.errorf("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
 }
 
 func (q *request) fileStatus(ctx context.Context) error {
@@ -105,7 +105,7 @@ func (q *request) fileStatus(ctx context.Context) error {
 func (q *request) linkStatus(ctx context.Context) error {
 	info, err := q.FS.Lstat(ctx, q.path)
 	if err != nil {
-		return q.found(err)
+		return q.notFoundError(err)
 	}
 	return q.reply(object{"FileStatus": q.statusOf("", &info.Attr)})
 }
@@ -114,11 +114,11 @@ func (q *request) linkTarget(ctx context.Context) error {
 	info, err := q.FS.Peek(ctx, q.path, true)
 	switch {
 	case err != nil:
-		return q.found(err)
+		return q.notFoundError(err)
 	case info.Type() != fs.ModeSymlink:
-		return refused.saying("Path %s is not a symbolic link", q.path)
+		return refused.errorf("Path %s is not a symbolic link", q.path)
 	}
-	return q.reply(object{"Path": q.listed(info.Attr.Target)})
+	return q.reply(object{"Path": q.listedName(info.Attr.Target)})
 }
 
 func (q *request) checkAccess(ctx context.Context) error {
@@ -132,8 +132,8 @@ func (q *request) checkAccess(ctx context.Context) error {
 			want |= 4 >> i
 		}
 	}
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	a, err := q.peek(ctx)
 	switch {
@@ -145,18 +145,19 @@ func (q *request) checkAccess(ctx context.Context) error {
 	return q.done(q.may(a, want))
 }
 
-// aboveKey reports whether the path is a directory above that of the key, which passes it and no
-// more.
+// aboveKey reports whether the path is an ancestor of the key's directory. The key may only
+// traverse such a directory.
 func (q *request) aboveKey() bool {
 	return q.confined() && strings.HasPrefix(q.Path, strings.TrimSuffix(q.path, "/")+"/")
 }
 
-// cannotChange reports whether something forbids changes whatever the user's rights are.
+// cannotChange reports whether changes are forbidden regardless of the user's permissions.
 func (q *request) cannotChange(a *client.Attr) bool {
 	return q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0
 }
 
-// may returns ErrPermission unless the user has some permissions, by the master's own rule.
+// may returns ErrPermission unless the user has the wanted access. It applies the same check as the
+// master.
 func (q *request) may(a *client.Attr, want namespace.Access) error {
 	who := q.FS.CountsAs(q.User)
 	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
@@ -166,13 +167,14 @@ func (q *request) may(a *client.Attr, want namespace.Access) error {
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)
 }
 
-// home is the user's directory as HDFS names it, or that of a key which does not reach there.
+// home returns the user's home directory by the HDFS convention, or the key's directory if the home
+// lies outside it.
 func (q *request) home() string {
 	home := "/user/" + q.userName()
 	if q.confined() && !strings.HasPrefix(home, q.Path+"/") {
 		home = q.Path
 	}
-	return shown(home)
+	return encodeName(home)
 }
 
 func (q *request) homeDirectory(context.Context) error { return q.reply(object{"Path": q.home()}) }
@@ -189,7 +191,8 @@ func (q *request) space(ctx context.Context) error {
 	return q.reply(object{"FsStatus": object{"capacity": s.Capacity, "used": s.Used, "remaining": s.Free}})
 }
 
-// serverDefaults has the layout of dfs, and for the rest what makes a client behave as with HDFS.
+// serverDefaults reports the default replication and chunk size of dfs. The other values make a
+// client behave as it does with HDFS.
 func (q *request) serverDefaults(context.Context) error {
 	const crc32c, hot = 2, 7
 	return q.reply(object{"FsServerDefaults": object{

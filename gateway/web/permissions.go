@@ -8,19 +8,19 @@ import (
 	"dfs/client"
 )
 
-// rights says in words who may do what with a file or directory.
-type rights struct {
+// permissions describes the permissions of a file or directory in words.
+type permissions struct {
 	Grants    []grant
-	Inherited []grant // by what is made in a directory
+	Inherited []grant // by new entries of a directory
 	Notes     []string
 }
 
 // grant is an entry of an ACL.
 type grant struct{ Who, May string }
 
-func (q *request) rights(a *client.Attr) rights {
+func (q *request) permissions(a *client.Attr) permissions {
 	names, verbs := q.d.cfg.Names, [3]string{"read", "write", "run"}
-	r := rights{Inherited: q.grants(a.DefaultACL.Entries(), "its owner", "its group", [3]string{"read", "write", "run or enter"})}
+	r := permissions{Inherited: q.grants(a.DefaultACL.Entries(), "its owner", "its group", [3]string{"read", "write", "run or enter"})}
 	if a.Mode.IsDir() {
 		verbs = [3]string{"list", "change", "enter"}
 	}
@@ -37,7 +37,7 @@ func (q *request) rights(a *client.Attr) rights {
 	return r
 }
 
-// grants says what the entries of an ACL come to, after its mask.
+// grants returns the effective permissions of an ACL's entries, after its mask.
 func (q *request) grants(entries []client.ACLEntry, owner, group string, verbs [3]string) (all []grant) {
 	mask := client.ACLPerm(7)
 	if i := slices.IndexFunc(entries, func(e client.ACLEntry) bool { return e.Tag == client.ACLMask }); i >= 0 {

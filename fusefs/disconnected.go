@@ -1,0 +1,173 @@
+package fusefs
+
+import (
+	"context"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+)
+
+// Some programs query a mount point without needing the cluster: umount(8) begins with stat(2), and
+// df(1) calls statfs(2) on every mount. While no master answers, the mount serves these from memory
+// so that they do not hang. All other requests wait for a master, or for the first connection to
+// the cluster.
+
+// lastKnown holds the root's attributes and the cluster's capacity as last sent to the kernel.
+type lastKnown struct {
+	root   atomic.Pointer[Attr]
+	totals atomic.Pointer[Totals]
+}
+
+// setPlaceholders sets the values for a mount that has not reached its cluster: no capacity, and a
+// root that is open to all users, because the master will check permissions. On an idmapped mount
+// the master does not, so the root is closed.
+func (s *lastKnown) setPlaceholders(mapped bool) {
+	now, mode := time.Now().UnixNano(), uint32(0o777)
+	if mapped {
+		mode = 0o700
+	}
+	s.root.Store(&Attr{Inode: 1, Mode: syscall.S_IFDIR | mode, Nlink: 2, AtimeNS: now, MtimeNS: now, CtimeNS: now})
+	s.totals.Store(&Totals{})
+}
+
+// refreshLastKnown fetches both values, in case the masters become unavailable before the first
+// query.
+func (s *Server) refreshLastKnown(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	if a, err := s.backend.GetAttr(ctx, s.root); err == nil {
+		s.lastKnown.root.Store(&a)
+	}
+	if t, err := s.backend.StatFS(ctx); err == nil {
+		s.lastKnown.totals.Store(&t)
+	}
+}
+
+const refreshTimeout = time.Second
+
+// awayPoll is how often orLastKnown checks whether the masters are unavailable. It always waits at
+// least this long for a fresh value.
+const awayPoll = 100 * time.Millisecond
+
+// orLastKnown returns the result of ask, or the last known value if no master answers.
+func orLastKnown[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
+	type answer struct {
+		v   T
+		err error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	got := make(chan answer, 1)
+	s.wg.Go(func() {
+		v, err := ask(ctx)
+		got <- answer{v, err}
+	})
+	tick := time.NewTicker(awayPoll)
+	defer tick.Stop()
+	for {
+		select {
+		case a := <-got:
+			return a.v, a.err
+		case <-tick.C:
+			if s.backend.Away() {
+				return *last.Load(), nil
+			}
+		}
+	}
+}
+
+// refusal is the error that programs get while the cluster rejects the mount.
+type refusal struct {
+	given chan struct{} // closed once why is set
+	why   error
+}
+
+// refuse fails the requests that wait for the cluster, and later ones, with an error. If why is
+// nil, later requests wait again. It must not be called concurrently.
+func (s *Server) refuse(why error) {
+	r := s.refusal.Load()
+	select {
+	case <-r.given:
+		r = &refusal{given: make(chan struct{})}
+		defer s.refusal.Store(r)
+	default:
+	}
+	if why != nil {
+		r.why = why
+		close(r.given)
+	}
+}
+
+func (s *Server) hasBegun() bool {
+	select {
+	case <-s.begun:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitBegin returns true once the mount has a backend. If it returns false, it has answered the
+// request.
+func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
+	if s.hasBegun() { // even if ctx has ended: a killed process's FLUSH releases its locks
+		return true
+	}
+	if s.answerDisconnected(r) {
+		return false
+	}
+	refusal := s.refusal.Load()
+	select {
+	case <-s.begun:
+		return true
+	case <-refusal.given:
+		r.RespondError(errno(refusal.why))
+		return false
+	case <-ctx.Done():
+	case <-s.attrs.done:
+	}
+	r.RespondError(interrupted)
+	return false
+}
+
+// answerDisconnected answers a request about the root without a backend, and reports whether it
+// could.
+func (s *Server) answerDisconnected(r fuse.Request) bool {
+	if r.Hdr().Node != fuse.RootID {
+		return false
+	}
+	switch r := r.(type) {
+	case *fuse.UnrecognizedRequest: // as with a backend
+		r.RespondError(notImplemented)
+	case *fuse.OpenRequest: // df(1) opens a mount point before it calls statfs
+		s.openDir(r)
+	case *fuse.ReleaseRequest:
+		_ = s.release(context.Background(), r) // cannot fail for a directory
+	case *fuse.GetattrRequest:
+		a := *s.lastKnown.root.Load()
+		s.sendStat(r, &a, 0)
+	case *fuse.StatfsRequest:
+		respondStatfs(r, s.lastKnown.totals.Load())
+	case *fuse.GetxattrRequest:
+		if r.Name == flushName { // there is nothing to flush
+			return s.sendXattr(&r.Header, r.Size, nil) == nil
+		}
+		if s.acl && namespace.IsACLName(r.Name) {
+			r.RespondError(errno(dfserr.ErrNoAttr))
+			return true
+		}
+		ok, err := s.statusXattr(r)
+		if err != nil {
+			r.RespondError(errno(err))
+		}
+		return ok
+	default:
+		return false
+	}
+	return true
+}
