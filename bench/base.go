@@ -227,12 +227,12 @@ func (e *env) callRate(ctx context.Context, n int, call func(ctx context.Context
 	}
 	wg.Wait()
 	took := time.Since(began)
-	e.noteCalls(cpu, int(total.Load()))
+	e.recordCallCPU(cpu, int(total.Load()))
 	return float64(total.Load()) / took.Seconds(), first
 }
 
-// noteCalls notes the CPU use per call of n calls that began when cpuSeconds was before.
-func (e *env) noteCalls(before float64, n int) {
+// recordCallCPU notes the CPU use per call of n calls that began when cpuSeconds was before.
+func (e *env) recordCallCPU(before float64, n int) {
 	if n > 0 {
 		e.cpuPerCall = append(e.cpuPerCall, (e.cpuSeconds()-before)/float64(n)*1e6)
 	}

@@ -93,9 +93,9 @@ func main() {
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files), "-changes", strconv.Itoa(*changes), "-window", window.String()})
 		case *serve != "":
-			return e.during(ctx, func() error { return serveRow(ctx, e, chosen[0], os.Stdin, os.Stdout) })
+			return e.withCluster(ctx, func() error { return serveRow(ctx, e, chosen[0], os.Stdin, os.Stdout) })
 		}
-		return e.during(ctx, func() error { return run(ctx, e, chosen, *jsonOut, *rounds) })
+		return e.withCluster(ctx, func() error { return run(ctx, e, chosen, *jsonOut, *rounds) })
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -141,19 +141,19 @@ func profiled(path string, f func() error) error {
 	return errors.Join(err, out.Close())
 }
 
-// workIn makes the directory in which others are made and removed. An ext4 without a journal looks
+// makeWorkDir makes the directory in which others are made and removed. An ext4 without a journal looks
 // at each inode of a part of the disk that was deleted in the last minutes when it makes a file
 // there. With this attribute, which other file systems may not know, each directory in here gets a
 // part of its own, so that no cluster pays for those before it.
-func workIn(dir string) error {
+func makeWorkDir(dir string) error {
 	err := os.MkdirAll(dir, 0o755)
 	_ = exec.Command("chattr", "+T", dir).Run()
 	return err
 }
 
-// during runs f while a cluster is there, in a directory that goes with it.
-func (e *env) during(ctx context.Context, f func() error) (err error) {
-	if err := workIn(e.dir); err != nil {
+// withCluster runs f while a cluster is there, in a directory that goes with it.
+func (e *env) withCluster(ctx context.Context, f func() error) (err error) {
+	if err := makeWorkDir(e.dir); err != nil {
 		return err
 	}
 	if e.dir, err = os.MkdirTemp(e.dir, "_bench-"); err != nil {

@@ -70,7 +70,7 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	if err != nil {
 		return err
 	}
-	if err := workIn(e.dir); err != nil {
+	if err := makeWorkDir(e.dir); err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp(e.dir, "_base-")
@@ -124,7 +124,7 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 // bench is built without its newer rows, or else the commit has its own.
 func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	do := func(name string, args ...string) error {
-		cmd := gentle(exec.CommandContext(ctx, name, args...))
+		cmd := interruptOnCancel(exec.CommandContext(ctx, name, args...))
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s %s: %w: %s", name, args[0], err, bytes.TrimSpace(out))
@@ -176,8 +176,8 @@ func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	return s, do("go", "build", "-o", s.bench, "./bench")
 }
 
-// gentle has a command end as Ctrl-C ends it: it removes what it has made.
-func gentle(cmd *exec.Cmd) *exec.Cmd {
+// interruptOnCancel has a command end as Ctrl-C ends it: it removes what it has made.
+func interruptOnCancel(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 	cmd.WaitDelay = time.Minute
 	return cmd
@@ -191,7 +191,7 @@ type measurer struct {
 }
 
 func startMeasurer(ctx context.Context, s side, r row, flags []string) (*measurer, error) {
-	m := &measurer{cmd: gentle(exec.CommandContext(ctx, s.bench, append([]string{"-serve", r.name, "-dfs", s.dfs}, flags...)...))}
+	m := &measurer{cmd: interruptOnCancel(exec.CommandContext(ctx, s.bench, append([]string{"-serve", r.name, "-dfs", s.dfs}, flags...)...))}
 	m.cmd.Stderr = os.Stderr
 	in, err := m.cmd.StdinPipe()
 	if err != nil {
@@ -227,18 +227,18 @@ func (m *measurer) stop() error { return errors.Join(m.in.Close(), m.cmd.Wait())
 // measureBoth measures a row in turn, each build rounds times.
 func measureBoth(ctx context.Context, sides [2]side, r row, rounds int, flags []string) (runs [2][]sample, err error) {
 	if r.rounds != 1 {
-		err = measureTurns(ctx, sides, r, flags, 0, 2*cmp.Or(r.rounds, rounds), &runs)
+		err = measureAlternating(ctx, sides, r, flags, 0, 2*cmp.Or(r.rounds, rounds), &runs)
 		return runs, err
 	}
 	// One run does not tell how much two differ, and a process makes a shared run only once.
 	for first := 0; first < 4 && err == nil; first += 2 {
-		err = measureTurns(ctx, sides, r, flags, first, first+2, &runs)
+		err = measureAlternating(ctx, sides, r, flags, first, first+2, &runs)
 	}
 	return runs, err
 }
 
-// measureTurns adds the runs from first to before end, with one process for each build.
-func measureTurns(ctx context.Context, sides [2]side, r row, flags []string, first, end int, runs *[2][]sample) (err error) {
+// measureAlternating adds the runs from first to before end, with one process for each build.
+func measureAlternating(ctx context.Context, sides [2]side, r row, flags []string, first, end int, runs *[2][]sample) (err error) {
 	var both [2]*measurer
 	for i, s := range sides {
 		if both[i], err = startMeasurer(ctx, s, r, flags); err != nil {
@@ -247,7 +247,7 @@ func measureTurns(ctx context.Context, sides [2]side, r row, flags []string, fir
 	}
 	defer func() { err = errors.Join(err, stopAll(both[:])) }()
 	for n := first; n < end; n++ {
-		i := turn(n)
+		i := sideOfRun(n)
 		one, err := both[i].once()
 		if err != nil {
 			return fmt.Errorf("%s: %w", [2]string{"base", "new"}[i], err)
@@ -265,14 +265,14 @@ func stopAll(all []*measurer) error {
 	return errors.Join(errs...)
 }
 
-// turn says whose the n-th run is: base new new base, base new new base …
-func turn(n int) int { return (n + 1) / 2 % 2 }
+// sideOfRun says whose the n-th run is: base new new base, base new new base …
+func sideOfRun(n int) int { return (n + 1) / 2 % 2 }
 
-// figures are the medians of two builds, and how much two runs of one of them differ at most, as a
+// medianPair are the medians of two builds, and how much two runs of one of them differ at most, as a
 // share of its median.
-type figures struct{ base, now, spread float64 }
+type medianPair struct{ base, now, spread float64 }
 
-func figuresOf(runs [2][]sample, of func(sample) float64) figures {
+func mediansOf(runs [2][]sample, of func(sample) float64) medianPair {
 	var medians [2]float64
 	spread := 0.0
 	for i, all := range runs {
@@ -283,24 +283,24 @@ func figuresOf(runs [2][]sample, of func(sample) float64) figures {
 		medians[i] = median(values)
 		spread = max(spread, (slices.Max(values)-slices.Min(values))/medians[i])
 	}
-	return figures{medians[0], medians[1], spread}
+	return medianPair{medians[0], medians[1], spread}
 }
 
-func (f figures) columns() string {
+func (f medianPair) columns() string {
 	if !f.known() {
 		return "–\t–"
 	}
 	return fmt.Sprintf("%.2f\t±%.0f %%", f.now/f.base, 100*f.spread)
 }
 
-func (f figures) known() bool { return f.base > 0 && f.now > 0 }
+func (f medianPair) known() bool { return f.base > 0 && f.now > 0 }
 
 // tolerance is what two builds may differ by without a verdict.
 const tolerance = 0.05
 
 // better returns 1 if the new median is better by more than tolerance and by more than two runs of
 // one build differ, -1 if it is worse by as much, else 0.
-func (f figures) better(lower bool) int {
+func (f medianPair) better(lower bool) int {
 	change := f.now/f.base - 1
 	if math.Abs(change) <= max(tolerance, f.spread) {
 		return 0
@@ -313,7 +313,7 @@ func (f figures) better(lower bool) int {
 
 // comparison is what two builds' runs of a row say.
 type comparison struct {
-	time, cpu figures
+	time, cpu medianPair
 	verdict   int  // -1: slower, 1: faster
 	byCPU     bool // time was too noisy
 	unclear   bool // so was processor time
@@ -323,7 +323,7 @@ type comparison struct {
 // say no more than that the builds differ by more than that; else processor time decides.
 func judge(r row, base, now []sample) comparison {
 	runs := [2][]sample{base, now}
-	c := comparison{time: figuresOf(runs, func(one sample) float64 { return one.Value }), cpu: figuresOf(runs, func(one sample) float64 { return one.CPU })}
+	c := comparison{time: mediansOf(runs, func(one sample) float64 { return one.Value }), cpu: mediansOf(runs, func(one sample) float64 { return one.CPU })}
 	c.verdict = c.time.better(r.lower)
 	if c.verdict != 0 || c.time.spread <= tolerance {
 		return c

@@ -44,7 +44,7 @@ func TestJudge(t *testing.T) {
 func TestTurns(t *testing.T) {
 	var order [8]int
 	for n := range order {
-		order[n] = turn(n)
+		order[n] = sideOfRun(n)
 	}
 	if want := [8]int{0, 1, 1, 0, 0, 1, 1, 0}; order != want {
 		t.Errorf("runs are in the order %v, want %v", order, want)

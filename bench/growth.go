@@ -23,12 +23,12 @@ import (
 func growthRows() []row {
 	s := shared[growth]{run: measureGrowth}
 	return []row{
-		{name: "master's disk, 100 files changed again and again", unit: "MiB", target: 128, lower: true, run: s.figure(func(g *growth) float64 { return g.changed - 3*g.fresh }), rounds: 1},
+		{name: "master's disk, 100 files changed again and again", unit: "MiB", target: 128, lower: true, run: s.metric(func(g *growth) float64 { return g.changed - 3*g.fresh }), rounds: 1},
 		{
 			name: "list these 100 files", unit: "ms", target: 2, lower: true, rounds: 1,
-			run: s.figure(func(g *growth) float64 { return g.list }), base: s.figure(func(g *growth) float64 { return g.freshList }),
+			run: s.metric(func(g *growth) float64 { return g.list }), base: s.metric(func(g *growth) float64 { return g.freshList }),
 		},
-		{name: "master's disk, all of them deleted", unit: "MiB", target: 128, lower: true, run: s.figure(func(g *growth) float64 { return g.deleted }), rounds: 1},
+		{name: "master's disk, all of them deleted", unit: "MiB", target: 128, lower: true, run: s.metric(func(g *growth) float64 { return g.deleted }), rounds: 1},
 	}
 }
 
@@ -43,12 +43,12 @@ type growth struct {
 
 const grownFiles = 100
 
-// settles is how long a cluster is left alone before what it does at rest is measured.
-const settles = 10 * time.Second
+// idleDelay is how long a cluster is left alone before what it does at rest is measured.
+const idleDelay = 10 * time.Second
 
 func measureGrowth(ctx context.Context, e *env) (*growth, error) {
 	g := new(growth)
-	return g, e.onItsOwn(ctx, "fresh", 1, func(fresh *testcluster.Processes, c *client.Client) error {
+	return g, e.withNewCluster(ctx, "fresh", 1, func(fresh *testcluster.Processes, c *client.Client) error {
 		err := makeGrown(ctx, c)
 		if err == nil {
 			g.fresh, err = masterDisk(fresh)
@@ -56,7 +56,7 @@ func measureGrowth(ctx context.Context, e *env) (*growth, error) {
 		if err != nil {
 			return err
 		}
-		return e.onItsOwn(ctx, "grown", 1, func(old *testcluster.Processes, c *client.Client) error { return g.grow(ctx, e.changes, fresh, old, c) })
+		return e.withNewCluster(ctx, "grown", 1, func(old *testcluster.Processes, c *client.Client) error { return g.grow(ctx, e.changes, fresh, old, c) })
 	})
 }
 
@@ -90,8 +90,8 @@ func (g *growth) grow(ctx context.Context, changes int, fresh, old *testcluster.
 	return err
 }
 
-// onItsOwn runs f with a cluster of so many chunkservers that goes afterwards.
-func (e *env) onItsOwn(ctx context.Context, name string, servers int, f func(*testcluster.Processes, *client.Client) error) (err error) {
+// withNewCluster runs f with a cluster of so many chunkservers that goes afterwards.
+func (e *env) withNewCluster(ctx context.Context, name string, servers int, f func(*testcluster.Processes, *client.Client) error) (err error) {
 	dir := filepath.Join(e.dir, name)
 	c, err := testcluster.StartProcesses(ctx, e.bin, dir, servers)
 	if err != nil {
@@ -180,7 +180,7 @@ func diskMiB(dirs ...string) (float64, error) {
 // once both have settled: the medians of calls in turns, in ms.
 func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, value float64, err error) {
 	select {
-	case <-time.After(settles):
+	case <-time.After(idleDelay):
 	case <-ctx.Done():
 		return 0, 0, ctx.Err()
 	}

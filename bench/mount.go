@@ -298,7 +298,7 @@ func eachFile(n int, cold bool, do func(name string) error) work {
 		cpu, began := e.cpuSeconds(), time.Now()
 		err := all(do)
 		took := time.Since(began)
-		e.noteCalls(cpu, mountFiles)
+		e.recordCallCPU(cpu, mountFiles)
 		return mountFiles / took.Seconds(), err
 	}
 }
@@ -349,7 +349,7 @@ func listingCold(ctx context.Context, e *env, dir string) (float64, error) {
 	}
 	names, err := d.Readdirnames(-1)
 	took := time.Since(began)
-	e.noteCalls(cpu, entries)
+	e.recordCallCPU(cpu, entries)
 	if err == nil && len(names) != entries {
 		err = fmt.Errorf("%d names, want %d", len(names), entries)
 	}

@@ -38,7 +38,7 @@ func rows() []row {
 		{name: "cold start, 20,000 files, until the first read", unit: "s", target: 2, lower: true, run: coldStart, rounds: 3},
 		{name: "chunkserver heap allocated per GiB streamed", unit: "MiB", target: 32, lower: true, run: heapPerGiB, rounds: 1},
 		{name: "master memory, 1 M files of one chunk", unit: "MiB", target: 600, lower: true, run: masterMemory, rounds: 1},
-	}, encryptedRows(), growthRows(), smallFileRows(), removalRows(), togetherRows(), webhdfsRows(), mountRows())
+	}, encryptedRows(), growthRows(), smallFileRows(), removalRows(), coordinationRows(), webhdfsRows(), mountRows())
 }
 
 const streamPath = "/bench-stream"
@@ -310,7 +310,7 @@ func removeMany(ctx context.Context, e *env) (float64, error) {
 		return nil
 	})
 	took := time.Since(began)
-	e.noteCalls(cpu, callers*each)
+	e.recordCallCPU(cpu, callers*each)
 	return callers * each / took.Seconds(), errors.Join(err, e.clear(ctx, base))
 }
 
@@ -405,6 +405,6 @@ func listMany(ctx context.Context, e *env) (float64, error) {
 		}
 	}
 	took := time.Since(began)
-	e.noteCalls(cpu, times*n)
+	e.recordCallCPU(cpu, times*n)
 	return float64(times*n) / took.Seconds(), nil
 }

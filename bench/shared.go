@@ -8,8 +8,8 @@ type shared[T any] struct {
 	done *T
 }
 
-// figure returns what a row runs: the first to need the shared run makes it.
-func (s *shared[T]) figure(of func(*T) float64) func(context.Context, *env) (float64, error) {
+// metric returns what a row runs: the first to need the shared run makes it.
+func (s *shared[T]) metric(of func(*T) float64) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if s.done == nil {
 			done, err := s.run(ctx, e)

@@ -21,25 +21,25 @@ const (
 )
 
 func smallFileRows() []row {
-	s := shared[smallFileRoom]{run: measureSmallFiles}
+	s := shared[smallFileUsage]{run: measureSmallFiles}
 	return []row{
-		{name: "disks for 100,000 files of 10 KiB", unit: "× replicas", target: 1.05, lower: true, run: s.figure(func(r *smallFileRoom) float64 { return r.all }), rounds: 1},
-		{name: "the same, every second one deleted", unit: "× replicas", target: 2.3, lower: true, run: s.figure(func(r *smallFileRoom) float64 { return r.half }), rounds: 1},
+		{name: "disks for 100,000 files of 10 KiB", unit: "× replicas", target: 1.05, lower: true, run: s.metric(func(r *smallFileUsage) float64 { return r.all }), rounds: 1},
+		{name: "the same, every second one deleted", unit: "× replicas", target: 2.3, lower: true, run: s.metric(func(r *smallFileUsage) float64 { return r.half }), rounds: 1},
 	}
 }
 
-// smallFileRoom is what the disks hold, as a multiple of the bytes of three replicas.
-type smallFileRoom struct{ all, half float64 }
+// smallFileUsage is what the disks hold, as a multiple of the bytes of three replicas.
+type smallFileUsage struct{ all, half float64 }
 
-func measureSmallFiles(ctx context.Context, e *env) (*smallFileRoom, error) {
+func measureSmallFiles(ctx context.Context, e *env) (*smallFileUsage, error) {
 	for _, name := range []string{"DFS_CHUNKSERVER_PACK_AFTER", "DFS_MASTER_GARBAGE_GRACE"} {
 		if err := os.Setenv(name, "1s"); err != nil {
 			return nil, err
 		}
 		defer os.Unsetenv(name)
 	}
-	r := new(smallFileRoom)
-	return r, e.onItsOwn(ctx, "small", replicas, func(cluster *testcluster.Processes, c *client.Client) (err error) {
+	r := new(smallFileUsage)
+	return r, e.withNewCluster(ctx, "small", replicas, func(cluster *testcluster.Processes, c *client.Client) (err error) {
 		name := func(caller, i int) string { return fmt.Sprintf("/%d/%d", caller, i) }
 		err = forAll(callers, func(caller int) error {
 			err := c.Mkdir(ctx, fmt.Sprintf("/%d", caller), 0o755)
@@ -49,7 +49,7 @@ func measureSmallFiles(ctx context.Context, e *env) (*smallFileRoom, error) {
 			return err
 		})
 		if err == nil {
-			r.all, err = settledDisk(ctx, cluster, smallFileCount)
+			r.all, err = stableDiskUsage(ctx, cluster, smallFileCount)
 		}
 		if err != nil {
 			return err
@@ -63,18 +63,18 @@ func measureSmallFiles(ctx context.Context, e *env) (*smallFileRoom, error) {
 			return nil
 		})
 		if err == nil {
-			r.half, err = settledDisk(ctx, cluster, smallFileCount/2)
+			r.half, err = stableDiskUsage(ctx, cluster, smallFileCount/2)
 		}
 		return err
 	})
 }
 
-// settledDisk waits until the chunkservers' disks have stayed as they are for a while, and returns
+// stableDiskUsage waits until the chunkservers' disks have stayed as they are for a while, and returns
 // how many times the bytes of n files' replicas they hold.
-func settledDisk(ctx context.Context, c *testcluster.Processes, n int) (float64, error) {
+func stableDiskUsage(ctx context.Context, c *testcluster.Processes, n int) (float64, error) {
 	for before := -1.0; ; {
 		select {
-		case <-time.After(settles):
+		case <-time.After(idleDelay):
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		}

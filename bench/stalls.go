@@ -24,7 +24,7 @@ func stalls(ctx context.Context, e *env, match string, trials int) error {
 	if !chunkservers && !masters {
 		return fmt.Errorf("-rows %q: stalls are measured for chunkserver and master", match)
 	}
-	return e.during(ctx, func() error {
+	return e.withCluster(ctx, func() error {
 		if chunkservers {
 			rows, err := testcluster.MeasureStalls(ctx, e.cluster, testcluster.StallOptions{Trials: trials})
 			if err := errors.Join(err, testcluster.PrintStalls(os.Stdout, rows)); err != nil || !masters {

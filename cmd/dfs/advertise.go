@@ -8,31 +8,31 @@ import (
 	"strings"
 )
 
-// advertised returns the host:port that others are to dial, "" for the address listened on. Unless
+// advertisedAddr returns the host:port that others are to dial, "" for the address listened on. Unless
 // one is configured, it is this machine's address on the route to the first master that has one.
-func advertised(said, listen string, masters ...string) (string, error) {
+func advertisedAddr(specified, listen string, masters ...string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
 		return "", fmt.Errorf("listen address %q: want host:port", listen)
 	}
-	if said != "" {
-		if h, p, err := net.SplitHostPort(said); err == nil {
+	if specified != "" {
+		if h, p, err := net.SplitHostPort(specified); err == nil {
 			host, port = h, p
 		} else {
-			host = strings.Trim(said, "[]")
+			host = strings.Trim(specified, "[]")
 		}
 	}
 	ip := net.ParseIP(host)
 	switch {
 	case host != "" && (ip == nil || !ip.IsUnspecified()):
-		if said == "" {
+		if specified == "" {
 			return "", nil
 		}
-	case said != "":
-		return "", fmt.Errorf("advertise is %q: want the address by which others reach this machine", said)
+	case specified != "":
+		return "", fmt.Errorf("advertise is %q: want the address by which others reach this machine", specified)
 	default:
 		for _, master := range masters { // the name of one may be gone
-			if host, err = wayTo(master); err == nil {
+			if host, err = localAddrFor(master); err == nil {
 				break
 			}
 		}
@@ -49,8 +49,8 @@ func advertised(said, listen string, masters ...string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// wayTo returns this machine's address on the way to another. Nothing is sent.
-func wayTo(address string) (string, error) {
+// localAddrFor returns this machine's address on the way to another. Nothing is sent.
+func localAddrFor(address string) (string, error) {
 	conn, err := net.Dial("udp", address)
 	var unknown *net.DNSError
 	if errors.As(err, &unknown) {
@@ -64,9 +64,9 @@ func wayTo(address string) (string, error) {
 	return host, err
 }
 
-// isHere reports whether an advertised host:port is one of this machine's, as far as that is known:
+// isLocalAddr reports whether an advertised host:port is one of this machine's, as far as that is known:
 // a name may be anything.
-func isHere(advertise string) bool {
+func isLocalAddr(advertise string) bool {
 	host, _, err := net.SplitHostPort(advertise)
 	ip := net.ParseIP(host)
 	if err != nil || ip == nil {

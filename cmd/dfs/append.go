@@ -30,7 +30,7 @@ func runAppend(ctx context.Context, sh *shell, args []string) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		sh.fail(about(name, err))
+		sh.fail(withPath(name, err))
 	}
 	return ctx.Err()
 }
@@ -60,11 +60,11 @@ func (sh *shell) appendOne(ctx context.Context, name string, dst operand, create
 		w, err = sh.fs.OpenAppend(ctx, dst.path)
 	}
 	if err != nil {
-		return about(dst.shown, err)
+		return withPath(dst.shown, err)
 	}
-	if _, err = pour(ctx, w, in); err != nil {
+	if _, err = copyFrames(ctx, w, in); err != nil {
 		w.Abandon()
 		return err
 	}
-	return about(dst.shown, w.Close())
+	return withPath(dst.shown, w.Close())
 }

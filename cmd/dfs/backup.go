@@ -46,7 +46,7 @@ func runBackup(ctx context.Context, sh *shell, args []string) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		return about(name, sh.env.unreachable(sh.at, err))
+		return withPath(name, sh.env.unreachable(sh.at, err))
 	}
 	if err := from.Stored(ctx, h.Index); err != nil {
 		sh.env.debugf("telling the master of the backup: %v", err)
@@ -113,7 +113,7 @@ func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
 
 // watchBackup counts what is written to w, and shows it on a terminal until done is called.
 func (sh *shell) watchBackup(w io.Writer, size *int64) (counted io.Writer, done func()) {
-	if !sh.env.terminal {
+	if !sh.env.errIsTerminal {
 		return &countingWriter{w: w, n: size}, func() {}
 	}
 	bars := mpb.New(mpb.WithOutput(sh.env.err), mpb.WithWidth(80))

@@ -8,7 +8,7 @@ import (
 	"dfs/client"
 )
 
-func TestReportTellsOfBackups(t *testing.T) {
+func TestReportShowsBackups(t *testing.T) {
 	r := newRig(t)
 	now := r.now
 	for _, c := range []struct {
@@ -44,7 +44,7 @@ func TestReportTellsOfBackups(t *testing.T) {
 
 // A restored master has put the data that its backup does not know into directories of their own,
 // of which fsck tells.
-func TestFsckTellsOfFoundData(t *testing.T) {
+func TestFsckReportsLostAndFound(t *testing.T) {
 	r := newRig(t)
 	r.ok("mkdir", "/lost+found-20261221T074339Z")
 	r.ok("touchz", "/lost+found-20261221T074339Z/0000000000000001", "/lost+found-20261221T074339Z/0000000000000002")

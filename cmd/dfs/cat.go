@@ -10,8 +10,8 @@ import (
 func runCat(ctx context.Context, sh *shell, args []string) error {
 	var unread []error // told at the end, where what was printed does not hide it
 	err := sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.reading(ctx, o, func(r reader) error {
-			_, err := pour(ctx, sh.out, r)
+		return sh.withReader(ctx, o, func(r reader) error {
+			_, err := copyFrames(ctx, sh.out, r)
 			if errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
 				unread = append(unread, err)
 				return nil

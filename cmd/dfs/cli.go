@@ -31,7 +31,7 @@ var (
 // processEnviron is the real environ of this process.
 func processEnviron() *environ {
 	env := &environ{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, terminal: isTerminal(os.Stderr), screen: isTerminal(os.Stdout), columns: helpWidth,
+		in: os.Stdin, out: os.Stdout, err: os.Stderr, errIsTerminal: isTerminal(os.Stderr), outIsTerminal: isTerminal(os.Stdout), columns: helpWidth,
 		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK,
 	}
 	env.ids = identity{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}
@@ -78,12 +78,12 @@ func run(ctx context.Context, env *environ, args []string) int {
 	case errors.As(err, &exit):
 		return exit.code
 	case errors.As(err, &usage):
-		prose(env.err, "dfs: %s\n", printableLines(sentence(err)))
+		printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
 		return exitNativeUsage
 	case interrupted(ctx):
 		return exitInterrupted
 	}
-	prose(env.err, "dfs: %s\n", printableLines(sentence(err)))
+	printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
 	return exitFailed
 }
 
@@ -206,13 +206,13 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	if c := childNamed(root, "completion"); c != nil {
 		onlySubcommands(env, c)
 	}
-	checkCalls(root)
+	checkArgs(root)
 	return root
 }
 
-// checkCalls makes a wrong number of operands, of c or a command below it, wrong usage, and so an
+// checkArgs makes a wrong number of operands, of c or a command below it, wrong usage, and so an
 // option that is given no text: the shell's variable was empty.
-func checkCalls(c *cobra.Command) {
+func checkArgs(c *cobra.Command) {
 	if check := c.Args; check != nil {
 		c.Args = func(cmd *cobra.Command, args []string) error {
 			if err := emptyOption(cmd); err != nil || check(cmd, args) == nil {
@@ -226,7 +226,7 @@ func checkCalls(c *cobra.Command) {
 		}
 	}
 	for _, sub := range c.Commands() {
-		checkCalls(sub)
+		checkArgs(sub)
 	}
 }
 
@@ -295,7 +295,7 @@ func verbCommand(env *environ, v *verb, group string) *cobra.Command {
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
-			if v.under == "key" { // "new" and "list" alone say little
+			if v.parent == "key" { // "new" and "list" alone say little
 				as = "key " + as
 			}
 			if code := runVerb(cmd.Context(), env, v, as, args); code != exitDone {

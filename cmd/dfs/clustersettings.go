@@ -17,7 +17,7 @@ import (
 
 func settingsVerb() *verb {
 	return &verb{
-		name: "settings", under: "admin", usage: "[set <name>=<value> ... | reset <name> ...]", short: "List the settings of the cluster, or change them while it works",
+		name: "settings", parent: "admin", usage: "[set <name>=<value> ... | reset <name> ...]", short: "List the settings of the cluster, or change them while it works",
 		long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
 The configuration of the master can have these settings, too: what is changed there counts from the next start on, and what is not changed there undoes nothing that was set here.`,
 		max: noLimit, printsJSON: true, run: runSettings,
@@ -33,7 +33,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 		sh.printSettings(all)
 		return nil
 	}
-	values, err := settingsGiven(args[0], args[1:])
+	values, err := parseSettings(args[0], args[1:])
 	if err != nil {
 		return err
 	}
@@ -62,16 +62,16 @@ func (sh *shell) explainMinReplicas(ctx context.Context) error {
 		return err
 	}
 	if r.MinReplicas > dfs.DefaultReplication {
-		sh.note("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
+		sh.notify("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
 	}
 	if text := health.RefusesData(r); text != "" {
-		sh.note("WARNING: %s", text)
+		sh.notify("WARNING: %s", text)
 	}
 	return nil
 }
 
-// settingsGiven reads what is to be set, by name; an empty value means the default.
-func settingsGiven(action string, args []string) (map[string]string, error) {
+// parseSettings reads what is to be set, by name; an empty value means the default.
+func parseSettings(action string, args []string) (map[string]string, error) {
 	if action != "set" && action != "reset" {
 		return nil, usagef("%s: want set or reset", action)
 	}

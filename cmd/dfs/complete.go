@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	completionTime = 2 * time.Second // for which a shell waits at most
+	completionTimeout = 2 * time.Second // for which a shell waits at most
 	completionMax  = 1000            // names that are proposed at most
 )
 
@@ -34,11 +34,11 @@ func (v *verb) completion(ctx context.Context, env *environ, args []string, word
 	if strings.Contains(v.usage, "<localfile>") || first && strings.Contains(v.usage, "<localsrc>") || !first && strings.Contains(v.usage, "<localdst>") {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 	quiet := *env
 	quiet.err = io.Discard
-	sh := &shell{env: &quiet, verb: v, opts: opts, out: bufio.NewWriter(io.Discard), talk: io.Discard}
+	sh := &shell{env: &quiet, verb: v, opts: opts, out: bufio.NewWriter(io.Discard), messages: io.Discard}
 	if sh.at, err = findCluster(&quiet, opts, append(operands, word)); err == nil {
 		err = sh.dial(ctx)
 	}
@@ -46,7 +46,7 @@ func (v *verb) completion(ctx context.Context, env *environ, args []string, word
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	defer sh.fs.Close() //nolint:errcheck // it only asked questions
-	if v.under == "" || strings.Contains(v.usage, "<path>") {
+	if v.parent == "" || strings.Contains(v.usage, "<path>") {
 		return sh.pathsFor(ctx, word)
 	}
 	all, directive := sh.operandsFor(ctx, operands)

@@ -19,17 +19,17 @@ import (
 // defaults, file, environment, flags. What a key may be stands beside it, and holds whoever gives
 // the value.
 
-// layered is a configuration struct with the origin of every value.
-type layered struct {
+// layeredConfig is a configuration struct with the origin of every value.
+type layeredConfig struct {
 	section string            // master, chunkserver or gateway
 	config  any               // pointer to the struct
 	origin  map[string]string // by key: "default", a file, a variable or a flag
 	sizes   map[string]string // by key: a size as it was given, for which there are several spellings
-	written string            // the file, if writeConfig has made it
+	generatedFile string            // the file, if writeConfig has made it
 }
 
-func newLayered(section string, config any) *layered {
-	l := &layered{section: section, config: config, origin: map[string]string{}, sizes: map[string]string{}}
+func newLayeredConfig(section string, config any) *layeredConfig {
+	l := &layeredConfig{section: section, config: config, origin: map[string]string{}, sizes: map[string]string{}}
 	for _, s := range l.settings() {
 		l.origin[s.Name] = "default"
 	}
@@ -37,10 +37,10 @@ func newLayered(section string, config any) *layered {
 }
 
 // settings are the keys in the order of the struct.
-func (l *layered) settings() []conf.Key { return conf.Keys(l.config) }
+func (l *layeredConfig) settings() []conf.Key { return conf.Keys(l.config) }
 
 // set gives a setting a value from text.
-func (l *layered) set(k conf.Key, text, origin string) error {
+func (l *layeredConfig) set(k conf.Key, text, origin string) error {
 	if err := k.Set(text); err != nil {
 		return err
 	}
@@ -53,13 +53,13 @@ func (l *layered) set(k conf.Key, text, origin string) error {
 }
 
 // variable is the environment variable of a key.
-func (l *layered) variable(key string) string {
+func (l *layeredConfig) variable(key string) string {
 	return "DFS_" + strings.ToUpper(l.section) + "_" + strings.ToUpper(key)
 }
 
 // loadEnv reads DFS_<SECTION>_<KEY>. An empty variable is a value like any other: who set it
 // expected something in it.
-func (l *layered) loadEnv(lookup func(string) (string, bool)) error {
+func (l *layeredConfig) loadEnv(lookup func(string) (string, bool)) error {
 	for _, s := range l.settings() {
 		name := l.variable(s.Name)
 		text, ok := lookup(name)
@@ -74,7 +74,7 @@ func (l *layered) loadEnv(lookup func(string) (string, bool)) error {
 }
 
 // addFlags declares a flag for every key, and --config.
-func (l *layered) addFlags(flags *pflag.FlagSet) {
+func (l *layeredConfig) addFlags(flags *pflag.FlagSet) {
 	flags.String("config", "", "TOML file to read ("+l.variable("config")+")")
 	for _, s := range l.settings() {
 		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.variable(s.Name)))
@@ -82,7 +82,7 @@ func (l *layered) addFlags(flags *pflag.FlagSet) {
 }
 
 // load applies file, environment and flags, in this order.
-func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
+func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
 	path, given, from := "", false, l.variable("config")
 	if f := flags.Lookup("config"); f.Changed {
 		path, given, from = f.Value.String(), true, "--config"
@@ -91,7 +91,7 @@ func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	}
 	switch {
 	case given && path == "":
-		return fromWhom(from, fmt.Errorf("%s is empty: want a TOML file", from))
+		return usageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
 	case given:
 		if err := l.loadFile(path); err != nil {
 			return err
@@ -112,8 +112,8 @@ func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	return l.check()
 }
 
-// fromWhom makes an error about what an option says one of usage.
-func fromWhom(origin string, err error) error {
+// usageIfFlag makes an error about what an option says one of usage.
+func usageIfFlag(origin string, err error) error {
 	if strings.HasPrefix(origin, "-") {
 		return &usageError{text: err.Error()}
 	}
@@ -122,7 +122,7 @@ func fromWhom(origin string, err error) error {
 
 // check returns an error for the first value that is not allowed. It names the key, who gave the
 // value, and what is allowed.
-func (l *layered) check() error {
+func (l *layeredConfig) check() error {
 	encrypted := false
 	for _, s := range l.settings() {
 		encrypted = encrypted || s.Name == "tls_dir" && s.Value.String() != ""
@@ -142,7 +142,7 @@ func (l *layered) check() error {
 		if s.Value.Kind() == reflect.Slice {
 			shown = tomlText(s)
 		}
-		return fromWhom(l.origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.origin[s.Name], want))
+		return usageIfFlag(l.origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.origin[s.Name], want))
 	}
 	return nil
 }
@@ -169,12 +169,12 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 	if wrong {
 		return k.Usage(), nil
 	}
-	return unshelled(k), nil
+	return checkTilde(k), nil
 }
 
-// unshelled returns what is wanted instead of a path that only a shell would expand. A directory
+// checkTilde returns what is wanted instead of a path that only a shell would expand. A directory
 // may have such a name, if it is there.
-func unshelled(k conf.Key) string {
+func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
 		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
 			return "a path that begins with /: only shells know what ~ is"

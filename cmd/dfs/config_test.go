@@ -25,10 +25,10 @@ import (
 )
 
 // loadMaster loads a configuration from a file's text, variables and flags.
-func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*masterSettings, *layered, error) {
+func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*masterSettings, *layeredConfig, error) {
 	t.Helper()
 	s := defaultMaster()
-	l := newLayered("master", s)
+	l := newLayeredConfig("master", s)
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	l.addFlags(flags)
 	if file != "" {
@@ -99,7 +99,7 @@ func TestConfigErrors(t *testing.T) {
 
 // TestConfigRanges has a range for whatever is a number, and every default within it.
 func TestConfigRanges(t *testing.T) {
-	for _, l := range []*layered{newLayered("master", defaultMaster()), newLayered("chunkserver", defaultChunkserver())} {
+	for _, l := range []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver())} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.config).Elem()) {
 			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok {
 				t.Errorf("%s of %s has no range", f.Name, l.section)

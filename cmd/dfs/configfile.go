@@ -23,7 +23,7 @@ import (
 
 // loadFile reads a TOML file. What is wrong in it is said with file, line and column. Keys may be
 // written as flags are, with "-" for "_", and values as they are given to flags, in quotes.
-func (l *layered) loadFile(path string) error {
+func (l *layeredConfig) loadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
@@ -32,8 +32,8 @@ func (l *layered) loadFile(path string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if bytes.HasPrefix(text, []byte(writtenHere)) {
-		l.written = path
+	if bytes.HasPrefix(text, []byte(generatedMark)) {
+		l.generatedFile = path
 	}
 	var given map[string]any
 	var wrong *toml.DecodeError
@@ -52,7 +52,7 @@ func (l *layered) loadFile(path string) error {
 	for _, s := range l.settings() {
 		known[s.Name] = s
 	}
-	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(placeOf(text, a), placeOf(text, b)) })
+	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(keyOffset(text, a), keyOffset(text, b)) })
 	done := map[string]bool{}
 	var all []error
 	for _, key := range keys {
@@ -68,14 +68,14 @@ func (l *layered) loadFile(path string) error {
 		}
 		done[name] = true
 		if err != nil {
-			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, placeOf(text, key)), err))
+			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, keyOffset(text, key)), err))
 		}
 	}
 	return errors.Join(all...)
 }
 
 // hint says what was perhaps meant by an unknown key.
-func (l *layered) hint(key string, value any) string {
+func (l *layeredConfig) hint(key string, value any) string {
 	if _, ok := value.(map[string]any); ok {
 		return "; its keys stand alone, in no table"
 	}
@@ -90,7 +90,7 @@ func (l *layered) hint(key string, value any) string {
 }
 
 // setTOML gives a setting the value that a file has for it.
-func (l *layered) setTOML(s conf.Key, value any, path string) error {
+func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 	text := ""
 	switch v := value.(type) {
 	case string:
@@ -164,8 +164,8 @@ func runeAt(text []byte, row, column int) rune {
 	return r
 }
 
-// placeOf returns the offset of a key of the file itself, which stands at the beginning of a line.
-func placeOf(text []byte, key string) int {
+// keyOffset returns the offset of a key of the file itself, which stands at the beginning of a line.
+func keyOffset(text []byte, key string) int {
 	m := regexp.MustCompile(`(?m)^[ \t\[]*["']?(` + regexp.QuoteMeta(key) + `)["' \t]*[=.\]]`).FindSubmatchIndex(text)
 	if m == nil {
 		return len(text)

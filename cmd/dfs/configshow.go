@@ -59,7 +59,7 @@ func configCommand(env *environ) *cobra.Command {
 		sub := &cobra.Command{Use: l.section, Short: "Print the configuration of dfs " + l.section, Args: cobra.NoArgs}
 		l.addFlags(sub.Flags())
 		sub.RunE = func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), l.asInstalled(env, cmd.Flags())); err != nil {
+			if err := l.load(cmd.Flags(), l.installedLookup(env, cmd.Flags())); err != nil {
 				return err
 			}
 			t := table{}
@@ -109,9 +109,9 @@ func daemonsOf(file string) (names []string, err error) {
 	return names, err
 }
 
-// asInstalled returns the environment with the file that the daemon's unit names, if there is one,
+// installedLookup returns the environment with the file that the daemon's unit names, if there is one,
 // and nobody names another.
-func (l *layered) asInstalled(env *environ, flags *pflag.FlagSet) func(string) (string, bool) {
+func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func(string) (string, bool) {
 	variable := l.variable("config")
 	if _, given := env.lookup(variable); given || flags.Changed("config") {
 		return env.lookup

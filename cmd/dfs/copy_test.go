@@ -284,7 +284,7 @@ func TestInterrupt(t *testing.T) {
 						t.Errorf("step %d: %s holds %d of %d bytes", step, path, len(got), len(want))
 					}
 				}
-				if said := strings.Contains(errOut, ": interrupted; stored: "); said != (there > 0) && !strings.Contains(errOut, "perhaps") {
+				if specified := strings.Contains(errOut, ": interrupted; stored: "); specified != (there > 0) && !strings.Contains(errOut, "perhaps") {
 					t.Errorf("step %d: %d files are there\n%s", step, there, errOut)
 				}
 			}

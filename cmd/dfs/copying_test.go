@@ -171,8 +171,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	}
 }
 
-// TestPutGoesOn meets directories and files that it may not read.
-func TestPutGoesOn(t *testing.T) {
+// TestPutContinuesAfterErrors meets directories and files that it may not read.
+func TestPutContinuesAfterErrors(t *testing.T) {
 	if os.Geteuid() == 0 {
 		if os.Getenv("DFS_TEST_AS_NOBODY") != "" {
 			t.Fatal("still root")
@@ -314,11 +314,11 @@ func TestHolesThereAndBack(t *testing.T) {
 // masters reads which cluster is current.
 func (r *rig) masters() []string {
 	r.t.Helper()
-	noted, err := r.env.noted()
+	recorded, err := r.env.recordedClusters()
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return noted[:1]
+	return recorded[:1]
 }
 
 // TestLinksKeepAttributes stores links as links and fetches them, with owner and times.
@@ -358,9 +358,9 @@ func TestLinksKeepAttributes(t *testing.T) {
 	}
 }
 
-// spoil overwrites the beginning of a mark in the logs of so many replicas of a cluster on real
+// corruptReplicas overwrites the beginning of a mark in the logs of so many replicas of a cluster on real
 // directories.
-func spoil(t *testing.T, clusterDir, mark string, replicas int) {
+func corruptReplicas(t *testing.T, clusterDir, mark string, replicas int) {
 	t.Helper()
 	err := filepath.WalkDir(clusterDir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() || !strings.Contains(path, "/chunks/") || replicas == 0 {
@@ -393,8 +393,8 @@ func TestDamagedReplicas(t *testing.T) {
 	r.ok("put", r.local("whole", whole), "/whole")
 	r.ok("put", r.local("f", data), "/f")
 	r.ok("put", r.local("g", "good"), "/g")
-	spoil(t, dir, whole[at:at+64], 2)
-	spoil(t, dir, data[at:at+64], 3)
+	corruptReplicas(t, dir, whole[at:at+64], 2)
+	corruptReplicas(t, dir, data[at:at+64], 3)
 	if got := r.ok("cat", "/whole"); got != whole {
 		t.Errorf("%d bytes were printed", len(got))
 	}
@@ -544,7 +544,7 @@ func TestProgressNeverGoesBack(t *testing.T) {
 			return nil
 		}
 		env := *r.env
-		env.out, env.err, env.terminal = &bytes.Buffer{}, p.File, true
+		env.out, env.err, env.errIsTerminal = &bytes.Buffer{}, p.File, true
 		if code := run(context.Background(), &env, args); code != 0 {
 			t.Errorf("dfs %s: exit %d", args[0], code)
 		}

@@ -38,13 +38,13 @@ func runCp(ctx context.Context, sh *shell, args []string) error {
 		case target.path == src.path:
 			return &operandError{path: src.shown, to: target.shown, text: "are identical", err: dfserr.ErrInvalid}
 		case strings.HasPrefix(target.path, strings.TrimRight(src.path, "/")+"/"):
-			return itself(src.shown, target.shown)
+			return intoItselfError(src.shown, target.shown)
 		case target.exists() && !src.isDir() && !c.force:
 			return failure(target.shown, fs.ErrExist)
 		}
 		if src.isDir() {
-			if nested, err := c.holds(work, uint64(src.info.Inode), target); err != nil || nested {
-				return cmp.Or(err, itself(src.shown, target.shown))
+			if nested, err := c.isInside(work, uint64(src.info.Inode), target); err != nil || nested {
+				return cmp.Or(err, intoItselfError(src.shown, target.shown))
 			}
 		}
 		return c.upload(work, remoteSource{sh: sh, o: src}, target, false)

@@ -25,15 +25,15 @@ const defaultMasterPort = "7400"
 type target struct {
 	masters  []string // host:port
 	source   string
-	empty    string // which option or variable would have named another, and is empty; "": none
+	emptySource    string // which option or variable would have named another, and is empty; "": none
 	logLevel string
 	runDir   string      // as in environ
 	loginDir string      // "": the user's
 	umask    fs.FileMode // taken off the modes of what is made, unless a default ACL decides
 }
 
-// failed says of an error of dialling the cluster where that is, and who has named it.
-func (t target) failed(err error) error {
+// dialError says of an error of dialling the cluster where that is, and who has named it.
+func (t target) dialError(err error) error {
 	what := "cannot reach"
 	if errors.Is(err, fs.ErrPermission) {
 		what = "no access to"
@@ -55,7 +55,7 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 	}
 	if given {
 		if _, err := logLevel(level); err != nil {
-			return t, fromWhom(source, fmt.Errorf("%s is %q: want %s", source, level, logLevels))
+			return t, usageIfFlag(source, fmt.Errorf("%s is %q: want %s", source, level, logLevels))
 		}
 		t.logLevel = strings.ToLower(strings.TrimSpace(level))
 	}
@@ -77,7 +77,7 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 		switch {
 		case list != "" || !given:
 		case value == "":
-			t.empty = from
+			t.emptySource = from
 		default:
 			list, source = value, from
 		}
@@ -92,13 +92,13 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 	masters, given = env.lookup("DFS_MASTERS")
 	ask("DFS_MASTERS", masters, given)
 	if list == "" {
-		noted, err := env.noted()
+		recorded, err := env.recordedClusters()
 		if err != nil {
 			return t, fmt.Errorf("reading which cluster is current: %w", err)
 		}
 		source = env.currentFile()
-		if len(noted) > 0 {
-			list = noted[0]
+		if len(recorded) > 0 {
+			list = recorded[0]
 		} else if mounted := join.Mounted(env.runDir); len(mounted) == 1 {
 			list, source = strings.Join(mounted[0], ","), env.runDir
 		}
@@ -107,7 +107,7 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 		}
 	}
 	if t.masters, err = parseMasters(list); err != nil {
-		return t, fromWhom(source, fmt.Errorf("%s: %w", source, err))
+		return t, usageIfFlag(source, fmt.Errorf("%s: %w", source, err))
 	}
 	t.source = source
 	return t, nil
@@ -158,8 +158,8 @@ func parseMasters(list string) ([]string, error) {
 // first is the current one.
 func (env *environ) currentFile() string { return filepath.Join(env.configDir, "current") }
 
-// noted reads currentFile.
-func (env *environ) noted() ([]string, error) {
+// recordedClusters reads currentFile.
+func (env *environ) recordedClusters() ([]string, error) {
 	b, err := os.ReadFile(env.currentFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -169,7 +169,7 @@ func (env *environ) noted() ([]string, error) {
 
 // setCurrent notes the cluster that commands without an address mean.
 func (env *environ) setCurrent(masters []string) error {
-	noted, err := env.noted()
+	recorded, err := env.recordedClusters()
 	if err == nil {
 		err = os.MkdirAll(env.configDir, 0o755)
 	}
@@ -177,8 +177,8 @@ func (env *environ) setCurrent(masters []string) error {
 		return fmt.Errorf("noting the current cluster: %w", err)
 	}
 	this := strings.Join(masters, ",")
-	noted = slices.DeleteFunc(noted, func(other string) bool { return other == this })
-	if err := writeFileAtomic(env.currentFile(), []byte(strings.Join(append([]string{this}, noted...), "\n")+"\n")); err != nil {
+	recorded = slices.DeleteFunc(recorded, func(other string) bool { return other == this })
+	if err := writeFileAtomic(env.currentFile(), []byte(strings.Join(append([]string{this}, recorded...), "\n")+"\n")); err != nil {
 		return err
 	}
 	if err := os.Remove(env.endedFile()); !errors.Is(err, fs.ErrNotExist) {
@@ -187,9 +187,9 @@ func (env *environ) setCurrent(masters []string) error {
 	return nil
 }
 
-// noteStarted is setCurrent for a cluster that has just been started here. One that cannot be noted
+// recordStarted is setCurrent for a cluster that has just been started here. One that cannot be noted
 // can still be used.
-func (env *environ) noteStarted(masters []string) {
+func (env *environ) recordStarted(masters []string) {
 	if err := env.setCurrent(masters); err != nil {
 		fmt.Fprintf(env.err, "dfs: commands have to name this cluster, with --masters %s: %v\n", strings.Join(masters, ","), err)
 	}
@@ -202,13 +202,13 @@ func (env *environ) endedFile() string { return filepath.Join(env.configDir, "en
 // dropCurrent forgets a cluster that ends. Of those that were current before it, the last one that
 // still runs, or to which the user has logged in, becomes the current one.
 func (env *environ) dropCurrent(ctx context.Context, masters []string) {
-	noted, err := env.noted()
+	recorded, err := env.recordedClusters()
 	this := strings.Join(masters, ",")
-	i := slices.Index(noted, this)
+	i := slices.Index(recorded, this)
 	if err != nil || i < 0 {
 		return
 	}
-	rest := slices.Delete(noted, i, i+1)
+	rest := slices.Delete(recorded, i, i+1)
 	for i == 0 && len(rest) > 0 && !env.loggedIn(rest[0]) && !listening(ctx, rest[0]) {
 		rest = rest[1:]
 	}

@@ -137,7 +137,7 @@ func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 		asJSON = true
 	case "text":
 	case "auto":
-		asJSON = !env.terminal
+		asJSON = !env.errIsTerminal
 	default:
 		return nil, fmt.Errorf("log format %q: want text, json or auto", s.LogFormat)
 	}
@@ -150,7 +150,7 @@ func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 
 func masterCommand(env *environ) *cobra.Command {
 	settings := defaultMaster()
-	l := newLayered("master", settings)
+	l := newLayeredConfig("master", settings)
 	c := &cobra.Command{
 		Use: "master", Short: "Run a master: it keeps the names and decides where data lives", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -165,14 +165,14 @@ func masterCommand(env *environ) *cobra.Command {
 				return err
 			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
-			collectSeldom(env)
-			rideOverStalls(env)
-			settings.configured, settings.existing = l.clusterSettings(), l.founded()
+			raiseGCPercent(env)
+			raiseMaxProcs(env)
+			settings.configured, settings.existing = l.clusterSettings(), l.dirFromInit()
 			m, err := newMaster(env, settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), m, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_master_", m.(masterServer)))
+			return serveWith(cmd.Context(), m, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_master_", m.(masterServer)))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -212,7 +212,7 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 
 func chunkserverCommand(env *environ) *cobra.Command {
 	settings := defaultChunkserver()
-	l := newLayered("chunkserver", settings)
+	l := newLayeredConfig("chunkserver", settings)
 	c := &cobra.Command{
 		Use: "chunkserver", Short: "Run a chunkserver: it keeps the bytes", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -226,12 +226,12 @@ func chunkserverCommand(env *environ) *cobra.Command {
 			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.origin["listen"] == "default"); err != nil {
 				return err
 			}
-			collectSeldom(env)
+			raiseGCPercent(env)
 			s, err := newChunkserver(settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), s, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_chunkserver_", s.(*chunkServer)))
+			return serveWith(cmd.Context(), s, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", s.(*chunkServer)))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -300,11 +300,11 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		opened, spare = append(opened, d), d
 		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
 	}
-	advertise, err := advertised(s.Advertise, s.Listen, known...)
+	advertise, err := advertisedAddr(s.Advertise, s.Listen, known...)
 	if err != nil {
 		return giveUp(err)
 	}
-	if !isHere(advertise) {
+	if !isLocalAddr(advertise) {
 		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
@@ -426,7 +426,7 @@ const portsSocket = "@dfs-ports"
 func lockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
 	var lc net.ListenConfig
 	var l net.Listener
-	err = awaitTurn(ctx, dfserr.IsAddressInUse, func() (err error) {
+	err = retryWhileBusy(ctx, dfserr.IsAddressInUse, func() (err error) {
 		l, err = lc.Listen(ctx, "unix", portsSocket)
 		return err
 	}, func() { say("waiting for another cluster on this machine to start") })
@@ -436,9 +436,9 @@ func lockPorts(ctx context.Context, say func(format string, args ...any)) (relea
 	return func() { l.Close() }, nil //nolint:errcheck // nobody connects to it
 }
 
-// awaitTurn calls take until it fails no more because somebody else has taken it. tell is called
+// retryWhileBusy calls take until it fails no more because somebody else has taken it. tell is called
 // once, when that lasts for a second.
-func awaitTurn(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
+func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
 	for begin, told := time.Now(), false; ; {
@@ -477,8 +477,8 @@ func opCause(err error) error {
 	return err
 }
 
-// madeHere reports whether dir is missing, empty, or marked as made by this command.
-func madeHere(dir, mark string) (bool, error) {
+// emptyOrMarked reports whether dir is missing, empty, or marked as made by this command.
+func emptyOrMarked(dir, mark string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil

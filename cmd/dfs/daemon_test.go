@@ -16,22 +16,22 @@ import (
 	"dfs/internal/dfs"
 )
 
-// stubborn is a server that cannot be closed, and may fail by itself.
-type stubborn struct{ failure, closing error }
+// unclosableServer is a server that cannot be closed, and may fail by itself.
+type unclosableServer struct{ failure, closing error }
 
-func (s stubborn) Start(context.Context) error { return nil }
-func (s stubborn) Addr() string                { return "" }
-func (s stubborn) Close() error                { return s.closing }
-func (s stubborn) wait(context.Context) error  { return s.failure }
+func (s unclosableServer) Start(context.Context) error { return nil }
+func (s unclosableServer) Addr() string                { return "" }
+func (s unclosableServer) Close() error                { return s.closing }
+func (s unclosableServer) wait(context.Context) error  { return s.failure }
 
-// TestServeSaysWhatWasNotClosed: a daemon that is told to stop ends with status 130 whatever comes
+// TestServeLogsCloseErrors: a daemon that is told to stop ends with status 130 whatever comes
 // of it, so its log has to say it.
-func TestServeSaysWhatWasNotClosed(t *testing.T) {
+func TestServeLogsCloseErrors(t *testing.T) {
 	failure, closing := errors.New("it broke"), errors.New("the disk is gone")
 	for _, c := range []struct {
-		s    stubborn
+		s    unclosableServer
 		want error
-	}{{stubborn{nil, closing}, closing}, {stubborn{failure, closing}, failure}} {
+	}{{unclosableServer{nil, closing}, closing}, {unclosableServer{failure, closing}, failure}} {
 		var log strings.Builder
 		if err := serve(t.Context(), c.s, hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v", c.s, err)
@@ -59,9 +59,9 @@ func TestIDsInLogs(t *testing.T) {
 	}
 }
 
-// TestMasterThatBeginsNothing: a master knows from its configuration that its directory had data,
+// TestMasterRefusesEmptyDataDir: a master knows from its configuration that its directory had data,
 // also from one that earlier releases have written.
-func TestMasterThatBeginsNothing(t *testing.T) {
+func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	r := newRig(t)
 	dir, config := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
 	if err := writeConfig(config, [][2]any{{"dir", dir}}); err != nil {
@@ -82,12 +82,12 @@ func TestMasterThatBeginsNothing(t *testing.T) {
 		}
 	}
 	settings := defaultMaster()
-	l := newLayered("master", settings)
-	if err := l.loadFile(config); err != nil || !l.founded() {
+	l := newLayeredConfig("master", settings)
+	if err := l.loadFile(config); err != nil || !l.dirFromInit() {
 		t.Errorf("%v", err)
 	}
 	l.origin["dir"] = "--dir"
-	if l.founded() {
+	if l.dirFromInit() {
 		t.Error("a directory that is named anew cannot become a cluster's")
 	}
 }

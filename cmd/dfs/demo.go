@@ -37,12 +37,12 @@ const (
 	demoBigFile  = int64(dfs.GiB)
 	// demoKillAt is how much of the large file is written when the chunkserver is killed.
 	demoKillAt = demoBigFile * 2 / 5
-	// demoDeposeAt is how much of it is when the leading master is.
-	demoDeposeAt = demoBigFile * 7 / 10
+	// demoKillLeaderAt is how much of it is when the leading master is.
+	demoKillLeaderAt = demoBigFile * 7 / 10
 	// demoDeadAfter is how soon the master gives a silent chunkserver up, for the sake of an
 	// impatient audience.
 	demoDeadAfter = 3 * time.Second
-	demoHealLimit = 2 * time.Minute
+	demoRepairTimeout = 2 * time.Minute
 )
 
 // demo is one run.
@@ -58,15 +58,15 @@ type demo struct {
 	bigSum                  [sha256.Size]byte
 	bigTime, stall          time.Duration
 	leader                  *localNode // that was killed
-	nextName                time.Duration
+	failoverTime                time.Duration
 	killed                  *localNode
 	killedRole              string
 	killedAt                time.Time
 	readFiles, readBytes    int64
-	readTime, healTime      time.Duration
+	readTime, repairTime      time.Duration
 	checked                 int64 // chunks
 	restart                 time.Duration
-	healing                 chan error // gets the watcher's result
+	repaired                 chan error // gets the watcher's result
 }
 
 func demoCommand(env *environ) *cobra.Command {
@@ -126,18 +126,18 @@ func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, ke
 	defer release()
 	d.cluster = c
 	c.extra = []string{"DFS_MASTER_DEAD_AFTER=" + demoDeadAfter.String()}
-	c.say = d.say
+	c.logf = d.logf
 	defer func() {
 		cancel()
-		if d.healing != nil {
-			<-d.healing // an earlier step failed; that is what is reported
+		if d.repaired != nil {
+			<-d.repaired // an earlier step failed; that is what is reported
 		}
 		if downErr := c.down(context.WithoutCancel(ctx)); downErr != nil {
 			err = errors.Join(err, downErr)
 		}
-		d.say("stopped everything")
+		d.logf("stopped everything")
 	}()
-	for _, step := range []func(context.Context) error{d.start, d.storeTree, d.storeBig, d.readBack, d.heal, d.restartKilled} {
+	for _, step := range []func(context.Context) error{d.start, d.storeTree, d.storeBig, d.readBack, d.awaitRepair, d.restartKilled} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -146,8 +146,8 @@ func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, ke
 	return nil
 }
 
-// say prints a line with the seconds since the start.
-func (d *demo) say(format string, args ...any) {
+// logf prints a line with the seconds since the start.
+func (d *demo) logf(format string, args ...any) {
 	fmt.Fprintf(d.env.out, "[%5.1f s] %s\n", d.env.now().Sub(d.begin).Seconds(), fmt.Sprintf(format, args...))
 }
 
@@ -161,7 +161,7 @@ func (d *demo) start(ctx context.Context) error {
 	if err := d.cluster.up(ctx); err != nil {
 		return err
 	}
-	d.say("%d masters (%s) and %d chunkservers run as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.dir)
+	d.logf("%d masters (%s) and %d chunkservers run as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.dir)
 	return nil
 }
 
@@ -194,11 +194,11 @@ func (d *demo) storeTree(ctx context.Context) error {
 	if err := d.countTree(); err != nil {
 		return err
 	}
-	d.say("storing %s: %d files, %s", d.tree, d.files, wording.Size(d.treeBytes))
+	d.logf("storing %s: %d files, %s", d.tree, d.files, wording.Size(d.treeBytes))
 	begin := d.env.now()
 	args := []string{"put", "--masters", strings.Join(d.cluster.Masters, ","), d.tree, "/tree"}
 	quiet := *d.env
-	quiet.terminal = false
+	quiet.errIsTerminal = false
 	if code := runVerb(ctx, &quiet, verbNamed(shellVerbs(), "put"), "put", args[1:]); code != exitDone {
 		if interrupted(ctx) {
 			return ctx.Err()
@@ -206,7 +206,7 @@ func (d *demo) storeTree(ctx context.Context) error {
 		return fmt.Errorf("storing the tree failed (exit status %d)", code)
 	}
 	d.treeTime = d.env.now().Sub(begin)
-	d.say("stored %d files in %.1f s (%.0f files/s)", d.files, d.treeTime.Seconds(), rate(d.files, d.treeTime))
+	d.logf("stored %d files in %.1f s (%.0f files/s)", d.files, d.treeTime.Seconds(), rate(d.files, d.treeTime))
 	return nil
 }
 
@@ -224,7 +224,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // what was written is checked by reading it
-	d.say("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
+	d.logf("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
 	begin := d.env.now()
 	w, err := fsys.Create(ctx, bigPath, 0o644, true)
 	if err != nil {
@@ -233,7 +233,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 	sum := sha256.New()
 	random := rand.NewChaCha8([32]byte{'d', 'e', 'm', 'o'})
 	buf := make([]byte, copyBuffer)
-	killAt, deposeAt := min(demoKillAt, d.big*2/5), min(demoDeposeAt, d.big*7/10)
+	killAt, killLeaderAt := min(demoKillAt, d.big*2/5), min(demoKillLeaderAt, d.big*7/10)
 	for at := int64(0); at < d.big; {
 		part := buf[:min(int64(len(buf)), d.big-at)]
 		random.Read(part) //nolint:errcheck // never fails
@@ -243,7 +243,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 				return err
 			}
 		}
-		if d.leader == nil && at >= deposeAt {
+		if d.leader == nil && at >= killLeaderAt {
 			if err := d.killLeader(ctx, fsys); err != nil {
 				return err
 			}
@@ -264,7 +264,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 	d.bigTime = d.env.now().Sub(begin)
 	d.stall = max(d.stall, d.env.now().Sub(before))
 	sum.Sum(d.bigSum[:0])
-	d.say("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(), rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
+	d.logf("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(), rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
 	return nil
 }
 
@@ -295,9 +295,9 @@ func (d *demo) kill(ctx context.Context, fsys remote) error {
 		}
 		d.cluster.reap(n)
 		d.killed = n
-		d.healing = make(chan error, 1)
-		go func() { d.healing <- d.watchHealing(ctx) }()
-		d.say("kill -9 %s (pid %d): %s of chunk %d (%s), which is being written", n.Name, n.Pid, d.killedRole, last.Index, last.Chunk)
+		d.repaired = make(chan error, 1)
+		go func() { d.repaired <- d.watchRepair(ctx) }()
+		d.logf("kill -9 %s (pid %d): %s of chunk %d (%s), which is being written", n.Name, n.Pid, d.killedRole, last.Index, last.Chunk)
 		return nil
 	}
 	return fmt.Errorf("no chunkserver of this cluster holds chunk %s", last.Chunk)
@@ -324,8 +324,8 @@ func (d *demo) killLeader(ctx context.Context, fsys remote) error {
 		if _, err := fsys.Mkdir(ctx, "/after", 0o755); err != nil {
 			return fmt.Errorf("making a directory without %s: %w", n.Name, err)
 		}
-		d.leader, d.nextName = n, d.env.now().Sub(begin)
-		d.say("kill -9 %s (pid %d): the leading master. Another one made a directory after %.2f s", n.Name, pid, d.nextName.Seconds())
+		d.leader, d.failoverTime = n, d.env.now().Sub(begin)
+		d.logf("kill -9 %s (pid %d): the leading master. Another one made a directory after %.2f s", n.Name, pid, d.failoverTime.Seconds())
 		return nil
 	}
 	return errors.New("no master of this cluster leads")
@@ -338,7 +338,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // only read
-	d.say("reading everything back through a fresh client")
+	d.logf("reading everything back through a fresh client")
 	begin := d.env.now()
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(filesInFlight)
@@ -349,7 +349,7 @@ func (d *demo) readBack(ctx context.Context) error {
 			return err
 		}
 		sum := sha256.New()
-		n, err := pour(gctx, sum, r)
+		n, err := copyFrames(gctx, sum, r)
 		if err = errors.Join(err, r.Close()); err != nil {
 			return err
 		}
@@ -368,7 +368,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		stored := tidy("/tree/" + rel)
+		stored := cleanPath("/tree/" + rel)
 		switch {
 		case e.Type().IsRegular():
 			g.Go(func() error {
@@ -395,7 +395,7 @@ func (d *demo) readBack(ctx context.Context) error {
 	if d.readFiles != d.files+1 || links.Load() != d.links || d.readBytes != d.treeBytes+d.big {
 		return fmt.Errorf("read %d files and %d bytes, stored %d and %d", d.readFiles, d.readBytes, d.files+1, d.treeBytes+d.big)
 	}
-	d.say("all %d files have the SHA-256 they were stored with", d.readFiles)
+	d.logf("all %d files have the SHA-256 they were stored with", d.readFiles)
 	return nil
 }
 
@@ -446,15 +446,15 @@ func sameLink(ctx context.Context, fsys remote, local, stored string) error {
 	return nil
 }
 
-// watchHealing runs beside the demo from the kill on: it returns when the master does not hear the
+// watchRepair runs beside the demo from the kill on: it returns when the master does not hear the
 // killed server any more, has looked at every chunk since, and finds all replicas there.
-func (d *demo) watchHealing(ctx context.Context) error {
+func (d *demo) watchRepair(ctx context.Context) error {
 	fsys, err := d.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // only asked questions
-	ctx, cancel := context.WithTimeout(ctx, demoHealLimit)
+	ctx, cancel := context.WithTimeout(ctx, demoRepairTimeout)
 	defer cancel()
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
@@ -473,23 +473,23 @@ func (d *demo) watchHealing(ctx context.Context) error {
 				return fmt.Errorf("waiting for the cluster to heal: %w", err)
 			}
 			if lacking == 0 {
-				d.healTime = at.Sub(d.killedAt)
+				d.repairTime = at.Sub(d.killedAt)
 				return nil
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster has not healed within %s: %d chunks have too few replicas, %d are missing", demoHealLimit, r.UnderReplicated, r.Missing)
+			return fmt.Errorf("the cluster has not healed within %s: %d chunks have too few replicas, %d are missing", demoRepairTimeout, r.UnderReplicated, r.Missing)
 		case <-tick.C:
 		}
 	}
 }
 
-// heal waits until every chunk has all its replicas again, without the dead server.
-func (d *demo) heal(ctx context.Context) error {
-	d.say("waiting until every chunk has %d replicas again", dfs.DefaultReplication)
-	err := <-d.healing
-	d.healing = nil
+// awaitRepair waits until every chunk has all its replicas again, without the dead server.
+func (d *demo) awaitRepair(ctx context.Context) error {
+	d.logf("waiting until every chunk has %d replicas again", dfs.DefaultReplication)
+	err := <-d.repaired
+	d.repaired = nil
 	if err != nil {
 		return err
 	}
@@ -520,7 +520,7 @@ func (d *demo) verifyReplicas(ctx context.Context, fsys remote) error {
 			return fmt.Errorf("chunk %d of %s has %d valid replicas", c.Index, bigPath, n)
 		}
 	}
-	d.say("healed %.1f s after the kill: all %d chunks have %d replicas", d.healTime.Seconds(), d.checked, dfs.DefaultReplication)
+	d.logf("healed %.1f s after the kill: all %d chunks have %d replicas", d.repairTime.Seconds(), d.checked, dfs.DefaultReplication)
 	return nil
 }
 
@@ -535,7 +535,7 @@ func (d *demo) restartKilled(ctx context.Context) error {
 		return err
 	}
 	d.restart = d.env.now().Sub(begin)
-	d.say("%s and %s are back", d.leader.Name, d.killed.Name)
+	d.logf("%s and %s are back", d.leader.Name, d.killed.Name)
 	return nil
 }
 
@@ -554,8 +554,8 @@ func (d *demo) print() {
 	t.print(d.env.out)
 	u := table{right: []bool{false, true}}
 	u.add("writer held up by the kill of "+d.killedRole+", or of the leading master", fmt.Sprintf("%.2f s", d.stall.Seconds()))
-	u.add("next name after the kill of the leading master", fmt.Sprintf("%.2f s", d.nextName.Seconds()))
-	u.add("healed after the kill", fmt.Sprintf("%.1f s", d.healTime.Seconds()))
+	u.add("next name after the kill of the leading master", fmt.Sprintf("%.2f s", d.failoverTime.Seconds()))
+	u.add("healed after the kill", fmt.Sprintf("%.1f s", d.repairTime.Seconds()))
 	u.add("both back after their restart", fmt.Sprintf("%.1f s", d.restart.Seconds()))
 	u.add("SHA-256 compared", fmt.Sprintf("%d files, 0 differ", d.readFiles))
 	u.add("chunks with all replicas", fmt.Sprintf("%d of %d", d.checked, d.checked))

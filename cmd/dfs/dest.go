@@ -67,14 +67,14 @@ func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operan
 // A directory must not be copied or moved into itself. Names do not tell, since links may lead
 // there, and mounts; inodes do.
 
-// itself is the error of a source that holds its target.
-func itself(src, target string) error {
+// intoItselfError is the error of a source that holds its target.
+func intoItselfError(src, target string) error {
 	return &operandError{path: src, to: target, text: "is a subdirectory of itself", err: dfserr.ErrInvalid}
 }
 
-// above returns the inodes of the directories in which something at p is or would be, and of itself
+// ancestors returns the inodes of the directories in which something at p is or would be, and of itself
 // if it is a directory.
-func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
+func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, error) {
 	info, err := sh.fs.Stat(ctx, p)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode.IsDir() {
 		p = parentOf(p)
@@ -92,20 +92,20 @@ func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
 	return inodes, err
 }
 
-// holds reports whether a target is, or will be, at or below the directory with this inode.
-func (c *copying) holds(ctx context.Context, inode uint64, target operand) (bool, error) {
+// isInside reports whether a target is, or will be, at or below the directory with this inode.
+func (c *copyJob) isInside(ctx context.Context, inode uint64, target operand) (bool, error) {
 	at := target.path
 	if !target.exists() {
 		at = parentOf(at) // that of many targets
 	}
-	if c.above.path != at {
-		inodes, err := c.sh.above(ctx, at)
+	if c.lastAncestors.path != at {
+		inodes, err := c.sh.ancestors(ctx, at)
 		if err != nil {
-			return false, about(target.shown, err)
+			return false, withPath(target.shown, err)
 		}
-		c.above.path, c.above.inodes = at, inodes
+		c.lastAncestors.path, c.lastAncestors.inodes = at, inodes
 	}
-	return c.above.inodes[inode], nil
+	return c.lastAncestors.inodes[inode], nil
 }
 
 // mounts knows which local files are the cluster's own, seen through a mount. Safe for concurrent
@@ -136,8 +136,8 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 	return st.Ino
 }
 
-// above is shell.above for a local path.
-func (m *mounts) above(path string) map[uint64]bool {
+// ancestors is shell.above for a local path.
+func (m *mounts) ancestors(path string) map[uint64]bool {
 	inodes := map[uint64]bool{}
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {

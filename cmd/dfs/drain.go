@@ -15,7 +15,7 @@ import (
 
 func drainVerb() *verb {
 	return &verb{
-		name: "drain", under: "admin", usage: "[-plan | -cancel] <server>", short: "Move every replica off a chunkserver, so that it can be taken away",
+		name: "drain", parent: "admin", usage: "[-plan | -cancel] <server>", short: "Move every replica off a chunkserver, so that it can be taken away",
 		long: `The command returns at once; 'dfs admin report' says what is left. The server gets no new replicas, also after a restart, and serves what it has until the last one is elsewhere.
 No replica is given up before its successor is complete. A server is named by its id or its address, as 'dfs admin report' prints them; the port can be left out where the machine has one.
 Exit status 1: it is not done; the message says why.`,
@@ -48,7 +48,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	}
 	s, err := findServer(r.Servers, args[0])
 	if err != nil {
-		return about(args[0], err)
+		return withPath(args[0], err)
 	}
 	plan, refusal, err := sh.fs.DrainServer(ctx, s.Server, action)
 	switch {
@@ -58,7 +58,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.Server, s.Addr, refusal)
 	}
 	if err != nil {
-		return about(args[0], err)
+		return withPath(args[0], err)
 	}
 	if sh.json {
 		sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan)})

@@ -36,7 +36,7 @@ func runDu(ctx context.Context, sh *shell, args []string) error {
 		}
 		for _, item := range items {
 			if err := row(item); err != nil {
-				sh.fail(about(item.shown, err))
+				sh.fail(withPath(item.shown, err))
 			}
 		}
 		return nil

@@ -286,11 +286,11 @@ func (w *world) localDirectories(dir string) {
 	held := must(disk.Lock(lockName))
 	defer held.Close()
 	cmd := w.command(context.Background(), "local", "status", "--dir", dir)
-	said := must(cmd.StderrPipe())
+	specified := must(cmd.StderrPipe())
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
-	if line, err := bufio.NewReader(said).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another dfs local") {
+	if line, err := bufio.NewReader(specified).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another dfs local") {
 		w.t.Errorf("while another holds the lock: %q, %v", line, err)
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {

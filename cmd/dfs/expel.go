@@ -21,7 +21,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 		if err != nil {
 			return err
 		}
-		switch found := serversCalled(r.Servers, name); len(found) {
+		switch found := matchServers(r.Servers, name); len(found) {
 		case 0:
 		case 1:
 			name = found[0].Server.String()

@@ -93,7 +93,7 @@ func (sh *shell) walkDepth(ctx context.Context, o operand, limit int, do func(co
 			if ctx.Err() != nil {
 				return err
 			}
-			sh.fail(about(item.shown, err))
+			sh.fail(withPath(item.shown, err))
 		}
 	}
 	return ctx.Err()

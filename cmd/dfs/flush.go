@@ -51,8 +51,8 @@ func flushMount(ctx context.Context, env *environ, path string) error {
 				return errors.New("it is not on a dfs mount, or on one of an older release")
 			}
 			return err
-		case <-time.After(settleSay):
-			prose(env.err, "%s: still waiting for the cluster\n", quote.Shell(path))
+		case <-time.After(pendingReportInterval):
+			printWrapped(env.err, "%s: still waiting for the cluster\n", quote.Shell(path))
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -38,9 +38,9 @@ func (env *environ) printHelp(text string) {
 	}
 }
 
-// prose prints text for people. On a terminal lines that are too long for it are broken between
+// printWrapped prints text for people. On a terminal lines that are too long for it are broken between
 // words. Those that begin with a blank are commands: they are copied, and stay whole.
-func prose(w io.Writer, format string, args ...any) {
+func printWrapped(w io.Writer, format string, args ...any) {
 	fmt.Fprint(w, wrapped(w, fmt.Sprintf(format, args...)))
 }
 

@@ -14,7 +14,7 @@ func runForget(ctx context.Context, sh *shell, args []string) error {
 	for _, arg := range args {
 		s, err := findServer(r.Servers, arg)
 		if err != nil {
-			sh.fail(about(arg, err))
+			sh.fail(withPath(arg, err))
 			continue
 		}
 		forget := sh.fs.ForgetServer
@@ -27,7 +27,7 @@ func runForget(ctx context.Context, sh *shell, args []string) error {
 		}
 		switch {
 		case err != nil:
-			sh.fail(about(arg, err))
+			sh.fail(withPath(arg, err))
 		case sh.json:
 			sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
 		case plan:

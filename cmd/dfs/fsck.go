@@ -76,7 +76,7 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if err != nil || !items[0].exists() {
-		sh.note("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
+		sh.notify("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
 		return nil
 	}
 	o := items[0]
@@ -87,11 +87,11 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	})
 	if err != nil {
-		return about(o.shown, err)
+		return withPath(o.shown, err)
 	}
-	strange, err := sh.foundData(ctx, o)
+	unnamed, err := sh.lostAndFound(ctx, o)
 	if err != nil {
-		return about(o.shown, err)
+		return withPath(o.shown, err)
 	}
 	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
 	verdict := "HEALTHY"
@@ -104,8 +104,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 			sh.printJSON(f)
 		}
 		end := map[string]any{"path": o.shown, "status": verdict, "totals": totals}
-		if len(strange) > 0 {
-			end["found"] = strange
+		if len(unnamed) > 0 {
+			end["found"] = unnamed
 		}
 		sh.printJSON(end)
 	case opts.listCorrupt:
@@ -122,8 +122,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 			}
 		}
 		sh.fsckFindings(found)
-		for _, dir := range slices.Sorted(maps.Keys(strange)) {
-			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n", dir, wording.Count(strange[dir], "file"))
+		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
+			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n", dir, wording.Count(unnamed[dir], "file"))
 		}
 		sh.printf("\nStatus: %s\n", verdict)
 		if err := sh.fsckTotals(ctx, totals); err != nil {
@@ -139,9 +139,9 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// foundData returns the directories below the root in which a restored master has put data that had
+// lostAndFound returns the directories below the root in which a restored master has put data that had
 // no name in its backup, and the number of files in each.
-func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, error) {
+func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, error) {
 	found := map[string]int{}
 	if o.path != "/" {
 		return found, nil
@@ -185,7 +185,7 @@ func (sh *shell) fsckFindings(found []finding) {
 		default:
 			sh.printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
 		}
-		sh.printLeft(f.Left)
+		sh.printRemnants(f.Left)
 		if i+1 == len(found) || found[i+1].Path != f.Path {
 			sh.advise(found[:i+1])
 		}

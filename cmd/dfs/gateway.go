@@ -44,7 +44,7 @@ func defaultGateway() *gatewaySettings {
 
 func gatewayCommand(env *environ) *cobra.Command {
 	settings := defaultGateway()
-	l := newLayered("gateway", settings)
+	l := newLayeredConfig("gateway", settings)
 	c := &cobra.Command{
 		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
 		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
@@ -55,7 +55,7 @@ func gatewayCommand(env *environ) *cobra.Command {
 
 It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), l.asInstalled(env, cmd.Flags())); err != nil {
+			if err := l.load(cmd.Flags(), l.installedLookup(env, cmd.Flags())); err != nil {
 				return err
 			}
 			log, err := env.logger("gateway", settings.logSettings)
@@ -67,8 +67,8 @@ It serves the users of that token: all but root, unless --uids or --root say oth
 			if err != nil {
 				return err
 			}
-			go shrinkAtRest(cmd.Context(), func() bool { return g.Transfers() == 0 })
-			return serveWith(cmd.Context(), g, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_gateway_", g))
+			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
+			return serveWith(cmd.Context(), g, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_gateway_", g))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -104,7 +104,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 		return nil, noLogin
 	}
 	if err != nil {
-		return nil, env.unreachable(where, where.failed(err))
+		return nil, env.unreachable(where, where.dialError(err))
 	}
 	cfg := gateway.Config{
 		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log, AccessLog: s.AccessLog,
@@ -139,7 +139,7 @@ func (g *gatewayServer) wait(ctx context.Context) error {
 // Close stops serving, and ends the session.
 func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
 
-func (g *gatewayServer) figures(s sheet) error {
+func (g *gatewayServer) collectMetrics(s metricSink) error {
 	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
 	m := g.Metrics()
 	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))

@@ -32,8 +32,8 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 	}
 	var inside *localDir
 	if into {
-		if inside, err = namedPlace(dst).openDir(); err != nil {
-			return about(dst, err)
+		if inside, err = entryForPath(dst).openDir(); err != nil {
+			return withPath(dst, err)
 		}
 		defer inside.done() //nolint:errcheck // there is nothing to be done
 	}
@@ -44,7 +44,7 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 	}
 	defer c.showProgress(work, c.remoteSources(sources))()
 	err = sh.eachItem(work, sources, nil, func(src operand) error {
-		to, base := namedPlace(dst), src.base()
+		to, base := entryForPath(dst), src.base()
 		switch {
 		case !into || base == "" && src.isDir(): // what is in the root goes into dst itself
 		case base == "" || base == "..":
@@ -52,14 +52,14 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 		default:
 			to = inside.within(base)
 		}
-		if src.isDir() && c.mounts.above(to.shown)[uint64(src.info.Inode)] { // the target is on a mount
-			return itself(src.shown, to.shown)
+		if src.isDir() && c.mounts.ancestors(to.shown)[uint64(src.info.Inode)] { // the target is on a mount
+			return intoItselfError(src.shown, to.shown)
 		}
 		return c.download(work, remoteSource{sh: sh, o: src}, to)
 	})
 	err = cmp.Or(c.wait(ctx), err)
 	if c.tree {
-		err = cmp.Or(err, about(dst, syncFileSystem(dst)))
+		err = cmp.Or(err, withPath(dst, syncFileSystem(dst)))
 	}
 	return err
 }
@@ -72,7 +72,7 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 	case err == nil && info.IsDir():
 		return true, nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return false, about(dst, err)
+		return false, withPath(dst, err)
 	case sources > 1 && err != nil:
 		return false, failure(dst, fs.ErrNotExist)
 	case sources > 1 || err == nil && asDir:
@@ -92,7 +92,7 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 }
 
 // download copies src to a place of this machine with everything below it.
-func (c *copying) download(ctx context.Context, src source, to place) error {
+func (c *copyJob) download(ctx context.Context, src source, to localEntry) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *copying) download(ctx context.Context, src source, to place) error {
 }
 
 // spawnInto is spawn for what goes into a local directory.
-func (c *copying) spawnInto(dir *localDir, one func() error) {
+func (c *copyJob) spawnInto(dir *localDir, one func() error) {
 	dir.use()
 	c.spawn(func() error {
 		err := one()
@@ -121,22 +121,22 @@ func (c *copying) spawnInto(dir *localDir, one func() error) {
 	})
 }
 
-func (c *copying) downloadDir(ctx context.Context, src source, to place) error {
-	if err := c.notInto(src); err != nil {
+func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) error {
+	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
 	c.tree = true
 	dir, err := to.makeDir(0o777&^c.sh.env.umask|0o700, c.force)
 	if err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	defer func() { c.sh.fail(dir.done()) }()
 	if info, err := dir.file.Stat(); err == nil {
-		c.goesInto(c.mounts.inode(info))
+		c.recordTargetDir(c.mounts.inode(info))
 	}
 	items, err := src.List(ctx, c.sh.fail)
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	for _, item := range items {
 		err := c.download(ctx, item, dir.within(item.Base()))
@@ -149,28 +149,28 @@ func (c *copying) downloadDir(ctx context.Context, src source, to place) error {
 		if ctx.Err() != nil {
 			return nil // it is not complete
 		}
-		return about(to.shown, c.keepLocal(src, dir.within("."), dir.chmod))
+		return withPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
 	}
 	return nil
 }
 
-func (c *copying) downloadLink(src source, to place) error {
+func (c *copyJob) downloadLink(src source, to localEntry) error {
 	target, err := src.Target()
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	if err = to.symlink(target); errors.Is(err, fs.ErrExist) {
 		err = c.replaceByLink(target, to)
 	}
 	if err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	c.progress.finished()
-	return about(to.shown, c.keepLocal(src, to, nil))
+	return withPath(to.shown, c.preserveLocal(src, to, nil))
 }
 
 // replaceByLink makes a link beside what has its name, and moves it over that.
-func (c *copying) replaceByLink(target string, to place) error {
+func (c *copyJob) replaceByLink(target string, to localEntry) error {
 	info, err := to.lstat()
 	if err == nil {
 		err = to.mayReplace(info.Mode(), c.force)
@@ -178,7 +178,7 @@ func (c *copying) replaceByLink(target string, to place) error {
 	if err != nil {
 		return err
 	}
-	temp := to.beside()
+	temp := to.tempSibling()
 	if err := temp.symlink(target); err != nil {
 		return err
 	}
@@ -188,9 +188,9 @@ func (c *copying) replaceByLink(target string, to place) error {
 	return nil
 }
 
-func (c *copying) downloadFile(ctx context.Context, src source, to place, t localTarget) error {
+func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t localTarget) error {
 	if c.keep != (preserved{}) {
-		t.finish = func(temp place, f *os.File) error { return c.keepLocal(src, temp, f.Chmod) }
+		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(src, temp, f.Chmod) }
 	}
 	err := c.sh.storeLocal(ctx, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)
@@ -204,25 +204,25 @@ func (c *copying) downloadFile(ctx context.Context, src source, to place, t loca
 	if err == nil {
 		c.progress.finished()
 	}
-	return about(to.shown, err)
+	return withPath(to.shown, err)
 }
 
-// named is a reader whose failures name what was read.
-type named struct {
+// namedReader is a reader whose failures name what was read.
+type namedReader struct {
 	r     io.Reader
 	shown string
 	at    int64 // of the next byte in the file
 }
 
-func (n *named) Read(p []byte) (int, error) {
+func (n *namedReader) Read(p []byte) (int, error) {
 	m, err := n.r.Read(p)
 	n.at += int64(m)
 	return m, unreadable(n.shown, n.at, err)
 }
 
-// keepLocal gives a place the attributes of src that the options ask for. chmod changes the mode
+// preserveLocal gives a place the attributes of src that the options ask for. chmod changes the mode
 // there; nil: a link has none.
-func (c *copying) keepLocal(src source, at place, chmod func(fs.FileMode) error) error {
+func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMode) error) error {
 	info := src.Info()
 	if c.keep.owner {
 		now, err := at.lstat()
@@ -236,7 +236,7 @@ func (c *copying) keepLocal(src source, at place, chmod func(fs.FileMode) error)
 		}
 	}
 	if c.keep.times {
-		if err := at.date(info.atime, info.mtime); err != nil {
+		if err := at.setTimes(info.atime, info.mtime); err != nil {
 			return err
 		}
 	}
@@ -279,7 +279,7 @@ func (w *localWriter) end() error {
 type localTarget struct {
 	perm    fs.FileMode
 	replace bool
-	finish  func(temp place, f *os.File) error // sets attributes before the file gets its name
+	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
 	// syncsLater says that the caller makes it durable, with many others. What replaces a file is
 	// synced at once all the same.
 	syncsLater bool
@@ -288,7 +288,7 @@ type localTarget struct {
 // storeLocal writes a local file so that its name appears when it is complete and on stable
 // storage, or not at all: fill writes to a temporary name in the same directory, which is synced
 // and renamed. A device or pipe that was named is written as it is.
-func (sh *shell) storeLocal(ctx context.Context, to place, t localTarget, fill func(io.Writer) error) (err error) {
+func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
 	info, err := to.stat()
 	if err == nil {
 		if mode := info.Mode(); to.dir == nil && !mode.IsDir() && !mode.IsRegular() {
@@ -298,10 +298,10 @@ func (sh *shell) storeLocal(ctx context.Context, to place, t localTarget, fill f
 			return err
 		}
 	}
-	temp := to.beside()
+	temp := to.tempSibling()
 	f, err := temp.open(os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	defer func() {
 		if err == nil {
@@ -309,7 +309,7 @@ func (sh *shell) storeLocal(ctx context.Context, to place, t localTarget, fill f
 		}
 		f.Close() //nolint:errcheck // already failed, or closed
 		if removeErr := temp.remove(); removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
-			sh.note("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.as, temp.shown, describe(removeErr))
+			sh.notify("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.as, temp.shown, describe(removeErr))
 		}
 	}()
 	w := &localWriter{File: f}
@@ -317,40 +317,40 @@ func (sh *shell) storeLocal(ctx context.Context, to place, t localTarget, fill f
 		return err
 	}
 	if err := w.end(); err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	if err := f.Chmod(t.perm); err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	if t.finish != nil {
 		if err := t.finish(temp, f); err != nil {
-			return about(to.shown, err)
+			return withPath(to.shown, err)
 		}
 	}
 	if info != nil || !t.syncsLater {
 		if err := f.Sync(); err != nil {
-			return about(to.shown, err)
+			return withPath(to.shown, err)
 		}
 	}
 	if err := f.Close(); err != nil {
-		return about(to.shown, err)
+		return withPath(to.shown, err)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return about(to.shown, temp.rename(to, t.replace))
+	return withPath(to.shown, temp.rename(to, t.replace))
 }
 
 func fillDevice(path string, fill func(io.Writer) error) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		return about(path, err)
+		return withPath(path, err)
 	}
 	err = fill(f)
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
-	return about(path, err)
+	return withPath(path, err)
 }
 
 // syncFileSystem makes everything durable that was written to the file system of a local path: for

@@ -9,8 +9,8 @@ func runGetmerge(ctx context.Context, sh *shell, args []string) error {
 	last := len(args) - 1
 	merge := func(w io.Writer) error {
 		one := func(o operand) error {
-			return sh.reading(ctx, o, func(r reader) error {
-				n, err := pour(ctx, w, r)
+			return sh.withReader(ctx, o, func(r reader) error {
+				n, err := copyFrames(ctx, w, r)
 				if err == nil && sh.opts.on("nl") && (n > 0 || !sh.opts.on("skip-empty-file")) {
 					_, err = w.Write([]byte("\n"))
 				}
@@ -30,7 +30,7 @@ func runGetmerge(ctx context.Context, sh *shell, args []string) error {
 					continue
 				}
 				if err := one(item); err != nil {
-					return about(item.shown, err)
+					return withPath(item.shown, err)
 				}
 			}
 			return nil
@@ -43,5 +43,5 @@ func runGetmerge(ctx context.Context, sh *shell, args []string) error {
 	if args[last] == "-" {
 		return merge(sh.out)
 	}
-	return sh.storeLocal(ctx, namedPlace(localPath(args[last])), localTarget{perm: 0o666 &^ sh.env.umask, replace: true}, merge)
+	return sh.storeLocal(ctx, entryForPath(localPath(args[last])), localTarget{perm: 0o666 &^ sh.env.umask, replace: true}, merge)
 }

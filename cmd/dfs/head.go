@@ -14,9 +14,9 @@ func runHead(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.reading(ctx, o, func(r reader) error {
+		return sh.withReader(ctx, o, func(r reader) error {
 			if lines < 0 {
-				_, err := pour(ctx, sh.out, io.LimitReader(r, size))
+				_, err := copyFrames(ctx, sh.out, io.LimitReader(r, size))
 				return err
 			}
 			lineReader := bufio.NewReaderSize(r, 64<<10)

@@ -12,8 +12,8 @@ import (
 
 // `dfs admin health`: one line for a monitoring system, judged by what `dfs admin report` prints.
 
-// healthPatience is for how long a master is asked: less than monitoring systems wait for a plugin.
-const healthPatience = 8 * time.Second
+// healthTimeout is for how long a master is asked: less than monitoring systems wait for a plugin.
+const healthTimeout = 8 * time.Second
 
 func runHealth(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {

@@ -61,9 +61,9 @@ func inNet(address string) netip.Prefix { return netip.MustParsePrefix(address +
 // else is restarted.
 func TestNewAddresses(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
-	first, said, silent, user := hosts[0], hosts[1], hosts[2], hosts[3]
-	join := first.found()
-	said.join(join, "--advertise", said.addr)
+	first, specified, silent, user := hosts[0], hosts[1], hosts[2], hosts[3]
+	join := first.initCluster()
+	specified.join(join, "--advertise", specified.addr)
 	silent.join(join)
 	first.healthy()
 	user.login(first)
@@ -75,14 +75,14 @@ func TestNewAddresses(t *testing.T) {
 		}
 		return err
 	})
-	for i, h := range []*host{said, silent} {
+	for i, h := range []*host{specified, silent} {
 		server := h.servers[0]
 		if err := server.end(syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
 		before := h.addr
-		h.moves(inNet(before), inNet(fmt.Sprint("10.77.0.", 100+i)))
-		if h == said {
+		h.changeAddress(inNet(before), inNet(fmt.Sprint("10.77.0.", 100+i)))
+		if h == specified {
 			settings := filepath.Join(h.dir, "etc", "chunkserver.toml")
 			text, err := os.ReadFile(settings)
 			if err != nil || strings.Count(string(text), before) != 1 {
@@ -111,17 +111,17 @@ func TestNames(t *testing.T) {
 			lines = append(lines, fmt.Sprint(h.addr, " store", i))
 		}
 		for _, h := range servers {
-			h.knows(lines...)
+			h.setHostsFile(lines...)
 		}
 	}
 	names()
 	for i, h := range servers {
 		h.addAddress(inNet(fmt.Sprint("10.78.0.", 10+i)))
 	}
-	user.moves(inNet(user.addr), inNet("10.78.0.1"))
-	user.knows("10.78.0.10 store0", "10.78.0.11 store1", "10.78.0.12 store2")
+	user.changeAddress(inNet(user.addr), inNet("10.78.0.1"))
+	user.setHostsFile("10.78.0.10 store0", "10.78.0.11 store1", "10.78.0.12 store2")
 
-	join := servers[0].found("--advertise", "store0")
+	join := servers[0].initCluster("--advertise", "store0")
 	for i, h := range servers[1:] {
 		h.join(join, "--advertise", fmt.Sprint("store", i+1))
 	}
@@ -134,7 +134,7 @@ func TestNames(t *testing.T) {
 		t.Errorf("%v, %v", replicas, err)
 	}
 	for i, h := range servers[:2] { // the master's machine is the first
-		h.moves(inNet(h.addr), inNet(fmt.Sprint("10.77.0.", 100+i)))
+		h.changeAddress(inNet(h.addr), inNet(fmt.Sprint("10.77.0.", 100+i)))
 	}
 	names()
 	begin := time.Now()

@@ -23,8 +23,8 @@ var (
 	freezes   = flag.Int("freezes", 0, "how often TestLeaderFrozen freezes the leader")
 )
 
-// lasts keeps a fault in place. It waits for no event: its length is the fault's size.
-func lasts(d time.Duration) { <-time.After(d) }
+// holdFault keeps a fault in place. It waits for no event: its length is the fault's size.
+func holdFault(d time.Duration) { <-time.After(d) }
 
 // TestChaos freezes, kills and cuts off one machine after the other, while two mounts share an
 // SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or
@@ -42,9 +42,9 @@ func TestChaos(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := newTrio(t, 1)
 	c.spares[0].login(c.h2)
-	mounts := []*mounting{c.mount, c.spares[0].mount()}
+	mounts := []*hostMount{c.mount, c.spares[0].mount()}
 	runs(t, c.mount.dir, `echo 0 > counter; : > lines; sqlite3 db 'CREATE TABLE log(who, n); CREATE TABLE total(n); INSERT INTO total VALUES(0)'`)
-	var loads []*labour
+	var loads []*workload
 	for who, m := range mounts {
 		l := newLabour(m)
 		l.start("rows", fmt.Sprintf(`sqlite3 -cmd '.timeout 170000' db "BEGIN IMMEDIATE; INSERT INTO log VALUES(%d, $n); UPDATE total SET n = n + 1; COMMIT"; sleep 0.05`, who))
@@ -63,7 +63,7 @@ func TestChaos(t *testing.T) {
 		c.h2.awaitMasters(c.machines()...)
 		c.h2.awaitChunkservers(3)
 		for _, l := range loads {
-			l.goesOn()
+			l.awaitProgress()
 		}
 	}
 
@@ -102,23 +102,23 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 	switch rng.IntN(6) {
 	case 0:
 		h.signal(syscall.SIGSTOP)
-		lasts(d)
+		holdFault(d)
 		h.signal(syscall.SIGCONT)
 		return fmt.Sprint("frozen for ", d)
 	case 1:
 		h.unplug()
-		lasts(d)
+		holdFault(d)
 		h.plug()
 		return fmt.Sprint("cut off for ", d)
 	case 2:
 		powerOff(h)
-		lasts(d)
+		holdFault(d)
 		powerOn(h)
 		return fmt.Sprint("switched off for ", d)
 	case 3:
 		other := slices.DeleteFunc(c.machines(), func(o *host) bool { return o == h })[rng.IntN(2)]
 		ip(c.t, "-n", h.ns, "route", "add", "blackhole", other.addr)
-		lasts(d)
+		holdFault(d)
 		ip(c.t, "-n", h.ns, "route", "del", "blackhole", other.addr)
 		return fmt.Sprintf("cut off from %s for %v", other.addr, d)
 	case 4:
@@ -127,7 +127,7 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 	}
 	server := h.servers[rng.IntN(len(h.servers))]
 	_ = server.end(syscall.SIGKILL) // that is what it ends of
-	lasts(d)
+	holdFault(d)
 	server.start()
 	return fmt.Sprintf("%s killed for %v", strings.Fields(server.line)[1], d)
 }
@@ -166,7 +166,7 @@ func TestLeaderFrozen(t *testing.T) {
 		if err := leader.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		lasts(1500 * time.Millisecond)
+		holdFault(1500 * time.Millisecond)
 		if err := leader.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}

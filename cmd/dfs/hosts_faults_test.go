@@ -26,7 +26,7 @@ func archives(t *testing.T, n int) string {
 		add := func(name string, size uint64) {
 			content := make([]byte, size)
 			_, _ = random.Read(content) // never fails
-			err := archive.WriteHeader(&tar.Header{Name: name, Size: int64(size), Mode: 0o640, Uid: someone, Gid: someone, ModTime: time.Unix(1_700_000_000, 0)})
+			err := archive.WriteHeader(&tar.Header{Name: name, Size: int64(size), Mode: 0o640, Uid: ordinaryUID, Gid: ordinaryUID, ModTime: time.Unix(1_700_000_000, 0)})
 			if _, writeErr := archive.Write(content); err != nil || writeErr != nil {
 				t.Fatal(err, writeErr)
 			}
@@ -84,14 +84,14 @@ func TestHalfSwitchedOff(t *testing.T) {
 	first, user := hosts[0], hosts[4]
 	newCluster(t, hosts[:4])
 	user.login(first)
-	l := beginLabour(user.mount())
-	l.goesOn()
+	l := beginWorkload(user.mount())
+	l.awaitProgress()
 	for range *hostsRounds {
 		for _, half := range [][]*host{hosts[:2], hosts[2:4]} {
 			powerOff(half...)
 			time.Sleep(3 * time.Second) // long enough for the others to give them up
 			powerOn(half...)
-			l.goesOn()
+			l.awaitProgress()
 		}
 	}
 	l.end()

@@ -82,21 +82,21 @@ func runLockHolder(name, dir string) error {
 		if err = p.write(f, n); err == nil {
 			fmt.Println(n)
 		}
-		lasts(20 * time.Millisecond)
+		holdFault(20 * time.Millisecond)
 	}
 	return errors.Join(err, f.Close())
 }
 
 // start runs the program on a mount. Closing input stops it.
-func (p lockHolder) start(l *labour) (input io.Closer) {
+func (p lockHolder) start(l *workload) (input io.Closer) {
 	t := l.mount.host.t
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &labourer{cmd: exec.CommandContext(t.Context(), self, l.mount.dir), said: filepath.Join(l.local, p.name)}
-	out, err := os.Create(w.said)
+	w := &worker{cmd: exec.CommandContext(t.Context(), self, l.mount.dir), outputFile: filepath.Join(l.local, p.name)}
+	out, err := os.Create(w.outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestLocksInAnOutage(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, 1)
 	c.spares[0].login(c.h2)
-	loads := []*labour{newLabour(c.mount), newLabour(c.spares[0].mount())}
+	loads := []*workload{newLabour(c.mount), newLabour(c.spares[0].mount())}
 	c.h2.must("dfs admin masters lead " + c.h2.addr)
 	var inputs []io.Closer
 	for i, p := range lockHolders {
@@ -130,7 +130,7 @@ func TestLocksInAnOutage(t *testing.T) {
 	goOn := func() {
 		for range 5 { // until the files have left their inodes
 			for _, l := range loads {
-				l.goesOn()
+				l.awaitProgress()
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func TestLocksInAnOutage(t *testing.T) {
 	for _, d := range down {
 		_ = d.end(syscall.SIGKILL) // that is what it ends of
 	}
-	lasts(time.Minute)
+	holdFault(time.Minute)
 	for _, d := range down {
 		d.start()
 	}

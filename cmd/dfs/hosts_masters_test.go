@@ -14,11 +14,11 @@ import (
 func TestThreeMachines(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, user := hosts[0], hosts[3]
-	said := first.must("dfs init", first.dirs()...)
-	first.daemon(lineOf(t, said, "dfs master"))
-	first.daemon(lineOf(t, said, "dfs chunkserver"))
+	specified := first.must("dfs init", first.dirs()...)
+	first.daemon(lineOf(t, specified, "dfs master"))
+	first.daemon(lineOf(t, specified, "dfs chunkserver"))
 	join := ""
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(specified) {
 		if strings.Contains(line, "dfs1-master-") {
 			join = strings.TrimSpace(line)
 		}

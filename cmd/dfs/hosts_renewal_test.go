@@ -13,12 +13,12 @@ import (
 	"time"
 )
 
-// hastyLife is for how long certificates of the dfs count that buildHasty makes.
-const hastyLife = 24 * time.Second
+// shortCertLife is for how long certificates of the dfs count that buildHasty makes.
+const shortCertLife = 24 * time.Second
 
-// buildHasty builds a dfs whose certificates last for seconds: their life is no setting, so the
+// buildWithShortCerts builds a dfs whose certificates last for seconds: their life is no setting, so the
 // constants are replaced in what the compiler reads.
-func buildHasty(t *testing.T) string {
+func buildWithShortCerts(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil {
 		t.Skip(err)
@@ -33,7 +33,7 @@ func buildHasty(t *testing.T) string {
 		"internal/auth/ca.go":        {"backdated = time.Hour", "backdated = time.Second"},
 		"internal/join/join.go":      {"lookEvery = time.Hour", "lookEvery = time.Second", "lookSoon = time.Minute", "lookSoon = time.Second"},
 		"internal/health/servers.go": {"certificateSoon = 14 * 24 * time.Hour", "certificateSoon = 0"},
-		"master/gate.go":             {"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", hastyLife), "ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second"},
+		"master/gate.go":             {"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", shortCertLife), "ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second"},
 	} {
 		text, err := os.ReadFile(filepath.Join(root, file))
 		if err != nil {
@@ -68,7 +68,7 @@ func buildHasty(t *testing.T) string {
 // read. Nobody notices.
 func TestRenewal(t *testing.T) {
 	takesMinutes(t)
-	program := buildHasty(t)
+	program := buildWithShortCerts(t)
 	hosts := newHosts(t, 4, ipv4)
 	for _, h := range hosts {
 		h.program = program
@@ -76,9 +76,9 @@ func TestRenewal(t *testing.T) {
 	first, user := hosts[0], hosts[3]
 	newCluster(t, hosts[:3])
 	user.login(first)
-	l := beginLabour(user.mount())
+	l := beginWorkload(user.mount())
 	began := time.Now()
-	first.staysHealthy(func() bool { return time.Since(began) > hastyLife*5/4 })
+	first.staysHealthy(func() bool { return time.Since(began) > shortCertLife*5/4 })
 	l.end()
 	for _, h := range hosts[:3] {
 		inside(t, h.ns, func() error {

@@ -61,7 +61,7 @@ func TestMachineReplaced(t *testing.T) {
 	says := func(what string) {
 		t.Helper()
 		eventually(t, func() error {
-			if text := old.servers[0].said(); !strings.Contains(text, what) {
+			if text := old.servers[0].logText(); !strings.Contains(text, what) {
 				return fmt.Errorf("the old machine's log says %s", text)
 			}
 			return nil

@@ -159,15 +159,15 @@ func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// knows writes the host's own /etc/hosts: lines of an address and a name. A host that is to have
+// setHostsFile writes the host's own /etc/hosts: lines of an address and a name. A host that is to have
 // one gets it before anything runs there.
-func (h *host) knows(lines ...string) {
+func (h *host) setHostsFile(lines ...string) {
 	h.t.Helper()
 	h.names = h.file("hosts", strings.Join(lines, "\n")+"\n")
 }
 
-// moves gives the host another address in the place of one that it has.
-func (h *host) moves(from, to netip.Prefix) {
+// changeAddress gives the host another address in the place of one that it has.
+func (h *host) changeAddress(from, to netip.Prefix) {
 	h.t.Helper()
 	ip(h.t, "-n", h.ns, "addr", "del", from.String(), "dev", "eth0")
 	h.addAddress(to)
@@ -209,7 +209,7 @@ func (h *host) start(line string, command func() *exec.Cmd) *daemon {
 	d.start()
 	h.t.Cleanup(func() {
 		if err := d.end(syscall.SIGTERM); err != nil || h.t.Failed() {
-			h.t.Logf("%s on %s: %v\n%s", line, h.addr, err, d.said())
+			h.t.Logf("%s on %s: %v\n%s", line, h.addr, err, d.logText())
 		}
 	})
 	return d
@@ -242,8 +242,8 @@ func (d *daemon) end(with syscall.Signal) error {
 	return err
 }
 
-// said returns the log.
-func (d *daemon) said() string {
+// logText returns the log.
+func (d *daemon) logText() string {
 	text, err := os.ReadFile(d.log)
 	if err != nil {
 		return err.Error()
@@ -290,34 +290,34 @@ func lineOf(t *testing.T, output, prefix string) (found string) {
 	return found
 }
 
-// found makes a cluster on this host, its master, and starts it. It returns what to type on others.
-func (h *host) found(options ...string) (join string) {
+// initCluster makes a cluster on this host, its master, and starts it. It returns what to type on others.
+func (h *host) initCluster(options ...string) (join string) {
 	h.t.Helper()
-	said := h.must("dfs init", append(h.dirs(), options...)...)
-	h.daemon(lineOf(h.t, said, "dfs master"))
-	h.daemon(lineOf(h.t, said, "dfs chunkserver"))
-	return lineOf(h.t, said, "dfs join")
+	specified := h.must("dfs init", append(h.dirs(), options...)...)
+	h.daemon(lineOf(h.t, specified, "dfs master"))
+	h.daemon(lineOf(h.t, specified, "dfs chunkserver"))
+	return lineOf(h.t, specified, "dfs join")
 }
 
 // join makes the host a chunkserver, and a master if that is what the line is for, and starts it.
 func (h *host) join(line string, options ...string) {
 	h.t.Helper()
-	var said string
+	var specified string
 	eventually(h.t, func() (err error) { // the master may be starting
-		said, err = h.typed(line, append(h.dirs(), options...)...)
+		specified, err = h.typed(line, append(h.dirs(), options...)...)
 		return err
 	})
 	if strings.Contains(line, "-master-") {
-		h.daemon(lineOf(h.t, said, "dfs master"))
+		h.daemon(lineOf(h.t, specified, "dfs master"))
 	}
-	h.daemon(lineOf(h.t, said, "dfs chunkserver"))
+	h.daemon(lineOf(h.t, specified, "dfs chunkserver"))
 }
 
 // newCluster makes a cluster of some hosts, whose first is the master, and returns when it is in
 // order.
 func newCluster(t *testing.T, hosts []*host) {
 	t.Helper()
-	join := hosts[0].found()
+	join := hosts[0].initCluster()
 	for _, h := range hosts[1:] {
 		h.join(join)
 	}
@@ -359,10 +359,10 @@ func (h *host) staysHealthy(over func() bool) {
 }
 
 // mount mounts the cluster on a directory that all users of the machine reach.
-func (h *host) mount(options ...string) *mounting {
+func (h *host) mount(options ...string) *hostMount {
 	h.t.Helper()
 	needMount(h.t)
-	m := &mounting{dir: filepath.Join(openDir(h.t), "mnt")}
+	m := &hostMount{dir: filepath.Join(openDir(h.t), "mnt")}
 	if err := os.Mkdir(m.dir, 0o755); err != nil {
 		h.t.Fatal(err)
 	}
@@ -373,27 +373,27 @@ func (h *host) mount(options ...string) *mounting {
 	return m
 }
 
-// mounting is a mount with its process.
-type mounting struct {
+// hostMount is a mount with its process.
+type hostMount struct {
 	*daemon
 	dir string
 }
 
-func (m *mounting) await() {
+func (m *hostMount) await() {
 	m.host.t.Helper()
 	eventually(m.host.t, func() error {
 		if !mounted(m.dir) {
-			return fmt.Errorf("nothing is mounted: %s", m.said())
+			return fmt.Errorf("nothing is mounted: %s", m.logText())
 		}
 		return nil
 	})
 }
 
 // remount unmounts, and mounts anew: nothing that was read or written is remembered.
-func (m *mounting) remount() {
+func (m *hostMount) remount() {
 	m.host.t.Helper()
 	if err := m.end(syscall.SIGTERM); err != nil {
-		m.host.t.Fatalf("unmounting: %v\n%s", err, m.said())
+		m.host.t.Fatalf("unmounting: %v\n%s", err, m.logText())
 	}
 	m.start()
 	m.await()
@@ -438,13 +438,13 @@ func inside(t *testing.T, ns string, what func() error) {
 	}
 }
 
-// longest is how long something may take that takes a moment on a machine with nothing else to do.
-const longest = 3 * time.Minute
+// eventuallyTimeout is how long something may take that takes a moment on a machine with nothing else to do.
+const eventuallyTimeout = 3 * time.Minute
 
 // eventually repeats what takes a moment after something has been changed.
 func eventually(t *testing.T, what func() error) {
 	t.Helper()
-	deadline := time.Now().Add(longest)
+	deadline := time.Now().Add(eventuallyTimeout)
 	for {
 		err := what()
 		if err == nil {

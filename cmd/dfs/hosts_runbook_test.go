@@ -347,7 +347,7 @@ func (r *runbook) clone() {
 	r.lead(r.h3) // the cloned chunkservers compete at an election
 	for _, h := range mistaken {
 		h.server("master").awaitLog("master has failed")
-		if said := h.server("master").said(); strings.Contains(said, "election won") || !strings.Contains(said, "dfs relocate") {
+		if specified := h.server("master").logText(); strings.Contains(specified, "election won") || !strings.Contains(specified, "dfs relocate") {
 			r.t.Errorf("the clone on %s has led, or does not name the way out", h.addr)
 		}
 		powerOff(h)
@@ -424,10 +424,10 @@ func (r *runbook) salvage() {
 	powerOff(r.h1, r.h3)
 	last := r.h2.server("master")
 	last.awaitLog("waits for a second master")
-	logged := strings.Count(last.said(), "\n")
+	logged := strings.Count(last.logText(), "\n")
 	r.user.refused("dfs ls /", "Answering, but not leading: "+r.h2.addr, "Not answering: ", r.h1.addr, "start a missing one")
 	r.h2.refused("dfs admin health", "UNKNOWN", "Not answering: ", r.h3.addr)
-	if more := strings.Count(last.said(), "\n") - logged; more > 10 {
+	if more := strings.Count(last.logText(), "\n") - logged; more > 10 {
 		r.t.Errorf("the last master has logged %d lines while it waited", more)
 	}
 
@@ -456,8 +456,8 @@ func (r *runbook) salvage() {
 
 // rollingRestart is the procedure of an upgrade, under load.
 func (r *runbook) rollingRestart() {
-	load := beginLabour(r.mount)
-	load.goesOn()
+	load := beginWorkload(r.mount)
+	load.awaitProgress()
 	r.firstIsBack()
 	for _, role := range []string{"master", "chunkserver"} {
 		for _, h := range r.machines() {
@@ -465,7 +465,7 @@ func (r *runbook) rollingRestart() {
 			h.server(role).start()
 			r.h2.awaitMasters(r.machines()...)
 			r.h2.awaitChunkservers(3)
-			load.goesOn()
+			load.awaitProgress()
 		}
 	}
 	r.h2.awaitOutput("dfs admin masters lead", "")

@@ -98,7 +98,7 @@ func TestNothingReadable(t *testing.T) {
 
 	// The first tokens are on nobody's screen yet while hosts join with them, so what is listened
 	// for grows.
-	join := first.found()
+	join := first.initCluster()
 	secrets := func(kind, line string) {
 		token := line[strings.LastIndex(line, " ")+1:]
 		parsed, err := auth.ParseToken(token)

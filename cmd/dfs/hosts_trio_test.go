@@ -20,18 +20,18 @@ type trio struct {
 	h1, h2, h3 *host   // h1 has run 'dfs init'
 	user       *host   // has a client's login and a mount
 	spares     []*host // empty machines
-	mount      *mounting
+	mount      *hostMount
 	files      int // that check has written
 }
 
 func newTrio(t *testing.T, spares int) *trio {
 	hosts := newHosts(t, 4+spares, ipv4)
 	c := &trio{t: t, h1: hosts[0], h2: hosts[1], h3: hosts[2], user: hosts[3], spares: hosts[4:]}
-	said := c.h1.must("dfs init", c.h1.dirs()...)
-	c.h1.daemon(lineOf(t, said, "dfs master"))
-	c.h1.daemon(lineOf(t, said, "dfs chunkserver"))
+	specified := c.h1.must("dfs init", c.h1.dirs()...)
+	c.h1.daemon(lineOf(t, specified, "dfs master"))
+	c.h1.daemon(lineOf(t, specified, "dfs chunkserver"))
 	c.user.loginWhenUp(c.h1) // before the others join: the login knows the first master only
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(specified) {
 		if strings.Contains(line, "dfs1-master-") {
 			c.h2.join(strings.TrimSpace(line))
 			c.h3.join(strings.TrimSpace(line))
@@ -217,7 +217,7 @@ func (d *daemon) stop() {
 func (d *daemon) awaitLog(text string) {
 	d.host.t.Helper()
 	eventually(d.host.t, func() error {
-		if !strings.Contains(d.said(), text) {
+		if !strings.Contains(d.logText(), text) {
 			return fmt.Errorf("%s on %s has not logged %q", d.line, d.host.addr, text)
 		}
 		return nil
@@ -261,8 +261,8 @@ func (h *host) retire(role string) {
 // joinAs types on this host what 'dfs admin token ROLE' prints on another, and starts the servers.
 func (h *host) joinAs(role string, admin *host, options ...string) {
 	h.t.Helper()
-	said := h.must(lineOf(h.t, admin.must("dfs admin token "+role), "dfs join"), append(h.dirs(), options...)...)
-	for line := range strings.Lines(said) {
+	specified := h.must(lineOf(h.t, admin.must("dfs admin token "+role), "dfs join"), append(h.dirs(), options...)...)
+	for line := range strings.Lines(specified) {
 		if strings.HasPrefix(line, "  dfs ") {
 			h.daemon(strings.TrimSpace(line))
 		}
@@ -277,7 +277,7 @@ func higherAddress(addr string) netip.Prefix {
 }
 
 // renumber moves the host to its higherAddress.
-func (h *host) renumber() { h.moves(netip.MustParsePrefix(h.addr+"/24"), higherAddress(h.addr)) }
+func (h *host) renumber() { h.changeAddress(netip.MustParsePrefix(h.addr+"/24"), higherAddress(h.addr)) }
 
 // cloneOf gives this host the disk of another, which is frozen or off.
 func (h *host) cloneOf(original *host) {
@@ -326,7 +326,7 @@ func (c *trio) sameState() {
 		c.t.Errorf("the masters' states differ: %+v", all)
 	}
 	for _, h := range c.machines() {
-		if strings.Contains(h.server("master").said(), "differs from") {
+		if strings.Contains(h.server("master").logText(), "differs from") {
 			c.t.Errorf("the master on %s has reported a differing state", h.addr)
 		}
 	}

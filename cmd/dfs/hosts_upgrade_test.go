@@ -36,8 +36,8 @@ func TestUpgrade(t *testing.T) {
 	first, user := hosts[0], hosts[4]
 	newCluster(t, hosts[:4])
 	user.login(first)
-	l := beginLabour(user.mount())
-	l.goesOn()
+	l := beginWorkload(user.mount())
+	l.awaitProgress()
 	for _, h := range hosts[:4] {
 		h.program = ""
 		for _, d := range h.servers { // the first host's are the master and a chunkserver
@@ -46,7 +46,7 @@ func TestUpgrade(t *testing.T) {
 			}
 			d.start()
 			first.healthy()
-			l.goesOn()
+			l.awaitProgress()
 		}
 	}
 	user.program = ""

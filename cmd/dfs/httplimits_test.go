@@ -47,7 +47,7 @@ func withScraped(t *testing.T, test func(t *testing.T, s scraped)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		server := figures("", "dfs_x_", gauges{}).server
+		server := metricsEndpoint("", "dfs_x_", gauges{}).server
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = server.Serve(l) })
 		test(t, s)

@@ -35,7 +35,7 @@ const (
 )
 
 func initCommand(env *environ) *cobra.Command {
-	s, f := site{}, founding{env: env}
+	s, f := installDirs{}, initializer{env: env}
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "init", Short: "Make a cluster for several machines, with this one as its master", Args: cobra.NoArgs,
@@ -43,8 +43,8 @@ func initCommand(env *environ) *cobra.Command {
 
 It writes the configuration of both, makes the cluster's own certificate authority, and logs you in as administrator. It starts nothing: the command that it ends with does.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f.site = s
-			made, err := f.found(cmd.Context())
+			f.installDirs = s
+			made, err := f.createCluster(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -63,16 +63,16 @@ It writes the configuration of both, makes the cluster's own certificate authori
 	return c
 }
 
-// founding makes a cluster.
-type founding struct {
-	site
+// initializer makes a cluster.
+type initializer struct {
+	installDirs
 	env        *environ
 	advertise  string
 	masterOnly bool
 }
 
-// founded is what there is then.
-type founded struct {
+// initResult is what there is then.
+type initResult struct {
 	Cluster  string   `json:"cluster_id"`
 	Address  string   `json:"address"`
 	Commands []string `json:"commands"`    // that start what this machine is
@@ -80,11 +80,11 @@ type founded struct {
 	Masters  string   `json:"join_master"` // for two of them
 	Backups  string   `json:"backup_dir"`  // of the master
 	oneDisk  bool     // they are on the disk of the master's data
-	was      string   // the directory with the master's data, if there were any; "": the cluster is new
+	existingDir      string   // the directory with the master's data, if there were any; "": the cluster is new
 }
 
-func (f *founding) found(ctx context.Context) (*founded, error) {
-	if err := f.mayFound(); err != nil {
+func (f *initializer) createCluster(ctx context.Context) (*initResult, error) {
+	if err := f.checkNoCluster(); err != nil {
 		return nil, err
 	}
 	host, err := f.host()
@@ -101,9 +101,9 @@ func (f *founding) found(ctx context.Context) (*founded, error) {
 	if err := portFree(ctx, settings.Listen); err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", settings.Listen, err)
 	}
-	made := &founded{Address: address, Commands: []string{f.command("master")}, Backups: settings.BackupDir}
+	made := &initResult{Address: address, Commands: []string{f.command("master")}, Backups: settings.BackupDir}
 	if hasMaster(settings.Dir) {
-		made.was = settings.Dir
+		made.existingDir = settings.Dir
 	}
 	m, err := newMaster(f.env, settings, hclog.NewNullLogger())
 	if err != nil {
@@ -117,7 +117,7 @@ func (f *founding) found(ctx context.Context) (*founded, error) {
 	if err = errors.Join(err, m.Close()); err != nil {
 		return nil, err
 	}
-	err = f.give("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
+	err = f.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
 	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
 		err = writeConfig(f.file("master"), [][2]any{
 			{"dir", settings.Dir}, {"cluster", made.Cluster}, {"listen", settings.Listen}, {"tls_dir", settings.TLSDir}, {"backup_dir", settings.BackupDir}, {"http_listen", "127.0.0.1:7480"},
@@ -126,8 +126,8 @@ func (f *founding) found(ctx context.Context) (*founded, error) {
 	return made, err
 }
 
-// mayFound returns an error, before anything is made, where there is a cluster, or a part of one.
-func (f *founding) mayFound() error {
+// checkNoCluster returns an error, before anything is made, where there is a cluster, or a part of one.
+func (f *initializer) checkNoCluster() error {
 	if _, err := os.Stat(f.file("master")); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s exists: this machine is a master already, or was to be one. To begin anew, without any data that is there, remove %s and %s, and empty %s",
 			f.file("master"), f.file("master"), f.file("chunkserver"), f.data)
@@ -138,12 +138,12 @@ func (f *founding) mayFound() error {
 	if _, err := os.Stat(f.file("chunkserver")); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s exists: this machine is a chunkserver already, or 'dfs init' was cut short here. In the second case remove the file, and repeat the command", f.file("chunkserver"))
 	}
-	return mayFound(filepath.Join(f.data, "master"), filepath.Join(f.data, "backups"), []string{filepath.Join(f.data, "chunks")})
+	return checkNoOrphanedData(filepath.Join(f.data, "master"), filepath.Join(f.data, "backups"), []string{filepath.Join(f.data, "chunks")})
 }
 
 // admit makes this machine's administrator and its chunkserver members, and a token for the
 // machines to come.
-func (f *founding) admit(ctx context.Context, m masterServer, made *founded) error {
+func (f *initializer) admit(ctx context.Context, m masterServer, made *initResult) error {
 	masters := []string{made.Address}
 	token, err := m.MakeToken(ctx, master.TokenOptions{Role: auth.Admin, Name: "init", Life: time.Hour, Joins: 1})
 	if err != nil {
@@ -154,7 +154,7 @@ func (f *founding) admit(ctx context.Context, m masterServer, made *founded) err
 		return fmt.Errorf("this machine does not reach itself at %s (another address: --advertise): %w", made.Address, err)
 	}
 	made.Cluster = admin.Holder.Identity().Cluster.String()
-	if err := f.env.keepLogin(admin); err != nil {
+	if err := f.env.saveLogin(admin); err != nil {
 		return err
 	}
 	fsys, err := f.env.dial(ctx, target{masters: masters, source: "dfs init"})
@@ -169,7 +169,7 @@ func (f *founding) admit(ctx context.Context, m masterServer, made *founded) err
 		if token, err = m.MakeToken(ctx, master.TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1}); err != nil {
 			return err
 		}
-		j := joining{site: f.site, env: f.env, advertise: f.advertise}
+		j := joiner{installDirs: f.installDirs, env: f.env, advertise: f.advertise}
 		command, err := j.chunkserver(ctx, masters, token)
 		if err != nil {
 			return err
@@ -187,30 +187,30 @@ func (f *founding) admit(ctx context.Context, m masterServer, made *founded) err
 	return nil
 }
 
-func (m *founded) print(env *environ) {
+func (m *initResult) print(env *environ) {
 	made := "Made cluster " + m.Cluster
-	if m.was != "" {
-		made = fmt.Sprintf("Found cluster %s again, with its data in %s", m.Cluster, m.was)
+	if m.existingDir != "" {
+		made = fmt.Sprintf("Found cluster %s again, with its data in %s", m.Cluster, m.existingDir)
 	}
-	prose(env.out, "%s. Its master is this machine, reached at %s. Start it:\n\n", made, shortAddress(m.Address))
+	printWrapped(env.out, "%s. Its master is this machine, reached at %s. Start it:\n\n", made, shortAddress(m.Address))
 	for _, c := range m.Commands {
-		prose(env.out, "  %s\n", c)
+		printWrapped(env.out, "  %s\n", c)
 	}
 	if rpc.IsLoopback(m.Address) {
-		prose(env.out, "\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n", shortAddress(m.Address))
+		printWrapped(env.out, "\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n", shortAddress(m.Address))
 	} else {
-		prose(env.out, "\nFiles over 4 KiB take two chunkservers, and are safest with three; and with three masters, any one machine may fail. On two other machines, within an hour:\n\n  %s\n\n"+
+		printWrapped(env.out, "\nFiles over 4 KiB take two chunkservers, and are safest with three; and with three masters, any one machine may fail. On two other machines, within an hour:\n\n  %s\n\n"+
 			"On all further ones, or on each if one master is enough, within a day:\n\n  %s\n\n"+
 			"With - in place of the token it is asked for, and gets into neither 'ps' nor the shell's history.\n"+
 			"For machines that only use files, 'dfs admin token client NAME' prints what to type there.\n", m.Masters, m.Join)
 	}
 	if m.oneDisk {
-		prose(env.out, "\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n", m.Backups)
+		printWrapped(env.out, "\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n", m.Backups)
 	}
 }
 
 // host returns by what the other machines reach this one.
-func (f *founding) host() (string, error) {
+func (f *initializer) host() (string, error) {
 	if f.advertise != "" {
 		if _, _, err := net.SplitHostPort(f.advertise); err == nil {
 			return "", &usageError{text: fmt.Sprintf("--advertise %s: want a host without a port", f.advertise)}

@@ -17,17 +17,17 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestInitSays: what is printed is true of the address and of the disks.
-func TestInitSays(t *testing.T) {
+// TestInitOutput: what is printed is true of the address and of the disks.
+func TestInitOutput(t *testing.T) {
 	for _, c := range []struct {
-		made founded
+		made initResult
 		says string
 		not  string
 	}{
-		{founded{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
-		{founded{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
-		{founded{Cluster: "c1", Address: "10.77.1.4:7400", was: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
-		{founded{Address: "10.77.1.4:7400", Backups: "/b", oneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
+		{initResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
+		{initResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
+		{initResult{Cluster: "c1", Address: "10.77.1.4:7400", existingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
+		{initResult{Address: "10.77.1.4:7400", Backups: "/b", oneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
 	} {
 		var out strings.Builder
 		c.made.print(&environ{out: &out})
@@ -37,16 +37,16 @@ func TestInitSays(t *testing.T) {
 	}
 }
 
-// TestInitWhereSomethingIs: no cluster is founded on a machine that has a part of one, and nothing
+// TestInitRefusesExistingData: no cluster is founded on a machine that has a part of one, and nothing
 // is made or removed before that is said.
-func TestInitWhereSomethingIs(t *testing.T) {
+func TestInitRefusesExistingData(t *testing.T) {
 	for name, c := range map[string]struct {
-		there func(s site) error
+		there func(s installDirs) error
 		says  string
 	}{
-		"a master":      {func(s site) error { return writeConfig(s.file("master"), nil) }, "chunkserver.toml, and empty "},
-		"a chunkserver": {func(s site) error { return writeConfig(s.file("chunkserver"), nil) }, "'dfs init' was cut short"},
-		"chunks": {func(s site) error {
+		"a master":      {func(s installDirs) error { return writeConfig(s.file("master"), nil) }, "chunkserver.toml, and empty "},
+		"a chunkserver": {func(s installDirs) error { return writeConfig(s.file("chunkserver"), nil) }, "'dfs init' was cut short"},
+		"chunks": {func(s installDirs) error {
 			dir := filepath.Join(s.data, "chunks")
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
@@ -58,12 +58,12 @@ func TestInitWhereSomethingIs(t *testing.T) {
 			return errors.Join(store.Format(store.Disk{Name: dir, FS: disk}, store.Identity{Cluster: 0xc, Server: 1, Disk: 1}), disk.Close())
 		}, "has data of cluster 000000000000000c"},
 	} {
-		s := site{config: filepath.Join(t.TempDir(), "etc"), data: filepath.Join(t.TempDir(), "var")}
+		s := installDirs{config: filepath.Join(t.TempDir(), "etc"), data: filepath.Join(t.TempDir(), "var")}
 		if err := c.there(s); err != nil {
 			t.Fatal(err)
 		}
-		f := founding{site: s, advertise: "127.0.0.1:1"} // which is refused next, so that nothing is listened on if the check is missing
-		if _, err := f.found(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
+		f := initializer{installDirs: s, advertise: "127.0.0.1:1"} // which is refused next, so that nothing is listened on if the check is missing
+		if _, err := f.createCluster(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := os.Stat(filepath.Join(s.data, "master")); !errors.Is(err, fs.ErrNotExist) {
@@ -76,7 +76,7 @@ func TestInitWhereSomethingIs(t *testing.T) {
 // users of their own, get at their configuration and certificates.
 func TestStrictUmask(t *testing.T) {
 	dir := t.TempDir()
-	s := site{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "lib")}
+	s := installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "lib")}
 	defer syscall.Umask(syscall.Umask(0o027))
 	if err := s.prepare(); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestStrictUmask(t *testing.T) {
 // TestRelativeSite: the configuration names directories in full. Else a master that is started in
 // another directory says that its disk is not mounted, and a chunkserver finds no certificate.
 func TestRelativeSite(t *testing.T) {
-	var s site
+	var s installDirs
 	c := &cobra.Command{Run: func(*cobra.Command, []string) {}}
 	s.addFlags(c)
 	c.SetArgs([]string{"--config-dir", "etc", "--data-dir", "var"})
@@ -117,7 +117,7 @@ func TestSiteOfRoot(t *testing.T) {
 	go func() {
 		runtime.LockOSThread()            // for good: the thread ends with the goroutine
 		_, _ = unix.SetfsuidRetUid(65534) // who is not root is refused as it is
-		done <- (&site{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "var")}).prepare()
+		done <- (&installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "var")}).prepare()
 	}()
 	if err := <-done; err == nil || !strings.Contains(err.Error(), "--data-dir") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("it says: %v", err)

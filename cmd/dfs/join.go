@@ -22,7 +22,7 @@ import (
 )
 
 func joinCommand(env *environ) *cobra.Command {
-	j := joining{env: env}
+	j := joiner{env: env}
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "join ADDRESS TOKEN", Short: "Make this machine a chunkserver, or a master, of a cluster", Args: cobra.ExactArgs(2),
@@ -49,7 +49,7 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 				encodeJSON(env.out, map[string]any{"server": j.id.String(), "command": command}, "")
 				return nil
 			}
-			prose(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
+			printWrapped(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
 			return nil
 		},
 	}
@@ -61,9 +61,9 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 	return c
 }
 
-// joining makes this machine a chunkserver.
-type joining struct {
-	site
+// joiner makes this machine a chunkserver.
+type joiner struct {
+	installDirs
 	env       *environ
 	advertise string
 	replace   string // chunkserver whose place this machine takes; "": nobody's
@@ -75,10 +75,10 @@ type joining struct {
 
 // chunkserver gets a certificate, writes the configuration, and returns the command that starts the
 // chunkserver.
-func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
+func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
 	name := j.file("chunkserver")
 	data := filepath.Join(j.data, "chunks")
-	known, err := knownIn(data)
+	known, err := identityIn(data)
 	if err != nil {
 		return "", err
 	}
@@ -90,7 +90,7 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
 	}
 	listen := anyAddress(hostOf(masters[0]), chunkserverPort)
-	advertise, err := advertised(j.advertise, listen, masters...)
+	advertise, err := advertisedAddr(j.advertise, listen, masters...)
 	if err != nil {
 		return "", err
 	}
@@ -101,7 +101,7 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 	if err != nil {
 		return "", err
 	}
-	j.env.warnOfClock(member)
+	j.env.warnOfClockSkew(member)
 	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), chunkserverFile)); err != nil {
 		return "", fmt.Errorf("certificate: %w", err)
 	}
@@ -113,22 +113,22 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 	if rack != "" {
 		keys = append(keys, [2]any{"rack", rack})
 	}
-	err = j.give("dfs", data, j.tlsDir("chunkserver"))
+	err = j.chownTo("dfs", data, j.tlsDir("chunkserver"))
 	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
 		err = writeConfig(name, keys)
 	}
 	if err == nil {
 		err = os.Remove(j.keyFile())
 	}
-	return j.site.command("chunkserver"), err
+	return j.installDirs.command("chunkserver"), err
 }
 
 // keyFile has the key of a machine that joins, until it has.
-func (j *joining) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
+func (j *joiner) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
 
 // member gets a certificate for the chunkserver whose data a directory has, or for a new one. rack
 // is that of the one that is replaced.
-func (j *joining) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
+func (j *joiner) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
 	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user passes it
 	if err == nil {
 		err = os.MkdirAll(data, 0o700)
@@ -145,7 +145,7 @@ func (j *joining) member(ctx context.Context, masters []string, token auth.Token
 	}
 	if j.replace == "" {
 		if known.Server != 0 {
-			key.Meets = func(master auth.Identity) error { return mayReturn(data, known.Cluster, master.Cluster) }
+			key.Meets = func(master auth.Identity) error { return checkSameCluster(data, known.Cluster, master.Cluster) }
 		}
 		j.id = cmp.Or(known.Server, dfs.ServerID(key.Server()))
 		m, err = key.Join(ctx, nil, masters, token, j.id.String())
@@ -157,9 +157,9 @@ func (j *joining) member(ctx context.Context, masters []string, token auth.Token
 	return m, rack, noMaster(masters, err)
 }
 
-// mayReturn refuses a chunkserver whose data are of another cluster than the one that answers: it
+// checkSameCluster refuses a chunkserver whose data are of another cluster than the one that answers: it
 // could not start there.
-func mayReturn(data string, had, answers dfs.ClusterID) error {
+func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 	if had == answers {
 		return nil
 	}
@@ -167,8 +167,8 @@ func mayReturn(data string, had, answers dfs.ClusterID) error {
 		data, had, answers)
 }
 
-// knownIn returns whose data a directory has: a chunkserver's, or nobody's.
-func knownIn(dir string) (store.Identity, error) {
+// identityIn returns whose data a directory has: a chunkserver's, or nobody's.
+func identityIn(dir string) (store.Identity, error) {
 	disk, err := vfs.OS(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return store.Identity{}, nil
@@ -198,8 +198,8 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if err != nil {
 				return err
 			}
-			env.warnOfClock(member)
-			if err := env.keepLogin(member); err != nil {
+			env.warnOfClockSkew(member)
+			if err := env.saveLogin(member); err != nil {
 				return err
 			}
 			who := member.Holder.Identity()
@@ -215,7 +215,7 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if member.Holder.Users().Gateway {
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
-			prose(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
+			printWrapped(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},
 	}
@@ -231,10 +231,10 @@ func (env *environ) login(ctx context.Context, args []string, keyFile string) (*
 		if err != nil {
 			return nil, err
 		}
-		if err := tryDir(env.configDir); err != nil {
+		if err := checkWritableDir(env.configDir); err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
-		key, err := join.KeptKey(env.newcomerFile())
+		key, err := join.KeptKey(env.pendingKeyFile())
 		if err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
@@ -293,15 +293,15 @@ func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.
 	return nil, token, errors.New("this token is for who uses files: use it with 'dfs login'")
 }
 
-// clockError is how far clocks may be apart before a person should know.
-const clockError = time.Minute
+// maxClockSkew is how far clocks may be apart before a person should know.
+const maxClockSkew = time.Minute
 
-func (env *environ) warnOfClock(m *join.Membership) {
-	if d := m.ClockBehind.Round(time.Second); d.Abs() > clockError {
+func (env *environ) warnOfClockSkew(m *join.Membership) {
+	if d := m.ClockBehind.Round(time.Second); d.Abs() > maxClockSkew {
 		word := "behind"
 		if d < 0 {
 			word = "ahead of"
 		}
-		prose(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+		printWrapped(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
 	}
 }

@@ -18,25 +18,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// greeter is a master that only counts who shows it a token.
-type greeter struct {
+// fakeJoinServer is a master that only counts who shows it a token.
+type fakeJoinServer struct {
 	dfsv1.UnimplementedMembersServer
 	asked int
 }
 
-func (g *greeter) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
+func (g *fakeJoinServer) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
 	g.asked++
 	return nil, errors.New("nobody gets in")
 }
 
-// greets serves a greeter of a cluster, and returns a token for chunkservers.
-func greets(t *testing.T, cluster dfs.ClusterID) (g *greeter, address, token string) {
+// startFakeJoinServer serves a greeter of a cluster, and returns a token for chunkservers.
+func startFakeJoinServer(t *testing.T, cluster dfs.ClusterID) (g *fakeJoinServer, address, token string) {
 	t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
 	master := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Master, ID: "m"}, time.Now(), time.Hour))
 	lis := must((&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0"))
 	s := rpc.NewServer(rpc.ServerOptions{TLS: master.Server(), Guard: auth.NewGuard(master, false)})
-	g = &greeter{}
+	g = &fakeJoinServer{}
 	dfsv1.RegisterMembersServer(s, g)
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(lis) }()
@@ -63,7 +63,7 @@ func hasChunks(t *testing.T, dir string, cluster dfs.ClusterID) {
 // another one. The token is not used up for it, and what is said leads out.
 func TestJoinWithDisksOfAnother(t *testing.T) {
 	r := newRig(t)
-	g, address, token := greets(t, 2)
+	g, address, token := startFakeJoinServer(t, 2)
 	etc, data := filepath.Join(r.dir, "etc"), filepath.Join(r.dir, "var")
 	chunks, config := filepath.Join(data, "chunks"), filepath.Join(etc, "chunkserver.toml")
 	join := []string{"join", "--config-dir", etc, "--data-dir", data, address, token}

@@ -18,7 +18,7 @@ import (
 // The second and third master of a cluster on several machines.
 
 // asMaster makes this machine a master and, unless it is one or shall not be one, a chunkserver.
-func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
+func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
 		return &usageError{text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
 	}
@@ -41,13 +41,13 @@ func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Tok
 		encodeJSON(j.env.out, map[string]any{"master": j.masterID, "commands": commands}, "")
 		return nil
 	}
-	prose(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
+	printWrapped(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
 	return nil
 }
 
 // master gets the key of the cluster's authority, lays out the data directory, writes the
 // configuration, and returns the command that starts the master.
-func (j *joining) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
+func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
 	name, data, tls := j.file("master"), filepath.Join(j.data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {
 		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
@@ -61,7 +61,7 @@ func (j *joining) master(ctx context.Context, masters []string, token auth.Token
 	if err := j.prepare(); err != nil {
 		return nil, "", err
 	}
-	if err := tryDir(tls); err != nil { // before the token is used
+	if err := checkWritableDir(tls); err != nil { // before the token is used
 		return nil, "", fmt.Errorf("configuration: %w", err)
 	}
 	key, err := join.KeptKey(kept)
@@ -73,14 +73,14 @@ func (j *joining) master(ctx context.Context, masters []string, token auth.Token
 	if err != nil {
 		return nil, "", noMaster(masters, err)
 	}
-	j.env.warnOfClock(member)
+	j.env.warnOfClockSkew(member)
 	if ca, err = auth.ParseCA(member.Authority); err != nil {
 		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
 	}
 	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.data, "backups")
 	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700), master.Join(data, cluster, key.Server()))
 	if err == nil {
-		err = j.give("dfs-master", data, tls, backups)
+		err = j.chownTo("dfs-master", data, tls, backups)
 	}
 	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
 		err = writeConfig(name, append([][2]any{

@@ -101,9 +101,9 @@ func TestJSONHasNoNullLists(t *testing.T) {
 	add("key ", keyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while there is nothing to say
 	for _, line := range lines {
-		code, out, said := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)
+		code, out, specified := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)
 		if code != 0 && line != "admin forget" { // it refuses a live chunkserver
-			t.Errorf("dfs %s --json %s: exit %d, %s", line, operands[line], code, said)
+			t.Errorf("dfs %s --json %s: exit %d, %s", line, operands[line], code, specified)
 		}
 		for d := json.NewDecoder(strings.NewReader(out)); d.More(); {
 			var value any

@@ -21,7 +21,7 @@ const day = 24 * time.Hour
 func keyVerbs() []*verb {
 	return []*verb{
 		{
-			name: "new", under: "key", usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]", short: "Make a key by which a program asks as you, through a gateway",
+			name: "new", parent: "key", usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]", short: "Make a key by which a program asks as you, through a gateway",
 			long: "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
 			flags: []flagDef{
 				{name: "name", value: "text", help: "what it is for"},
@@ -34,7 +34,7 @@ func keyVerbs() []*verb {
 			max: noLimit, printsJSON: true, run: runKeyNew,
 		},
 		{
-			name: "list", aliases: []string{"ls"}, under: "key", usage: "[--tokens] [--all]", short: "List your keys and sign-ins",
+			name: "list", aliases: []string{"ls"}, parent: "key", usage: "[--tokens] [--all]", short: "List your keys and sign-ins",
 			flags: []flagDef{
 				{name: "tokens", help: "also the tokens that were made of the keys"},
 				{name: "all", help: "those of all users, for administrators"},
@@ -42,12 +42,12 @@ func keyVerbs() []*verb {
 			max: noLimit, printsJSON: true, run: runKeyList,
 		},
 		{
-			name: "remove", aliases: []string{"rm"}, under: "key", usage: "<id> ...", short: "End keys, tokens or sign-ins",
+			name: "remove", aliases: []string{"rm"}, parent: "key", usage: "<id> ...", short: "End keys, tokens or sign-ins",
 			long: "The tokens of a key end with it, and so does what is under way by it, within 30 seconds. An administrator can remove everybody's.",
 			min:  1, max: noLimit, printsJSON: true, run: runKeyRemove,
 		},
 		{
-			name: "token", under: "key", usage: "[--days <n>] <id>", short: "Make a token of a key: one word that may stand in an address, and ends",
+			name: "token", parent: "key", usage: "[--days <n>] <id>", short: "Make a token of a key: one word that may stand in an address, and ends",
 			long:  "WebHDFS takes it as delegation. It is made on the machine that has made the key.",
 			flags: []flagDef{{name: "days", value: "n", help: "for how many days it is good, up to 30 (7)"}},
 			min:   1, max: 1, printsJSON: true, run: runKeyToken,
@@ -111,7 +111,7 @@ func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
 		return err
 	}
 	if len(k.Gateways) == 0 {
-		sh.note("The key is of no use yet: %v", noGateway("this key"))
+		sh.notify("The key is of no use yet: %v", noGateway("this key"))
 	}
 	if sh.json {
 		line := sh.keyJSON(k)
@@ -138,7 +138,7 @@ func (sh *shell) keyPath(ctx context.Context, arg string) (string, error) {
 	}
 	switch info, err := sh.fs.Lstat(ctx, arg); {
 	case err != nil:
-		return "", about(arg, err)
+		return "", withPath(arg, err)
 	case !info.Mode.IsDir():
 		return "", failuref(arg, "is no directory; a symbolic link does not count as one here")
 	}
@@ -211,7 +211,7 @@ func runKeyList(ctx context.Context, sh *shell, args []string) error {
 	switch {
 	case sh.json:
 	case listed == 0:
-		sh.note("There are no keys: 'dfs key new' makes one.")
+		sh.notify("There are no keys: 'dfs key new' makes one.")
 	default:
 		t.print(sh.out)
 	}
@@ -261,15 +261,15 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 		sh.printJSON(line)
 	default:
 		if k.Proxy() {
-			sh.note("The token asks as %s, as its key does.", sh.keyUser(k))
+			sh.notify("The token asks as %s, as its key does.", sh.keyUser(k))
 		}
 		sh.printf("%s\n", token)
 	}
 	return nil
 }
 
-// gatewayCalls is within what time a gateway that runs calls a master that has just begun to lead.
-const gatewayCalls = 8 * time.Second
+// gatewayRegisterTimeout is within what time a gateway that runs calls a master that has just begun to lead.
+const gatewayRegisterTimeout = 8 * time.Second
 
 func noGateway(whom string) error {
 	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
@@ -279,7 +279,7 @@ func noGateway(whom string) error {
 func (sh *shell) gateway(ctx context.Context) (string, error) {
 	tick := time.NewTicker(readyPoll * 5)
 	defer tick.Stop()
-	for giveUp := time.After(gatewayCalls); ; {
+	for giveUp := time.After(gatewayRegisterTimeout); ; {
 		gateways, err := sh.fs.Gateways(ctx)
 		if err != nil {
 			return "", err
@@ -314,8 +314,8 @@ func runWeb(ctx context.Context, sh *shell, args []string) error {
 		sh.printJSON(map[string]any{"url": link, "gateway": address})
 		return nil
 	}
-	if sh.env.terminal {
-		sh.note("Open this link within a minute. It works once.")
+	if sh.env.errIsTerminal {
+		sh.notify("Open this link within a minute. It works once.")
 	}
 	sh.printf("%s\n", link)
 	return nil

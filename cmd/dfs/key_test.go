@@ -19,13 +19,13 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	w := newWorld(t)
 	dir := filepath.Join(w.dir, "cluster")
 	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
-	var said struct {
+	var specified struct {
 		Gateway, ID, Secret, Until, URL string
 		Certificate                     string `json:"gateway_certificate"`
 	}
 	hear := func(args ...string) {
 		t.Helper()
-		if err := json.Unmarshal([]byte(w.ok(args...)), &said); err != nil {
+		if err := json.Unmarshal([]byte(w.ok(args...)), &specified); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -37,22 +37,22 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	w.ok("put", w.file("f", "text"), "/backups/f")
 	day := time.Now().AddDate(0, 0, 3)
 	hear("--json", "key", "new", "--name", "night\x1bly", "--path", "/backups/", "--read-only", "--until", day.Format(time.DateOnly))
-	if until, err := time.Parse(time.RFC3339, said.Until); err != nil || !until.After(day) || until.Sub(day) > 25*time.Hour {
-		t.Errorf("until %s, %v", said.Until, err)
+	if until, err := time.Parse(time.RFC3339, specified.Until); err != nil || !until.After(day) || until.Sub(day) > 25*time.Hour {
+		t.Errorf("until %s, %v", specified.Until, err)
 	}
-	if list := w.ok("key", "list"); !strings.Contains(list, said.ID) || !strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") || strings.Contains(list, said.Secret) {
+	if list := w.ok("key", "list"); !strings.Contains(list, specified.ID) || !strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") || strings.Contains(list, specified.Secret) {
 		t.Errorf("key list printed\n%s", list)
 	}
-	certificate, err := os.ReadFile(said.Certificate)
+	certificate, err := os.ReadFile(specified.Certificate)
 	if err != nil {
 		t.Fatal(err)
 	}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: x509.NewCertPool()}, DisableKeepAlives: true}
 	transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(certificate)
-	token := strings.TrimSpace(w.ok("key", "token", strings.ToLower(said.ID)))
+	token := strings.TrimSpace(w.ok("key", "token", strings.ToLower(specified.ID)))
 	reads := func() bool {
 		t.Helper()
-		a, err := (&http.Client{Transport: transport}).Get(said.Gateway + "/webhdfs/v1/backups/f?op=OPEN&delegation=" + token)
+		a, err := (&http.Client{Transport: transport}).Get(specified.Gateway + "/webhdfs/v1/backups/f?op=OPEN&delegation=" + token)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,24 +63,24 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	if !reads() {
 		t.Error("the token does not read")
 	}
-	if hear("web", "--json"); !strings.HasPrefix(said.URL, said.Gateway+"/in#DFS") {
-		t.Errorf("the link is %s", said.URL)
+	if hear("web", "--json"); !strings.HasPrefix(specified.URL, specified.Gateway+"/in#DFS") {
+		t.Errorf("the link is %s", specified.URL)
 	}
-	if w.ok("key", "remove", said.ID); reads() {
+	if w.ok("key", "remove", specified.ID); reads() {
 		t.Error("the token of a removed key reads")
 	}
 	out := ""
-	for try := 0; try < 3 && !strings.Contains(out, said.Gateway); try++ {
+	for try := 0; try < 3 && !strings.Contains(out, specified.Gateway); try++ {
 		w.dfs("web") // waits until a master that has just begun to lead knows the gateway
 		out = w.ok("key", "new", "--uids", "1000-1999")
 	}
-	if !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, said.Gateway) {
+	if !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, specified.Gateway) {
 		t.Errorf("key new --uids printed\n%s", out)
 	}
 
 	for _, c := range []struct{ line, says string }{
-		{"key remove " + said.ID, "no key " + said.ID},
-		{"key token " + said.ID + said.Secret, "no key " + said.ID + ":"},
+		{"key remove " + specified.ID, "no key " + specified.ID},
+		{"key token " + specified.ID + specified.Secret, "no key " + specified.ID + ":"},
 		{"key remove nightly", "by its id"},
 		{"gateway --tls-dir nowhere", "no login in nowhere"},
 		{"key new --path backups", "from the root"},
@@ -92,7 +92,7 @@ func TestKeysAtALocalGateway(t *testing.T) {
 		{"key new --until 2001-01-01", "later day"},
 		{"gateway --listen 127.0.0.1:0", "--gateway"}, // this login is an administrator's
 	} {
-		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" || !strings.Contains(errOut, c.says) || strings.Contains(errOut, said.Secret) {
+		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" || !strings.Contains(errOut, c.says) || strings.Contains(errOut, specified.Secret) {
 			t.Errorf("%s: exit %d: %s%s", c.line, code, out, errOut)
 		}
 	}

@@ -22,22 +22,22 @@ func runLn(ctx context.Context, sh *shell, args []string) error {
 		}
 		if force {
 			if err := sh.fs.Remove(ctx, link.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				sh.fail(about(link.shown, err))
+				sh.fail(withPath(link.shown, err))
 				continue
 			}
 		}
 		if symbolic {
 			_, target, _ := splitURI(t)
-			sh.fail(about(link.shown, sh.fs.Symlink(ctx, target, link.path)))
+			sh.fail(withPath(link.shown, sh.fs.Symlink(ctx, target, link.path)))
 			continue
 		}
 		if err = refuseScheme(t); err == nil {
 			err = sh.fs.Link(ctx, from.path, link.path)
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
-			err = about(from.shown, err)
+			err = withPath(from.shown, err)
 		}
-		sh.fail(about(link.shown, err))
+		sh.fail(withPath(link.shown, err))
 	}
 	return ctx.Err()
 }

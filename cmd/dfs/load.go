@@ -20,7 +20,7 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 	if l == nil {
 		return
 	}
-	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadWords(&l.Load), l.Looks, l.Changes)
+	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
 	var busiest, refused []string
 	for _, c := range l.Clients[:min(len(l.Clients), shownClients)] {
 		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, wording.Rate(c.Read+c.Written), c.Calls))
@@ -48,7 +48,7 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 	}
 }
 
-func loadWords(l *client.Load) string {
+func loadText(l *client.Load) string {
 	s := fmt.Sprintf("%s read, %s written, %s copied", wording.Rate(l.Read), wording.Rate(l.Written), wording.Rate(l.Copied))
 	if w := l.SmallWrite; w.PerSecond > 0 {
 		s += fmt.Sprintf("; a small write takes %.1f ms, one in 100 %.1f ms", millis(w.Median), millis(w.P99))

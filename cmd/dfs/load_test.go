@@ -8,7 +8,7 @@ import (
 	"dfs/client"
 )
 
-func TestReportTellsOfLoad(t *testing.T) {
+func TestReportShowsLoad(t *testing.T) {
 	r := newRig(t)
 	r.fs.report = healthy(r.now, 2)
 	if out := r.ok("admin", "report"); strings.Contains(out, "Load") {

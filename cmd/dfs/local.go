@@ -61,7 +61,7 @@ const (
 const (
 	readyTimeout = 60 * time.Second // until a started cluster serves
 	readyPoll    = 50 * time.Millisecond
-	stopPatience = 10 * time.Second // between SIGTERM and SIGKILL
+	stopTimeout = 10 * time.Second // between SIGTERM and SIGKILL
 )
 
 // localNode is one process of a local cluster. A stopped node keeps its last process.
@@ -89,8 +89,8 @@ type localCluster struct {
 	children map[int]<-chan struct{}
 	// extra is added to the environment of started processes.
 	extra []string
-	// say prints a line of talk.
-	say func(format string, args ...any)
+	// logf prints a line of talk.
+	logf func(format string, args ...any)
 }
 
 // openLocalCluster reads the cluster of a directory and takes its lock until release is called.
@@ -101,9 +101,9 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 		return nil, nil, err
 	}
 	c = &localCluster{dir: dir, env: env, children: map[int]<-chan struct{}{}}
-	c.say = func(format string, args ...any) { prose(env.err, format+"\n", args...) }
+	c.logf = func(format string, args ...any) { printWrapped(env.err, format+"\n", args...) }
 	if create {
-		ours, err := madeHere(dir, logsName)
+		ours, err := emptyOrMarked(dir, logsName)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -130,14 +130,14 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 			release()
 			return nil, nil, fmt.Errorf("%s is damaged: %w", c.path(clusterFileName), err)
 		}
-		c.settleIn()
+		c.fixMovedPaths()
 	}
 	return c, release, nil
 }
 
-// settleIn corrects what the file says when the directory has been moved or copied since. The
+// fixMovedPaths corrects what the file says when the directory has been moved or copied since. The
 // processes and mounts of the original are not the copy's.
-func (c *localCluster) settleIn() {
+func (c *localCluster) fixMovedPaths() {
 	copied := false
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
@@ -167,10 +167,10 @@ func (c *localCluster) lock(ctx context.Context) (release func(), err error) {
 	defer disk.Close()
 	var l vfs.Unlocker
 	locked := func(err error) bool { return errors.Is(err, vfs.ErrLocked) }
-	err = awaitTurn(ctx, locked, func() (err error) {
+	err = retryWhileBusy(ctx, locked, func() (err error) {
 		l, err = disk.Lock(lockName)
 		return err
-	}, func() { c.say("waiting for another dfs local that works on %s", c.dir) })
+	}, func() { c.logf("waiting for another dfs local that works on %s", c.dir) })
 	return func() { l.Close() }, err //nolint:errcheck // closing gives the lock back
 }
 
@@ -245,7 +245,7 @@ func (c *localCluster) up(ctx context.Context) error {
 		}
 		return nil
 	}
-	release, err := lockPorts(ctx, c.say)
+	release, err := lockPorts(ctx, c.logf)
 	if err != nil {
 		return err
 	}
@@ -278,8 +278,8 @@ func (c *localCluster) up(ctx context.Context) error {
 	return c.waitMounted(ctx)
 }
 
-// ended is the error when a node's process has ended that nobody has stopped.
-func (n *localNode) ended() error {
+// exitedError is the error when a node's process has ended that nobody has stopped.
+func (n *localNode) exitedError() error {
 	return fmt.Errorf("%s ended by itself; the end of %s:\n%s", n.Name, n.LogFile, tailOf(n.LogFile, 10))
 }
 
@@ -294,17 +294,17 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		}
 		return c.save()
 	}
-	promised := c.promised(n)
-	wanted := cmp.Or(n.Address, c.usualAddress(n.Role))
-	address, err := nextFreePort(ctx, wanted, promised)
+	reserved := c.reservedAddrs(n)
+	wanted := cmp.Or(n.Address, c.defaultAddress(n.Role))
+	address, err := nextFreePort(ctx, wanted, reserved)
 	if err != nil {
 		return err
 	}
 	if address != n.Address && n.Address != "" && n.Role == roleMaster && c.anyAlive(roleChunkserver) {
 		return fmt.Errorf("%s: %s is taken by another program, and chunkservers that run expect the master there; dfs local down --dir %s first", n.Name, wanted, quote.Shell(c.dir))
 	}
-	if address != wanted && !promised[wanted] {
-		c.say("%s: %s is taken, using %s", n.Name, wanted, address)
+	if address != wanted && !reserved[wanted] {
+		c.logf("%s: %s is taken, using %s", n.Name, wanted, address)
 	}
 	n.Address = address
 	if n.Role == roleMaster {
@@ -323,7 +323,7 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		for _, other := range c.nodesOf(roleChunkserver) {
 			chunkDirs = append(chunkDirs, other.DataDir)
 		}
-		if err := mayFound(n.DataDir, c.path(backupsName), chunkDirs); err != nil {
+		if err := checkNoOrphanedData(n.DataDir, c.path(backupsName), chunkDirs); err != nil {
 			return err
 		}
 	}
@@ -339,21 +339,21 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 	return c.save()
 }
 
-// promised returns the addresses that a node must leave to the others.
-func (c *localCluster) promised(n *localNode) map[string]bool {
+// reservedAddrs returns the addresses that a node must leave to the others.
+func (c *localCluster) reservedAddrs(n *localNode) map[string]bool {
 	// The first master of an encrypted cluster takes that port for the others to reach it.
 	raft := "127.0.0.1:" + master.RaftPort
-	promised := map[string]bool{raft: c.Encrypted && n.Address != raft}
+	reserved := map[string]bool{raft: c.Encrypted && n.Address != raft}
 	for _, other := range c.Nodes {
 		if other.Name != n.Name {
-			promised[other.Address] = true
+			reserved[other.Address] = true
 		}
 	}
-	return promised
+	return reserved
 }
 
-// usualAddress is from where on a free port is looked for.
-func (c *localCluster) usualAddress(role string) string {
+// defaultAddress is from where on a free port is looked for.
+func (c *localCluster) defaultAddress(role string) string {
 	switch {
 	case role == roleMaster:
 		return defaultMaster().Listen
@@ -409,14 +409,14 @@ func (c *localCluster) processors(n *localNode) []string {
 	return []string{fmt.Sprintf("GOMAXPROCS=%d", max(1, runtime.GOMAXPROCS(0)/len(c.nodesOf(roleChunkserver))))}
 }
 
-// warnOfFew warns when there are too few chunkservers to write to.
-func (c *localCluster) warnOfFew() {
+// warnOfTooFewServers warns when there are too few chunkservers to write to.
+func (c *localCluster) warnOfTooFewServers() {
 	s := defaultMaster()
-	if err := newLayered("master", s).loadEnv(c.env.lookup); err != nil {
+	if err := newLayeredConfig("master", s).loadEnv(c.env.lookup); err != nil {
 		return // the master has said it
 	}
 	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
-		c.say("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), s.MinReplicas, n)
+		c.logf("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), s.MinReplicas, n)
 	}
 }
 
@@ -467,7 +467,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	begin := c.env.now()
-	said := begin
+	specified := begin
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
 	var fsys remote
@@ -480,7 +480,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	for {
 		for i := range c.Nodes {
 			if n := &c.Nodes[i]; (n.Role == roleMaster || n.Role == roleChunkserver) && !n.alive() {
-				return n.ended()
+				return n.exitedError()
 			}
 		}
 		if fsys == nil {
@@ -507,9 +507,9 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 				readyTimeout, waiting, c.path(logsName), tailOf(c.Nodes[0].LogFile, 10))
 		case <-tick.C:
 		}
-		if now := c.env.now(); now.Sub(said) >= time.Second {
-			said = now
-			c.say("waiting for %s (%.0f s)", waiting, now.Sub(begin).Seconds())
+		if now := c.env.now(); now.Sub(specified) >= time.Second {
+			specified = now
+			c.logf("waiting for %s (%.0f s)", waiting, now.Sub(begin).Seconds())
 		}
 	}
 }
@@ -528,7 +528,7 @@ func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready f
 	for _, n := range c.nodesOf(role) {
 		for !ready(n) {
 			if !n.alive() {
-				return n.ended()
+				return n.exitedError()
 			}
 			select {
 			case <-ctx.Done():
@@ -581,19 +581,19 @@ func usable(s client.ServerReport) bool { return s.State == "live" && s.Capacity
 
 // stopNode ends a node cleanly and says if it had to be forced.
 func (c *localCluster) stopNode(ctx context.Context, n *localNode) error {
-	forced, err := n.stop(ctx, stopPatience)
+	forced, err := n.stop(ctx, stopTimeout)
 	if forced {
-		c.say("%s did not stop within %s and was killed", n.Name, stopPatience)
+		c.logf("%s did not stop within %s and was killed", n.Name, stopTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.Name, err)
 	}
 	c.reap(n)
-	return n.unmountRest()
+	return n.unmountDead()
 }
 
-// unmountRest takes away what a mount that was killed has left on its directory.
-func (n *localNode) unmountRest() error {
+// unmountDead takes away what a mount that was killed has left on its directory.
+func (n *localNode) unmountDead() error {
 	if n.Role != roleMount {
 		return nil
 	}
@@ -619,11 +619,11 @@ func (c *localCluster) down(ctx context.Context) error {
 		nodes := c.nodesOf(role)
 		for _, n := range nodes {
 			go func() {
-				forced, err := n.stop(ctx, stopPatience)
+				forced, err := n.stop(ctx, stopTimeout)
 				if forced && err == nil {
-					err = fmt.Errorf("did not stop within %s and was killed", stopPatience)
+					err = fmt.Errorf("did not stop within %s and was killed", stopTimeout)
 				}
-				err = errors.Join(err, n.unmountRest())
+				err = errors.Join(err, n.unmountDead())
 				if err != nil {
 					err = fmt.Errorf("%s: %w", n.Name, err)
 				}
@@ -740,8 +740,8 @@ func localCommand(env *environ) *cobra.Command {
 			if err := c.up(ctx); err != nil {
 				return err
 			}
-			env.noteStarted(c.Masters)
-			c.warnOfFew()
+			env.recordStarted(c.Masters)
+			c.warnOfTooFewServers()
 			c.printStatus(env.out, asJSON)
 			return nil
 		}),
@@ -784,7 +784,7 @@ func localCommand(env *environ) *cobra.Command {
 		&cobra.Command{
 			Use: "start NODE ...", Short: "Start processes again and return when they serve", Args: cobra.MinimumNArgs(1),
 			RunE: within(false, func(ctx context.Context, c *localCluster, args []string) error {
-				release, err := lockPorts(ctx, c.say)
+				release, err := lockPorts(ctx, c.logf)
 				if err != nil {
 					return err
 				}

@@ -30,14 +30,14 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 	if _, err := master.ClusterIn(n.DataDir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	cluster, key, err := c.founded(first)
+	cluster, key, err := c.readIdentity(first)
 	for errors.Is(err, fs.ErrNotExist) && first.alive() { // it has just been started
 		select {
 		case <-time.After(readyPoll):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		cluster, key, err = c.founded(first)
+		cluster, key, err = c.readIdentity(first)
 	}
 	if err != nil {
 		return fmt.Errorf("the cluster of %s: %w", first.Name, err)
@@ -63,12 +63,12 @@ func (c *localCluster) relocate(ctx context.Context) error {
 	var addrs []string
 	moved := false
 	for _, n := range masters {
-		address, err := nextFreePort(ctx, n.Address, c.promised(n))
+		address, err := nextFreePort(ctx, n.Address, c.reservedAddrs(n))
 		if err != nil {
 			return err
 		}
 		if address != n.Address {
-			c.say("%s: %s is taken, using %s", n.Name, n.Address, address)
+			c.logf("%s: %s is taken, using %s", n.Name, n.Address, address)
 			n.Address, moved = address, true
 		}
 		addrs = append(addrs, address)
@@ -80,9 +80,9 @@ func (c *localCluster) relocate(ctx context.Context) error {
 	return c.save()
 }
 
-// founded returns the cluster that the first master has made, and the key of its authority, if
+// readIdentity returns the cluster that the first master has made, and the key of its authority, if
 // there is to be one.
-func (c *localCluster) founded(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {
+func (c *localCluster) readIdentity(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {
 	if cluster, err = master.ClusterIn(first.DataDir); err == nil && c.Encrypted {
 		key, err = os.ReadFile(filepath.Join(c.tlsDir(first.Name), authorityFile))
 	}

@@ -20,19 +20,19 @@ import (
 // loginDir is where certificates for this user's programs are kept.
 func (env *environ) loginDir() string { return filepath.Join(env.configDir, "login") }
 
-// newcomerFile has the key of a login that has not come to its end.
-func (env *environ) newcomerFile() string { return filepath.Join(env.loginDir(), "newcomer.key") }
+// pendingKeyFile has the key of a login that has not come to its end.
+func (env *environ) pendingKeyFile() string { return filepath.Join(env.loginDir(), "newcomer.key") }
 
-// keepLogin notes a certificate, and its cluster as the current one. The key goes last: until then
+// saveLogin notes a certificate, and its cluster as the current one. The key goes last: until then
 // whoever repeats a login that was cut short is the same newcomer.
-func (env *environ) keepLogin(m *join.Membership) error {
+func (env *environ) saveLogin(m *join.Membership) error {
 	if err := m.Save(join.FileIn(env.loginDir(), m)); err != nil {
 		return fmt.Errorf("certificate: %w", err)
 	}
 	if err := env.setCurrent(m.Masters); err != nil {
 		return err
 	}
-	if err := os.Remove(env.newcomerFile()); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(env.pendingKeyFile()); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -45,13 +45,13 @@ func (env *environ) loggedIn(masters string) bool {
 	return err == nil && len(kept) > 0
 }
 
-// sayWhich says in a line on standard error which cluster a command goes to, where that may not be
+// announceCluster says in a line on standard error which cluster a command goes to, where that may not be
 // the one that is expected: rm -r must not empty another without a word. A user who has read it in
 // a terminal is not told again.
-func (env *environ) sayWhich(ctx context.Context, t target) {
+func (env *environ) announceCluster(ctx context.Context, t target) {
 	at := strings.Join(t.masters, ",")
-	if t.empty != "" {
-		prose(env.err, "dfs: %s is empty and does not count: this is the cluster at %s (from %s)\n", t.empty, at, t.source)
+	if t.emptySource != "" {
+		printWrapped(env.err, "dfs: %s is empty and does not count: this is the cluster at %s (from %s)\n", t.emptySource, at, t.source)
 		return
 	}
 	if text, err := os.ReadFile(env.endedFile()); err == nil && (t.source == env.currentFile() || t.source == env.runDir) {
@@ -59,8 +59,8 @@ func (env *environ) sayWhich(ctx context.Context, t target) {
 		if ended == at {
 			next = "one that had this address earlier"
 		}
-		prose(env.err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
-		if env.terminal {
+		printWrapped(env.err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
+		if env.errIsTerminal {
 			_ = os.Remove(env.endedFile()) // else it is said again
 		}
 		return
@@ -75,14 +75,14 @@ func (env *environ) sayWhich(ctx context.Context, t target) {
 	}
 	if given := m.Instead(ctx, nil, t.runDir, t.masters); given != nil {
 		old := m.Holder.Identity().Cluster
-		prose(env.err, "dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n", at, given.Holder.Identity().Cluster, old, old)
+		printWrapped(env.err, "dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n", at, given.Holder.Identity().Cluster, old, old)
 		return
 	}
 	if m.Path() == kept[0].Path() {
 		return
 	}
-	prose(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at, m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
-	if env.terminal {
+	printWrapped(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at, m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
+	if env.errIsTerminal {
 		_ = m.Prefer() // else it is said again
 	}
 }
@@ -112,10 +112,10 @@ Mounts and programs that run go on until they end. To end the access itself, als
 					encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "removed": m.Path()}, "")
 					continue
 				}
-				prose(env.out, "Logged out of cluster %s at %s, where this was %s %s: removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
+				printWrapped(env.out, "Logged out of cluster %s at %s, where this was %s %s: removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
 			}
 			if next, err := findCluster(env, options{}, nil); err == nil && !asJSON {
-				prose(env.out, "Commands go to the cluster at %s now (from %s)\n", strings.Join(next.masters, ","), next.source)
+				printWrapped(env.out, "Commands go to the cluster at %s now (from %s)\n", strings.Join(next.masters, ","), next.source)
 			}
 			return nil
 		},

@@ -23,7 +23,7 @@ func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership
 	ca := must(auth.NewCA(cluster, time.Now()))
 	h := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))
 	m := &join.Membership{Masters: masters, Holder: h}
-	if err := r.env.keepLogin(m); err != nil {
+	if err := r.env.saveLogin(m); err != nil {
 		r.t.Fatal(err)
 	}
 	return m
@@ -52,7 +52,7 @@ func TestEndOfCurrentCluster(t *testing.T) {
 	if code, _, errOut := r.run("--masters", "192.0.2.1", "ls", "/"); code != 0 || errOut != "" {
 		t.Errorf("to whoever names the cluster it is said, too: exit %d %s", code, errOut)
 	}
-	r.env.terminal = true
+	r.env.errIsTerminal = true
 	says(line)
 	says("")
 }
@@ -71,13 +71,13 @@ func TestEarlierLogin(t *testing.T) {
 		<-done
 	}()
 	own := &join.Membership{Masters: []string{lis.Addr().String()}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
-	if err := errors.Join(r.env.keepLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
+	if err := errors.Join(r.env.saveLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
 		t.Fatal(err)
 	}
 	r.loginTo(2, own.Masters...)
 	want := "dfs: at " + own.Masters[0] + " is cluster 0000000000000001 again, of an earlier login, and not 0000000000000002\n"
 	for i, line := range []string{want, want, ""} {
-		r.env.terminal = i > 0
+		r.env.errIsTerminal = i > 0
 		if code, _, errOut := r.run("rm", "-r", "-f", "/nothing"); code != 0 || errOut != line {
 			t.Errorf("exit %d, it says %q, want %q", code, errOut, line)
 		}
@@ -171,11 +171,11 @@ func TestTokenNotUsedUp(t *testing.T) {
 	}
 }
 
-// TestLoginCutShort: until a login is wholly kept, the newcomer has its key: the same token lets it
+// TestInterruptedLogin: until a login is wholly kept, the newcomer has its key: the same token lets it
 // in again.
-func TestLoginCutShort(t *testing.T) {
+func TestInterruptedLogin(t *testing.T) {
 	r := newRig(t)
-	if _, err := join.KeptKey(r.env.newcomerFile()); err != nil {
+	if _, err := join.KeptKey(r.env.pendingKeyFile()); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(os.Remove(r.env.currentFile()), os.MkdirAll(filepath.Join(r.env.currentFile(), "x"), 0o700)); err != nil {
@@ -183,10 +183,10 @@ func TestLoginCutShort(t *testing.T) {
 	}
 	ca := must(auth.NewCA(1, time.Now()))
 	m := &join.Membership{Masters: []string{"192.0.2.1:7400"}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
-	if err := r.env.keepLogin(m); err == nil {
+	if err := r.env.saveLogin(m); err == nil {
 		t.Fatal("the current cluster is noted in a directory")
 	}
-	if _, err := os.Stat(r.env.newcomerFile()); err != nil {
+	if _, err := os.Stat(r.env.pendingKeyFile()); err != nil {
 		t.Error(err)
 	}
 }

@@ -122,7 +122,7 @@ func (l *lister) directory(ctx context.Context, dir operand) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			l.sh.fail(about(item.shown, err))
+			l.sh.fail(withPath(item.shown, err))
 		}
 	}
 	return nil

@@ -21,7 +21,7 @@ func TestFirstDay(t *testing.T) {
 
 func firstDay(t *testing.T, hosts []*host) {
 	first, user, stranger := hosts[0], hosts[3], hosts[4]
-	join := first.found()
+	join := first.initCluster()
 	for _, h := range hosts[1:3] {
 		h.join(join)
 	}
@@ -83,7 +83,7 @@ func firstDay(t *testing.T, hosts []*host) {
 	stranger.must(join, append(stranger.dirs(), "--advertise", nobody)...)
 	unreachable := stranger.daemon("dfs chunkserver --config " + filepath.Join(stranger.dir, "etc", "chunkserver.toml"))
 	eventually(t, func() error {
-		if text := unreachable.said(); !strings.Contains(text, "open the port, or correct 'advertise'") {
+		if text := unreachable.logText(); !strings.Contains(text, "open the port, or correct 'advertise'") {
 			return fmt.Errorf("the log of an unreachable chunkserver says %s", text)
 		}
 		return nil

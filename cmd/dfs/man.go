@@ -168,7 +168,7 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "NAME")
 	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")
 	p.heading("SH", "DESCRIPTION")
-	at := site{config: defaultConfigDir}
+	at := installDirs{config: defaultConfigDir}
 	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
 		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.", at.file("master"), at.file("chunkserver"), at.file("gateway")))
 	p.apart = true

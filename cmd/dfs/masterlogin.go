@@ -48,7 +48,7 @@ func (env *environ) machineMaster() *machineMaster {
 	m.deployment, _ = dfs.ParseDeployment(settings.Deployment)
 	m.masters = master.Addresses(settings.Dir, m.deployment)
 	// Without this machine the list is of a single master, or of the original of a clone.
-	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(hostOf(addr)) != nil && isHere(addr) }) {
+	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(hostOf(addr)) != nil && isLocalAddr(addr) }) {
 		m.masters = []string{settings.Listen}
 		if host, port, _ := net.SplitHostPort(settings.Listen); host == "" || net.ParseIP(host).IsUnspecified() {
 			m.masters[0] = net.JoinHostPort("localhost", port)
@@ -65,7 +65,7 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 		return found
 	}
 	m := env.machineMaster()
-	if m == nil || !unknown && !m.standsIn(ctx, env, t) {
+	if m == nil || !unknown && !m.appliesTo(ctx, env, t) {
 		return found
 	}
 	dir := filepath.Join(env.configDir, "master-login")
@@ -90,9 +90,9 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 	return nil
 }
 
-// standsIn reports whether a target is this master's cluster, for which the user has no
+// appliesTo reports whether a target is this master's cluster, for which the user has no
 // administrator's login.
-func (m *machineMaster) standsIn(ctx context.Context, env *environ, t *target) bool {
+func (m *machineMaster) appliesTo(ctx context.Context, env *environ, t *target) bool {
 	login, err := join.Find(ctx, nil, env.loginDir(), t.masters)
 	if err != nil || join.StartedOpen(env.loginDir(), t.masters) {
 		return false

@@ -14,7 +14,7 @@ import (
 
 func mastersVerb() *verb {
 	return &verb{
-		name: "masters", under: "admin", usage: "[lead [<master>] | remove <master> | replace <master>]", short: "List the masters, hand the lead over, remove or replace one",
+		name: "masters", parent: "admin", usage: "[lead [<master>] | remove <master> | replace <master>]", short: "List the masters, hand the lead over, remove or replace one",
 		long: `A cluster has one master, or three of which any one may fail. A master is named by the name or address of its machine, or by its id.
 lead hands the lead to another master, any without a name: before its machine is stopped, say. Calls wait for a moment.
 remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.
@@ -53,20 +53,20 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 	switch {
 	case err != nil:
 	case args[0] == "lead":
-		sh.warnOfOldPrograms(ctx, before)
+		sh.warnOfOldBuilds(ctx, before)
 	default:
-		sh.printOnly(before)
+		sh.printSingleMasterPrograms(before)
 	}
 	return err
 }
 
-// warnOfOldPrograms says who is left without a master after the lead has moved, and how to undo
+// warnOfOldBuilds says who is left without a master after the lead has moved, and how to undo
 // that.
-func (sh *shell) warnOfOldPrograms(ctx context.Context, before []client.MasterInfo) {
+func (sh *shell) warnOfOldBuilds(ctx context.Context, before []client.MasterInfo) {
 	now, _ := sh.fs.ListMasters(ctx) // without it the warning is given anyway
 	for _, m := range before {
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
-			sh.note("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
+			sh.notify("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
 				"Upgrade and restart them, or give the lead back at once: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
 		}
 	}
@@ -93,12 +93,12 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 	}
 	if !sh.json {
 		t.print(sh.out)
-		sh.printOnly(all)
+		sh.printSingleMasterPrograms(all)
 	}
 }
 
-// printOnly says who knows one master alone.
-func (sh *shell) printOnly(all []client.MasterInfo) {
+// printSingleMasterPrograms says who knows one master alone.
+func (sh *shell) printSingleMasterPrograms(all []client.MasterInfo) {
 	for _, m := range all {
 		if text := health.OnlyKnown(m); text != "" && !sh.json {
 			fmt.Fprintln(sh.out, text)

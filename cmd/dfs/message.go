@@ -40,8 +40,8 @@ func (e *operandError) Error() string {
 
 func (e *operandError) Unwrap() error { return e.err }
 
-// about attaches the operand to err; an error that already names its operand passes unchanged.
-func about(path string, err error) error {
+// withPath attaches the operand to err; an error that already names its operand passes unchanged.
+func withPath(path string, err error) error {
 	if err == nil {
 		return nil
 	}

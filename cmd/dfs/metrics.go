@@ -11,17 +11,17 @@ import (
 	"dfs/internal/meter"
 )
 
-// watched is a server with figures for Prometheus.
-type watched interface {
-	// figures puts each figure of now on a sheet, and returns an error when the server does not
+// metricsSource is a server with figures for Prometheus.
+type metricsSource interface {
+	// collectMetrics puts each figure of now on a sheet, and returns an error when the server does not
 	// serve. Unauthenticated callers see the labels, and /healthz shows the error's text, so
 	// neither may name files, users or clients, unless a setting asks for it.
-	figures(to sheet) error
+	collectMetrics(to metricSink) error
 }
 
 // collector gives Prometheus the figures of a server. The names of its own begin with prefix.
 type collector struct {
-	of     watched
+	source     metricsSource
 	prefix string
 }
 
@@ -30,21 +30,21 @@ func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect is called for each scrape.
 func (c collector) Collect(metrics chan<- prometheus.Metric) {
-	to := sheet{c.prefix, func(m prometheus.Metric) { metrics <- m }}
-	to.gauge("serving", "1 while it serves", oneIf(c.of.figures(to) == nil))
+	to := metricSink{c.prefix, func(m prometheus.Metric) { metrics <- m }}
+	to.gauge("serving", "1 while it serves", oneIf(c.source.collectMetrics(to) == nil))
 	to.common().gauge("build_info", "1, with the version of the software", 1, "version", version)
 }
 
-// sheet takes figures whose names begin with prefix. Labels come in pairs of name and value.
-type sheet struct {
+// metricSink takes figures whose names begin with prefix. Labels come in pairs of name and value.
+type metricSink struct {
 	prefix string
 	put    func(prometheus.Metric)
 }
 
 // common is for figures that have the same name in all kinds of servers.
-func (s sheet) common() sheet { return sheet{"dfs_", s.put} }
+func (s metricSink) common() metricSink { return metricSink{"dfs_", s.put} }
 
-func (s sheet) describe(name, help string, labels []string) (*prometheus.Desc, []string) {
+func (s metricSink) describe(name, help string, labels []string) (*prometheus.Desc, []string) {
 	var names, values []string
 	for i := 0; i+1 < len(labels); i += 2 {
 		names, values = append(names, labels[i]), append(values, strings.ToValidUTF8(labels[i+1], "\uFFFD"))
@@ -52,23 +52,23 @@ func (s sheet) describe(name, help string, labels []string) (*prometheus.Desc, [
 	return prometheus.NewDesc(s.prefix+name, help, names, nil), values
 }
 
-func (s sheet) gauge(name, help string, value float64, labels ...string) {
+func (s metricSink) gauge(name, help string, value float64, labels ...string) {
 	desc, values := s.describe(name, help, labels)
 	s.put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, values...))
 }
 
-func (s sheet) counter(name, help string, value int64, labels ...string) {
+func (s metricSink) counter(name, help string, value int64, labels ...string) {
 	desc, values := s.describe(name, help, labels)
 	s.put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value), values...))
 }
 
-func (s sheet) histogram(name, help string, t meter.Times, labels ...string) {
+func (s metricSink) histogram(name, help string, t meter.Times, labels ...string) {
 	desc, values := s.describe(name, help, labels)
 	s.put(prometheus.MustNewConstHistogram(desc, uint64(t.Count()), t.Sum.Seconds(), t.UpTo(), values...))
 }
 
 // calls puts what every server counts of its calls.
-func (s sheet) calls(t *meter.Totals) {
+func (s metricSink) calls(t *meter.Totals) {
 	for _, c := range t.Calls {
 		s.common().histogram("rpc_duration_seconds", "Calls, until they are answered", c.Times, "method", c.Method, "code", c.Code)
 	}
@@ -77,7 +77,7 @@ func (s sheet) calls(t *meter.Totals) {
 	}
 }
 
-func (s sheet) certificate(role string, ends time.Time) {
+func (s metricSink) certificate(role string, ends time.Time) {
 	s.common().gauge("certificate_expiry_timestamp_seconds", "When the certificate ends", float64(ends.Unix()), "role", role)
 }
 
@@ -88,7 +88,7 @@ func oneIf(on bool) float64 {
 	return 0
 }
 
-func (m masterServer) figures(to sheet) error {
+func (m masterServer) collectMetrics(to metricSink) error {
 	c := m.Counts()
 	to.calls(&c.Totals)
 	to.counter("client_calls_total", "Calls of clients", c.Looks, "kind", "look")
@@ -144,7 +144,7 @@ func (m masterServer) figures(to sheet) error {
 	return nil
 }
 
-func (s *chunkServer) figures(to sheet) error {
+func (s *chunkServer) collectMetrics(to metricSink) error {
 	f := s.Figures()
 	to.calls(&f.Totals)
 	to.counter("read_bytes_total", "What clients have read", f.Read)

@@ -15,7 +15,7 @@ import (
 // gauges is a server whose figures are given.
 type gauges struct{ err error }
 
-func (g gauges) figures(to sheet) error {
+func (g gauges) collectMetrics(to metricSink) error {
 	to.gauge("free_bytes", "Room", 5, "disk", "/a \"b\"\n")
 	to.gauge("free_bytes", "Room", 6, "disk", "/c")
 	to.counter("read_bytes_total", "Read", 7, "disk", "/\xff")
@@ -26,13 +26,13 @@ func (g gauges) figures(to sheet) error {
 	return g.err
 }
 
-func TestFigures(t *testing.T) {
+func TestMetricsEndpoint(t *testing.T) {
 	for _, c := range []struct {
 		of      gauges
 		serving string
 		health  int
 	}{{gauges{}, "dfs_x_serving 1", http.StatusOK}, {gauges{errors.New("no master hears it")}, "dfs_x_serving 0", http.StatusServiceUnavailable}} {
-		s := httptest.NewServer(figures("", "dfs_x_", c.of).server.Handler)
+		s := httptest.NewServer(metricsEndpoint("", "dfs_x_", c.of).server.Handler)
 		defer s.Close()
 		get := func(path string) (int, string) {
 			r, err := http.Get(s.URL + path)

@@ -73,7 +73,7 @@ type mini struct {
 	master   server
 	servers  []server
 	gateway  *gatewayServer
-	attached *attached
+	activeMount *activeMount
 	open     *os.File // says that the master takes connections without encryption; see join.NoteOpen
 }
 
@@ -88,9 +88,9 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 		return err
 	}
 	defer unlock()
-	speak := m.hush()
+	unmute := m.muteWarnings()
 	defer func() {
-		m.hush()
+		m.muteWarnings()
 		if closeErr := m.close(); err == nil {
 			err = closeErr
 		}
@@ -117,19 +117,19 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 	if err := m.mount(ctx, masters); err != nil {
 		return err
 	}
-	env.noteStarted(masters)
+	env.recordStarted(masters)
 	defer env.dropCurrent(ctx, masters)
 	if err := m.banner(asJSON, env.now().Sub(begin)); err != nil {
 		return err
 	}
-	speak()
+	unmute()
 	return m.wait(ctx)
 }
 
-// hush keeps warnings off the terminal until the returned function is called, unless somebody wants
+// muteWarnings keeps warnings off the terminal until the returned function is called, unless somebody wants
 // to see more than warnings: while all parts start or stop at once, they miss one another, and that
 // is nothing to warn of.
-func (m *mini) hush() (speak func()) {
+func (m *mini) muteWarnings() (unmute func()) {
 	level := m.log.GetLevel()
 	if level == hclog.Warn {
 		m.log.SetLevel(hclog.Error)
@@ -148,7 +148,7 @@ func (m *mini) wait(ctx context.Context) error {
 
 // startGateway serves the web page and WebHDFS on a free port.
 func (m *mini) startGateway(ctx context.Context, masters []string) error {
-	release, err := lockPorts(ctx, m.say)
+	release, err := lockPorts(ctx, m.logf)
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (m *mini) startGateway(ctx context.Context, masters []string) error {
 	return m.gateway.Start(ctx)
 }
 
-func (m *mini) say(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) }
+func (m *mini) logf(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) }
 
 // mount serves the mount that was asked for, in this process.
 func (m *mini) mount(ctx context.Context, masters []string) (err error) {
@@ -176,7 +176,7 @@ func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 	}
 	args := newMountArgs()
 	args.dir, args.opts.Logger = m.mountDir, m.log.Named("mount")
-	m.attached, err = args.attach(ctx, target{masters: masters, source: "mini"})
+	m.activeMount, err = args.attach(ctx, target{masters: masters, source: "mini"})
 	if errors.Is(err, dfserr.ErrNotEmpty) {
 		return fmt.Errorf("--mount %s: %w; choose an empty directory", m.mountDir, dfserr.ErrNotEmpty)
 	}
@@ -185,7 +185,7 @@ func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 
 // prepareMini makes and locks the data directory; with reset it is emptied, if it is one.
 func prepareMini(dir string, reset bool) (unlock func(), err error) {
-	ours, err := madeHere(dir, miniMark)
+	ours, err := emptyOrMarked(dir, miniMark)
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func prepareMini(dir string, reset bool) (unlock func(), err error) {
 }
 
 func (m *mini) start(ctx context.Context) error {
-	release, err := lockPorts(ctx, m.say)
+	release, err := lockPorts(ctx, m.logf)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (m *mini) start(ctx context.Context) error {
 	for i := range miniServers {
 		chunkDirs = append(chunkDirs, m.chunkDir(i))
 	}
-	if err := mayFound(settings.Dir, settings.BackupDir, chunkDirs); err != nil {
+	if err := checkNoOrphanedData(settings.Dir, settings.BackupDir, chunkDirs); err != nil {
 		return err
 	}
 	if m.open, err = join.NoteOpen(m.env.loginDir(), settings.Listen); err != nil {
@@ -356,9 +356,9 @@ func (m *mini) close() error {
 	if m.gateway != nil {
 		errs = append(errs, m.gateway.Close())
 	}
-	if m.attached != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
-		errs = append(errs, m.attached.detach(ctx))
+	if m.activeMount != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+		errs = append(errs, m.activeMount.detach(ctx))
 		cancel()
 	}
 	results := make(chan error)

@@ -65,7 +65,7 @@ type mountArgs struct {
 	subdir     string
 	dir        string
 	background bool
-	patient    bool // bg
+	retryInBackground    bool // bg
 	sloppy     bool // unknown options are passed over
 	opts       fusefs.Options
 	allSockets bool // no local reads
@@ -141,7 +141,7 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 	case "noallow_other":
 		m.opts.AllowOther = false
 	case "bg":
-		m.patient = true
+		m.retryInBackground = true
 	case "idmap":
 		m.opts.Mapped = true
 	case "noatime":
@@ -294,7 +294,7 @@ With -f, as with umount(8), it does not wait: the mount's process stays until th
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !lazy {
-				if err := awaitSettled(cmd.Context(), env, args[0]); err != nil {
+				if err := awaitWriteBack(cmd.Context(), env, args[0]); err != nil {
 					return err
 				}
 			}
@@ -320,7 +320,7 @@ type mountStatus struct {
 }
 
 // status implements fusefs.Options.Status.
-func (a *attached) status() []byte {
+func (a *activeMount) status() []byte {
 	var s mountStatus
 	if c := a.c.Load(); c != nil {
 		p := c.Pending()
@@ -337,15 +337,15 @@ func (a *attached) status() []byte {
 }
 
 const (
-	settleLook = 20 * time.Millisecond // how often a mount is asked
-	settleTell = time.Second           // after how long it is said what is waited for
-	settleSay  = 10 * time.Second      // and how often again
+	pendingPollInterval = 20 * time.Millisecond // how often a mount is asked
+	pendingReportDelay = time.Second           // after how long it is said what is waited for
+	pendingReportInterval  = 10 * time.Second      // and how often again
 )
 
-// awaitSettled waits until the cluster has everything that programs have done on the mount on dir.
+// awaitWriteBack waits until the cluster has everything that programs have done on the mount on dir.
 // It returns at once for a mount that does not answer: it is dead, no dfs mount, or of a release
 // that did not know the question, and waited before it said so.
-func awaitSettled(ctx context.Context, env *environ, dir string) error {
+func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 	type answer struct {
 		mountStatus
 		err error
@@ -371,9 +371,9 @@ func awaitSettled(ctx context.Context, env *environ, dir string) error {
 	if err != nil || first.err != nil {
 		return err
 	}
-	tick := time.NewTicker(settleLook)
+	tick := time.NewTicker(pendingPollInterval)
 	defer tick.Stop()
-	sayAt := time.Now().Add(settleTell)
+	sayAt := time.Now().Add(pendingReportDelay)
 	for now := first; now.err == nil; {
 		if now.Lost > first.Lost {
 			return fmt.Errorf("%s: changes of names that programs had made came to nothing (the mount's log has them); %s is still mounted", dir, dir)
@@ -382,7 +382,7 @@ func awaitSettled(ctx context.Context, env *environ, dir string) error {
 			return nil
 		}
 		if time.Now().After(sayAt) {
-			sayAt = time.Now().Add(settleSay)
+			sayAt = time.Now().Add(pendingReportInterval)
 			fmt.Fprintf(env.err, "%s: waiting until the cluster has %s\n", dir, now.Pending)
 		}
 		select {
@@ -401,7 +401,7 @@ func awaitSettled(ctx context.Context, env *environ, dir string) error {
 const readyVariable = "DFS_MOUNT_READY"
 
 func (m *mountArgs) run(ctx context.Context, env *environ) error {
-	shareMachine(ctx, env)
+	tuneMountRuntime(ctx, env)
 	if env.getenv(readyVariable) != "" {
 		return m.serveDaemon(ctx, env)
 	}
@@ -409,11 +409,11 @@ func (m *mountArgs) run(ctx context.Context, env *environ) error {
 	if err != nil {
 		return err
 	}
-	env.sayWhich(ctx, where)
+	env.announceCluster(ctx, where)
 	if m.background {
 		return m.spawn(ctx, env)
 	}
-	return m.serve(ctx, env, env.err, func(news string) { fmt.Fprintf(env.err, "%s%s is mounted; Ctrl-C unmounts it\n", news, m.dir) })
+	return m.serve(ctx, env, env.err, func(notice string) { fmt.Fprintf(env.err, "%s%s is mounted; Ctrl-C unmounts it\n", notice, m.dir) })
 }
 
 // cluster returns which one is to be mounted.
@@ -431,7 +431,7 @@ func (m *mountArgs) cluster(env *environ) (target, error) {
 
 // serve mounts, calls ready with a line to be told, if any, and returns when the mount has gone, or
 // ctx has ended and it was taken away.
-func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, ready func(news string)) (err error) {
+func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, ready func(notice string)) (err error) {
 	level, err := logLevel(m.logLevel)
 	if err != nil {
 		return &usageError{text: "mount: " + err.Error()}
@@ -441,9 +441,9 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 	if err != nil {
 		return err
 	}
-	var watched watchedMount
+	var watched mountMetrics
 	if m.httpListen != "" {
-		address, stop, err := figures(m.httpListen, mountPrefix, &watched).start(ctx, m.opts.Logger)
+		address, stop, err := metricsEndpoint(m.httpListen, mountPrefix, &watched).start(ctx, m.opts.Logger)
 		if err != nil {
 			return err
 		}
@@ -455,11 +455,11 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 		return err
 	}
 	watched.mount.Store(a.mount)
-	news := ""
-	if a.missing != nil {
-		news = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.missing, m.dir)
+	notice := ""
+	if a.dialErr != nil {
+		notice = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.dialErr, m.dir)
 	}
-	ready(news)
+	ready(notice)
 	select {
 	case <-a.mount.Done():
 	case <-ctx.Done():
@@ -467,32 +467,32 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 	return a.detach(context.WithoutCancel(ctx))
 }
 
-// attached is a mount that serves, with its own connection to the cluster.
-type attached struct {
+// activeMount is a mount that serves, with its own connection to the cluster.
+type activeMount struct {
 	mount   *fusefs.Mount
-	missing error                         // why the cluster was not there at first; nil: it was
+	dialErr error                         // why the cluster was not there at first; nil: it was
 	c       atomic.Pointer[client.Client] // nil while the cluster is looked for
 	close   func()                        // lets no more users in; set with c
 
-	stopLooking context.CancelFunc
-	looking     sync.WaitGroup
+	stopRetrying context.CancelFunc
+	retrying     sync.WaitGroup
 }
 
 // attach mounts the cluster. When it fails, nothing is left mounted.
-func (m *mountArgs) attach(ctx context.Context, where target) (*attached, error) {
-	if show := m.opts.Show; m.opts.Mapped && (os.Geteuid() != 0 || m.patient || show.UID != nil || show.GID != nil || show.Umask != 0) {
+func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, error) {
+	if show := m.opts.Show; m.opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
 		return nil, &usageError{text: "mount: -o idmap is for root, and goes without bg, uid, gid and umask: the kernel needs to know what is true"}
 	}
-	patience := mountDialTimeout
-	if m.patient {
-		patience = bgDialTimeout
+	timeout := mountDialTimeout
+	if m.retryInBackground {
+		timeout = bgDialTimeout
 	}
-	c, root, err := m.connect(ctx, where, patience)
-	if err != nil && !(m.patient && dfserr.ClassOf(err) == dfserr.Backoff) {
+	c, root, err := m.connect(ctx, where, timeout)
+	if err != nil && !(m.retryInBackground && dfserr.ClassOf(err) == dfserr.Backoff) {
 		return nil, err
 	}
 	m.opts.ReadOnly = m.opts.ReadOnly || c != nil && c.ReadOnly() // else the master refuses each change
-	a := &attached{missing: err, close: func() {}}
+	a := &activeMount{dialErr: err, close: func() {}}
 	m.opts.Source, m.opts.Status = mountSource(where.masters, m.subdir), a.status
 	if a.mount, err = fusefs.Hold(ctx, m.dir, m.opts); err != nil {
 		if c != nil {
@@ -503,10 +503,10 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*attached, error)
 	if c != nil {
 		m.begin(ctx, a, c, root, where)
 	}
-	ctx, a.stopLooking = context.WithCancel(context.WithoutCancel(ctx))
+	ctx, a.stopRetrying = context.WithCancel(context.WithoutCancel(ctx))
 	if c == nil {
-		a.looking.Go(func() {
-			if c, root := m.look(ctx, where, a); c != nil {
+		a.retrying.Go(func() {
+			if c, root := m.retryConnect(ctx, where, a); c != nil {
 				m.begin(ctx, a, c, root, where)
 			}
 		})
@@ -515,14 +515,14 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*attached, error)
 }
 
 // connect finds the cluster, and in it the directory to mount.
-func (m *mountArgs) connect(ctx context.Context, where target, patience time.Duration) (*client.Client, dfs.InodeID, error) {
+func (m *mountArgs) connect(ctx context.Context, where target, timeout time.Duration) (*client.Client, dfs.InodeID, error) {
 	c, err := client.Dial(ctx, client.Config{
 		CacheNames: true,
-		Masters:    where.masters, Logger: m.opts.Logger, Caller: &client.Caller{}, DialTimeout: patience, OpTimeout: mountPatience,
+		Masters:    where.masters, Logger: m.opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.opts.Sync,
 	})
 	if err != nil {
-		return nil, 0, where.failed(err)
+		return nil, 0, where.dialError(err)
 	}
 	if m.opts.Mapped && c.CountsAs(client.Caller{}).UID != 0 {
 		return nil, 0, errors.Join(errors.New("idmap: this machine may not ask the cluster as root: it needs a token made with --root"), c.Close())
@@ -540,11 +540,11 @@ func (m *mountArgs) connect(ctx context.Context, where target, patience time.Dur
 	return c, info.Attr.Inode, nil
 }
 
-// look tries until the cluster answers, for as long as it takes. Programs that use the mount wait
+// retryConnect tries until the cluster answers, for as long as it takes. Programs that use the mount wait
 // meanwhile; while whoever answers does not let the machine in, as another cluster at that address,
 // they get an error. nil: ctx has ended.
-func (m *mountArgs) look(ctx context.Context, where target, a *attached) (*client.Client, dfs.InodeID) {
-	pause, why := rpc.Backoff{First: time.Second, Last: 10 * time.Second}, a.missing
+func (m *mountArgs) retryConnect(ctx context.Context, where target, a *activeMount) (*client.Client, dfs.InodeID) {
+	pause, why := rpc.Backoff{First: time.Second, Last: 10 * time.Second}, a.dialErr
 	for told := error(nil); ctx.Err() == nil; {
 		if kind := dfserr.Sentinel(why); told == nil || kind != told {
 			told = kind
@@ -569,7 +569,7 @@ func (m *mountArgs) look(ctx context.Context, where target, a *attached) (*clien
 }
 
 // begin has a mount serve what was found.
-func (m *mountArgs) begin(ctx context.Context, a *attached, c *client.Client, root dfs.InodeID, where target) {
+func (m *mountArgs) begin(ctx context.Context, a *activeMount, c *client.Client, root dfs.InodeID, where target) {
 	a.c.Store(c)
 	a.mount.Begin(ctx, fusefs.SDK(c), root)
 	if os.Geteuid() != 0 {
@@ -590,9 +590,9 @@ func mountSource(masters []string, subdir string) string {
 
 // detach unmounts unless somebody else has, and ends the connection when the cluster has everything
 // that programs were told is done, or when the mount's patience is over.
-func (a *attached) detach(ctx context.Context) error {
-	a.stopLooking()
-	a.looking.Wait()
+func (a *activeMount) detach(ctx context.Context) error {
+	a.stopRetrying()
+	a.retrying.Wait()
 	a.close()
 	var err error
 	select {
@@ -612,7 +612,7 @@ func (a *attached) detach(ctx context.Context) error {
 const (
 	mountDialTimeout = 4 * time.Second
 	bgDialTimeout    = time.Second // then it goes on in the background
-	mountPatience    = 10 * time.Minute
+	mountOpTimeout    = 10 * time.Minute
 	mountAckTimeout  = 5 * time.Second
 )
 
@@ -646,10 +646,10 @@ func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 	}()
 	select {
 	case text := <-told:
-		news, serves := strings.CutPrefix(text, readyText)
+		notice, serves := strings.CutPrefix(text, readyText)
 		switch {
 		case serves:
-			prose(env.err, "%s", news)
+			printWrapped(env.err, "%s", notice)
 			return nil
 		case text == "":
 			return fmt.Errorf("the background process ended without mounting: %w", cmd.Wait())
@@ -683,9 +683,9 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 		logTo = f
 	}
 	serving := false
-	err = m.serve(ctx, env, logTo, func(news string) {
+	err = m.serve(ctx, env, logTo, func(notice string) {
 		serving = true
-		fmt.Fprint(tell, readyText, news)
+		fmt.Fprint(tell, readyText, notice)
 		tell.Close() //nolint:errcheck // nothing more to tell
 	})
 	if !serving && err != nil {
@@ -709,7 +709,7 @@ func systemLog() io.Writer {
 func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
-			prose(env.err, "%s: %v\n", filepath.Base(args[0]), err)
+			printWrapped(env.err, "%s: %v\n", filepath.Base(args[0]), err)
 			return exitFailed, true
 		}
 		return exitDone, true

@@ -12,13 +12,13 @@ import (
 // mountPrefix begins the names of a mount's metrics.
 const mountPrefix = "dfs_fuse_"
 
-// watchedMount is a mount for -o http_listen. The port is opened first, so that nothing gets
+// mountMetrics is a mount for -o http_listen. The port is opened first, so that nothing gets
 // mounted if it is taken.
-type watchedMount struct {
+type mountMetrics struct {
 	mount atomic.Pointer[fusefs.Mount] // nil: not mounted yet
 }
 
-func (w *watchedMount) figures(to sheet) error {
+func (w *mountMetrics) collectMetrics(to metricSink) error {
 	mount := w.mount.Load()
 	if mount == nil {
 		return errors.New("this mount is starting")

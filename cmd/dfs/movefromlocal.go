@@ -12,13 +12,13 @@ func runMoveFromLocal(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if sh.failed {
-		sh.note("%s: not everything was stored, so nothing was removed here", sh.as)
+		sh.notify("%s: not everything was stored, so nothing was removed here", sh.as)
 		return nil
 	}
 	// What is in a directory comes before it.
 	slices.SortFunc(stored, func(a, b localSource) int { return strings.Compare(b.path, a.path) })
 	for _, src := range stored {
-		sh.fail(about(src.path, src.remove()))
+		sh.fail(withPath(src.path, src.remove()))
 	}
 	return nil
 }

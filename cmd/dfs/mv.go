@@ -26,12 +26,12 @@ func runMv(ctx context.Context, sh *shell, args []string) error {
 			return failure(target.shown, fs.ErrExist)
 		}
 		if strings.HasPrefix(target.path, src.path+"/") {
-			return itself(src.shown, target.shown)
+			return intoItselfError(src.shown, target.shown)
 		}
 		err = sh.fs.Rename(ctx, src.path, target.path, force)
 		if errors.Is(err, dfserr.ErrInvalid) && src.isDir() {
-			if above, aboveErr := sh.above(ctx, target.path); aboveErr == nil && above[uint64(src.info.Inode)] {
-				return itself(src.shown, target.shown)
+			if above, aboveErr := sh.ancestors(ctx, target.path); aboveErr == nil && above[uint64(src.info.Inode)] {
+				return intoItselfError(src.shown, target.shown)
 			}
 		}
 		if errors.Is(err, fs.ErrExist) {

@@ -22,9 +22,9 @@ type operand struct {
 	in    *operand  // the directory in which it was found, or is to be; nil: it was named on the command line
 }
 
-// found returns the context in which to work on o. What was named may be a link, or behind one.
+// pinnedContext returns the context in which to work on o. What was named may be a link, or behind one.
 // Below that nobody is led anywhere else, also when a name is another's by now.
-func (sh *shell) found(ctx context.Context, o operand) context.Context {
+func (sh *shell) pinnedContext(ctx context.Context, o operand) context.Context {
 	if o.in != nil {
 		ctx = sh.fs.Below(ctx, o.in.path, o.in.info)
 	}
@@ -66,8 +66,8 @@ func (o operand) child(name string) operand {
 	return c
 }
 
-// beside is a temporary path in the same directory.
-func (o operand) beside() string {
+// tempSibling is a temporary path in the same directory.
+func (o operand) tempSibling() string {
 	return strings.TrimRight(parentOf(o.path), "/") + "/" + temporaryName(o.base())
 }
 
@@ -117,7 +117,7 @@ func (env *environ) locate(arg string) operand {
 	if !strings.HasPrefix(p, "/") {
 		p = "/user/" + env.user + "/" + p
 	}
-	o.path = tidy(p)
+	o.path = cleanPath(p)
 	return o
 }
 
@@ -129,8 +129,8 @@ func trimSlashes(s string) string {
 	return t
 }
 
-// tidy drops doubled slashes and "." names from an absolute path.
-func tidy(p string) string {
+// cleanPath drops doubled slashes and "." names from an absolute path.
+func cleanPath(p string) string {
 	var b strings.Builder
 	for name := range strings.SplitSeq(p, "/") {
 		if name == "" || name == "." {
@@ -168,7 +168,7 @@ func (sh *shell) expand(ctx context.Context, arg string, follow bool) ([]operand
 	for _, p := range patterns {
 		matches, err := sh.glob(ctx, p, follow)
 		if err != nil {
-			return nil, about(arg, err)
+			return nil, withPath(arg, err)
 		}
 		found = append(found, matches...)
 	}
@@ -185,7 +185,7 @@ func (sh *shell) fill(ctx context.Context, o *operand, follow bool) error {
 	if follow {
 		stat = sh.fs.Stat
 	}
-	info, err := stat(sh.found(ctx, *o), o.path)
+	info, err := stat(sh.pinnedContext(ctx, *o), o.path)
 	switch {
 	case err == nil:
 		o.info = &info
@@ -193,7 +193,7 @@ func (sh *shell) fill(ctx context.Context, o *operand, follow bool) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, dfserr.ErrNotDir):
 		return nil // HDFS has one message for both
 	}
-	return about(o.shown, err)
+	return withPath(o.shown, err)
 }
 
 // glob finds what a pattern without braces matches, in byte order within each directory.
@@ -247,7 +247,7 @@ func (sh *shell) matches(ctx context.Context, dir operand, pattern string) ([]op
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, dfserr.ErrNotDir) {
 		return nil, nil
 	}
-	return found, about(dir.shown, err)
+	return found, withPath(dir.shown, err)
 }
 
 // existing keeps those candidates that are there, and follows last links where asked.
@@ -273,13 +273,13 @@ func (sh *shell) existing(ctx context.Context, candidates []operand, follow bool
 // list returns the entries of a directory in byte order.
 func (sh *shell) list(ctx context.Context, dir operand) ([]operand, error) {
 	var items []operand
-	err := sh.fs.ReadDir(sh.found(ctx, dir), dir.path, func(e fileInfo) error {
+	err := sh.fs.ReadDir(sh.pinnedContext(ctx, dir), dir.path, func(e fileInfo) error {
 		c := dir.child(e.Name)
 		c.info, c.in = &e, &dir
 		items = append(items, c)
 		return nil
 	})
-	return items, about(dir.shown, err)
+	return items, withPath(dir.shown, err)
 }
 
 // walk calls do for o and, in byte order, for everything below it, each in its own context; links
@@ -289,12 +289,12 @@ func (sh *shell) walk(ctx context.Context, o operand, do func(context.Context, o
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := do(sh.found(ctx, o), o); err != nil {
+	if err := do(sh.pinnedContext(ctx, o), o); err != nil {
 		var usage *usageError
 		if errors.As(err, &usage) || ctx.Err() != nil {
 			return err
 		}
-		sh.fail(about(o.shown, err))
+		sh.fail(withPath(o.shown, err))
 	}
 	if !o.isDir() {
 		return nil

@@ -121,7 +121,7 @@ func (p processID) waitGone(ctx context.Context) error {
 
 // stop ends the process with SIGTERM, and with SIGKILL if it is still there after patience. forced
 // says that it came to that.
-func (p processID) stop(ctx context.Context, patience time.Duration) (forced bool, err error) {
+func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool, err error) {
 	err = p.signal(syscall.SIGTERM)
 	if errors.Is(err, errNoProcess) {
 		return false, nil
@@ -129,7 +129,7 @@ func (p processID) stop(ctx context.Context, patience time.Duration) (forced boo
 	if err != nil {
 		return false, err
 	}
-	gentle, cancel := context.WithTimeout(ctx, patience)
+	gentle, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if p.waitGone(gentle) == nil {
 		return false, nil

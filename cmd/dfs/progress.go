@@ -23,16 +23,16 @@ type progress struct {
 	bars    *mpb.Progress
 	bar     *mpb.Bar // nil: nobody looks
 	files   atomic.Int64
-	perhaps atomic.Int64 // files of which it is not known whether they were stored
+	uncertain atomic.Int64 // files of which it is not known whether they were stored
 	steps   atomic.Int64 // grows with every file and piece of one
 }
 
 // showProgress shows a bar on a terminal until the function that it returns is called; messages
 // appear above it. What there is to copy is added up while the copying goes on. The bar begins to
 // fill when that is known, so that it never goes back.
-func (c *copying) showProgress(ctx context.Context, sources []source) (stop func()) {
+func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
 	sh, p := c.sh, &c.progress
-	if !sh.env.terminal {
+	if !sh.env.errIsTerminal {
 		return func() {}
 	}
 	p.bars = mpb.New(mpb.WithOutput(sh.env.err), mpb.WithWidth(80))
@@ -41,7 +41,7 @@ func (c *copying) showProgress(ctx context.Context, sources []source) (stop func
 		mpb.PrependDecorators(decor.Any(func(s decor.Statistics) string { return p.text(sh.as, s.Current, s.Total) }, decor.WC{W: 38, C: decor.DindentRight})),
 		mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f", decor.WC{W: 12}), decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 7})),
 	)
-	sh.setTalk(p.bars)
+	sh.setMessages(p.bars)
 	ctx, cancel := context.WithCancel(ctx)
 	var survey sync.WaitGroup
 	survey.Go(func() {
@@ -54,7 +54,7 @@ func (c *copying) showProgress(ctx context.Context, sources []source) (stop func
 		survey.Wait()
 		p.bar.Abort(true) // a bar that is completed is full, whatever was copied
 		p.bars.Wait()
-		sh.setTalk(sh.env.err)
+		sh.setMessages(sh.env.err)
 	}
 }
 
@@ -73,7 +73,7 @@ func (p *progress) text(verb string, current, total int64) string {
 
 // stored says what there is of a copy that was interrupted.
 func (p *progress) stored() string {
-	files, perhaps := p.files.Load(), p.perhaps.Load()
+	files, perhaps := p.files.Load(), p.uncertain.Load()
 	switch {
 	case files+perhaps == 0:
 		return "nothing was stored"
@@ -85,13 +85,13 @@ func (p *progress) stored() string {
 	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
 }
 
-// hush is how long a copy may stand still before somebody is told why.
-const hush = 3 * time.Second
+// stallTimeout is how long a copy may stand still before somebody is told why.
+const stallTimeout = 3 * time.Second
 
-// explainWaits says what an upload waits for that does not get on, until ctx ends.
-func (c *copying) explainWaits(ctx context.Context) {
-	said := ""
-	for pause := hush; ; {
+// reportStalls says what an upload waits for that does not get on, until ctx ends.
+func (c *copyJob) reportStalls(ctx context.Context) {
+	specified := ""
+	for pause := stallTimeout; ; {
 		before := c.progress.steps.Load()
 		select {
 		case <-ctx.Done():
@@ -99,20 +99,20 @@ func (c *copying) explainWaits(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		if c.progress.steps.Load() != before {
-			pause = hush
+			pause = stallTimeout
 			continue
 		}
 		pause = min(2*pause, time.Minute) // it may be the source that is slow
-		if why := c.sh.waitsFor(ctx); why != "" && why != said && ctx.Err() == nil {
-			said = why
-			c.sh.note("%s: waiting: %s", c.sh.as, why)
+		if why := c.sh.stallReason(ctx); why != "" && why != specified && ctx.Err() == nil {
+			specified = why
+			c.sh.notify("%s: waiting: %s", c.sh.as, why)
 		}
 	}
 }
 
-// waitsFor says what keeps the cluster from taking new data; empty: nothing that is known.
-func (sh *shell) waitsFor(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, hush)
+// stallReason says what keeps the cluster from taking new data; empty: nothing that is known.
+func (sh *shell) stallReason(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	r, err := sh.fs.ClusterReport(ctx)
 	switch {
@@ -146,7 +146,7 @@ func sizeOf(ctx context.Context, sources []source) int64 {
 }
 
 // remoteSources are those of the operands that exist.
-func (c *copying) remoteSources(items []operand) []source {
+func (c *copyJob) remoteSources(items []operand) []source {
 	var sources []source
 	for _, o := range items {
 		if o.exists() {
@@ -156,11 +156,11 @@ func (c *copying) remoteSources(items []operand) []source {
 	return sources
 }
 
-// setTalk redirects messages.
-func (sh *shell) setTalk(w io.Writer) {
+// setMessages redirects messages.
+func (sh *shell) setMessages(w io.Writer) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.talk = w
+	sh.messages = w
 }
 
 // moved counts bytes that were copied.

@@ -22,12 +22,12 @@ func TestWaitsAreExplained(t *testing.T) {
 			if op != "create" {
 				return nil
 			}
-			time.Sleep(patience)
+			time.Sleep(opTimeout)
 			return dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk")
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
 		const why = "put: waiting: new data is refused: 1 chunkserver can take it, and it takes 2\nput: `/f': "
-		if code != exitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < patience {
+		if code != exitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < opTimeout {
 			t.Errorf("exit %d after %v\n%s", code, time.Since(began), errOut)
 		}
 	})
@@ -40,7 +40,7 @@ func TestStoredText(t *testing.T) {
 	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "stored: perhaps 2 files"}, {3, 1, "stored: 3 files, and perhaps 1 more"}} {
 		var p progress
 		p.files.Store(c.files)
-		p.perhaps.Store(c.perhaps)
+		p.uncertain.Store(c.perhaps)
 		if got := p.stored(); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
@@ -51,7 +51,7 @@ func TestStoredText(t *testing.T) {
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
 	r.fs.noReport = dfserr.ErrUnavailable
-	if why := (&shell{fs: r.fs}).waitsFor(t.Context()); why != "no master answers" {
+	if why := (&shell{fs: r.fs}).stallReason(t.Context()); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

@@ -72,7 +72,7 @@ func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSou
 	return c.stored, err
 }
 
-func (c *copying) putOne(ctx context.Context, src source, dst operand) error {
+func (c *copyJob) putOne(ctx context.Context, src source, dst operand) error {
 	target, err := c.sh.targetIn(ctx, dst, src.Base())
 	if err != nil {
 		return err
@@ -86,8 +86,8 @@ func (c *copying) putOne(ctx context.Context, src source, dst operand) error {
 		return failure(target.shown, fs.ErrExist)
 	}
 	if inode := c.inodeOf(src); inode != 0 && mode.IsDir() { // on a mount
-		if nested, err := c.holds(ctx, inode, target); err != nil || nested {
-			return cmp.Or(err, itself(src.Shown(), target.shown))
+		if nested, err := c.isInside(ctx, inode, target); err != nil || nested {
+			return cmp.Or(err, intoItselfError(src.Shown(), target.shown))
 		}
 	}
 	return c.upload(ctx, src, target, false)

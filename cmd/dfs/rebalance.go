@@ -11,7 +11,7 @@ import (
 
 func rebalanceVerb() *verb {
 	return &verb{
-		name: "rebalance", under: "admin", usage: "[-plan | -cancel]", short: "Move replicas until the chunkservers are about equally full",
+		name: "rebalance", parent: "admin", usage: "[-plan | -cancel]", short: "Move replicas until the chunkservers are about equally full",
 		long: `The command returns at once; 'dfs admin report' says how it stands. It ends by itself, gives way to repairs and to those who write, and no replica is given up before its successor is complete.
 A restart of the master ends it, too: repeat the command, and what is left is moved.`,
 		flags: []flagDef{{name: "plan", help: "change nothing, and say what it would come to"}, {name: "cancel", help: "move no more"}},

@@ -47,7 +47,7 @@ The command changes 'masters' and 'deployment' in the configuration files, and y
 				encodeJSON(env.out, map[string]any{"deployment": r.deployment, "masters": r.masters, "changed": r.changed}, "")
 				return nil
 			}
-			prose(env.out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
+			printWrapped(env.out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
 				"Every machine must show the same deployment. Correct the addresses in /etc/fstab and gateway.toml, and 'advertise' in chunkserver.toml, where you have them.\n",
 				r.deployment, strings.Join(r.masters, ","), strings.Join(r.changed, "\n  "))
 			return nil
@@ -60,7 +60,7 @@ The command changes 'masters' and 'deployment' in the configuration files, and y
 
 // relocation changes the files of one machine. Repeating it after a failure is safe.
 type relocation struct {
-	site
+	installDirs
 	env        *environ
 	masters    []string
 	deployment dfs.Deployment
@@ -73,7 +73,7 @@ func (r *relocation) run() error {
 		return err
 	}
 	// A user who cannot write the servers' files has only a login to relocate.
-	if _, err := os.Stat(r.config); err == nil && tryDir(r.config) == nil {
+	if _, err := os.Stat(r.config); err == nil && checkWritableDir(r.config) == nil {
 		for _, section := range []string{"master", "chunkserver"} {
 			if err := r.rewrite(r.file(section)); err != nil {
 				return err
@@ -134,7 +134,7 @@ func ignoreAbsent(err error) error {
 // masterSettingsIn reads a master's configuration file.
 func masterSettingsIn(path string) (*masterSettings, error) {
 	settings := defaultMaster()
-	return settings, newLayered("master", settings).loadFile(path)
+	return settings, newLayeredConfig("master", settings).loadFile(path)
 }
 
 // rewrite sets the two keys in a configuration file, if that exists, and keeps everything else.

@@ -13,7 +13,7 @@ import (
 func TestRelocateRewritesTheConfiguration(t *testing.T) {
 	masters := []string{"10.0.0.1:7400", "B:7400", "[fd00::1]:7400"}
 	for name, text := range map[string]string{
-		"as init writes it":  writtenHere + "\ndir = \"/data\"\n",
+		"as init writes it":  generatedMark + "\ndir = \"/data\"\n",
 		"without a last LF":  `dir = "/data"`,
 		"relocated before":   "masters = [\"x:1\"]\ndeployment = \"0123456789ab\"\ndir = \"/data\"\n",
 		"a list on lines":    "masters = [ # old ]\n  \"[fd00::9]:1\",\n  'y:2',\n] # gone\ndir = \"/data\"\n",

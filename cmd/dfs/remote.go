@@ -91,19 +91,19 @@ type sparseReader interface {
 	EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error
 }
 
-// linkKeeper is a namespace that can date a symbolic link itself: Chtimes follows it.
-type linkKeeper interface {
+// symlinkTimesSetter is a namespace that can date a symbolic link itself: Chtimes follows it.
+type symlinkTimesSetter interface {
 	Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error
 }
 
 // Lchtimes implements linkKeeper. Where the cluster does not, a link keeps the time at which it was
 // made.
-func (r refusals) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
-	k, ok := r.remote.(linkKeeper)
+func (r explainingRemote) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
+	k, ok := r.remote.(symlinkTimesSetter)
 	if !ok {
 		return nil
 	}
-	return r.owned(ctx, k.Lchtimes(ctx, path, atime, mtime), "times", path)
+	return r.explainOwnerOnly(ctx, k.Lchtimes(ctx, path, atime, mtime), "times", path)
 }
 
 // writer is a file open for writing. After a successful Close the data is where docs/durability.md

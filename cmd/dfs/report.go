@@ -123,7 +123,7 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 			sh.printf("Draining: %s\n", drainState(s, r.RepairsScanned))
 		}
 		if s.Load != nil {
-			sh.printf("Load: %s\n", loadWords(s.Load))
+			sh.printf("Load: %s\n", loadText(s.Load))
 		}
 		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.LastHeartbeat).In(sh.env.zone).Format(hadoopDate))
 		sh.printf("Num of Blocks: %d\n\n\n", s.Chunks)

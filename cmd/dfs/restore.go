@@ -19,7 +19,7 @@ import (
 // restoreCommand takes the flags of `dfs master`, so that it finds the same directory.
 func restoreCommand(env *environ) *cobra.Command {
 	settings := defaultMaster()
-	l := newLayered("master", settings)
+	l := newLayeredConfig("master", settings)
 	var without []string
 	var asJSON bool
 	c := &cobra.Command{
@@ -51,7 +51,7 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 				}, "")
 				return nil
 			}
-			prose(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
+			printWrapped(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir, h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
@@ -65,7 +65,7 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 // salvageCommand is for a master that does not start any more.
 func salvageCommand(env *environ) *cobra.Command {
 	settings := defaultMaster()
-	l := newLayered("master", settings)
+	l := newLayeredConfig("master", settings)
 	replace := false
 	c := &cobra.Command{
 		Use: "salvage FILE", Short: "Make a backup out of the directory of a master that does not start any more",
@@ -92,9 +92,9 @@ is better if it is newer.`,
 				return err
 			}
 			if lacks != nil {
-				prose(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
+				printWrapped(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
 			}
-			prose(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster, h.Index, h.Time.In(env.zone).Format(time.DateTime))
+			printWrapped(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster, h.Index, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
 	}

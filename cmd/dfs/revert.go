@@ -11,7 +11,7 @@ import (
 
 func revertVerb() *verb {
 	return &verb{
-		name: "revert", under: "admin", usage: "[-plan] <path> ...", short: "Have files go on with the best that is left of them, where nothing better will come back",
+		name: "revert", parent: "admin", usage: "[-plan] <path> ...", short: "Have files go on with the best that is left of them, where nothing better will come back",
 		long: `A chunk that has only replicas of an earlier day waits for the chunkservers that may have newer ones, however long they are dead. 'dfs admin fsck' names them. Start them again if that is possible.
 After this order what only they have is lost, also if they come back. The file can be read and written again, and may have bytes of an earlier day.
 Chunks that need no such order stay as they are. Exit status 1: a chunk is not reverted; the message says what to do.`,
@@ -42,7 +42,7 @@ func runRevert(ctx context.Context, sh *shell, args []string) error {
 		for _, c := range all {
 			c.Path, c.Plan = o.shown, plan
 			if c.Refusal != "" {
-				sh.fail(about(o.shown, fmt.Errorf("chunk %d: %s", c.Index, c.Refusal)))
+				sh.fail(withPath(o.shown, fmt.Errorf("chunk %d: %s", c.Index, c.Refusal)))
 			} else {
 				taken++
 			}
@@ -51,9 +51,9 @@ func runRevert(ctx context.Context, sh *shell, args []string) error {
 				sh.printJSON(c)
 			case c.Refusal != "":
 			case plan:
-				sh.printf("%s: chunk %d would go on with the replica at %s: %s\n", o.shown, c.Index, c.Taken.name(), c.Taken.worthText())
+				sh.printf("%s: chunk %d would go on with the replica at %s: %s\n", o.shown, c.Index, c.Taken.name(), c.Taken.stateText())
 			default:
-				sh.printf("%s: chunk %d goes on with the replica at %s: %s\n", o.shown, c.Index, c.Taken.name(), c.Taken.worthText())
+				sh.printf("%s: chunk %d goes on with the replica at %s: %s\n", o.shown, c.Index, c.Taken.name(), c.Taken.stateText())
 			}
 		}
 		switch {

@@ -50,7 +50,7 @@ func runRm(ctx context.Context, sh *shell, args []string) error {
 				return err
 			}
 			if s.files > safelyLimit && !sh.confirm(ctx, fmt.Sprintf("Proceed deleting %d files?", s.files)) {
-				sh.note("Delete aborted at user request.\n")
+				sh.notify("Delete aborted at user request.\n")
 				return nil
 			}
 		}

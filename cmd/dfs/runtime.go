@@ -42,21 +42,21 @@ func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 // the collector would run all the time, and take half of the processors.
 func heapLimit(limit, live int64) int64 { return min(max(limit, live+live/2), limit+limit/2) }
 
-// collectSeldom lets the heap grow to four times what is in use, instead of twice, before garbage
+// raiseGCPercent lets the heap grow to four times what is in use, instead of twice, before garbage
 // is collected. What is in use is little, and collecting it for every few megabytes of messages was
 // a tenth of the work.
-func collectSeldom(env *environ) {
+func raiseGCPercent(env *environ) {
 	if env.getenv("GOGC") == "" {
 		debug.SetGCPercent(300)
 	}
 }
 
-// restMemory is the heap that a process may keep from the system while it has nothing to do.
-const restMemory = 32 * dfs.MiB
+// idleMemory is the heap that a process may keep from the system while it has nothing to do.
+const idleMemory = 32 * dfs.MiB
 
-// shrinkAtRest gives memory back while idle says so, until ctx ends. The runtime by itself takes
+// releaseMemoryWhenIdle gives memory back while idle says so, until ctx ends. The runtime by itself takes
 // many minutes for that when nothing is allocated.
-func shrinkAtRest(ctx context.Context, idle func() bool) {
+func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 	tick := time.NewTicker(10 * time.Second)
 	defer tick.Stop()
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
@@ -67,7 +67,7 @@ func shrinkAtRest(ctx context.Context, idle func() bool) {
 			return
 		}
 		isIdle := idle()
-		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > restMemory {
+		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > idleMemory {
 			runtime.GC() // pools let go at the second collection
 			debug.FreeOSMemory()
 		}
@@ -78,22 +78,22 @@ func shrinkAtRest(ctx context.Context, idle func() bool) {
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
-// shareMachine makes a mount a light guest on the machine whose programs use it: half of the
+// tuneMountRuntime makes a mount a light guest on the machine whose programs use it: half of the
 // processors are theirs. On few processors it also does more with less, because threads that have
 // nothing to do do not wake one another.
-func shareMachine(ctx context.Context, env *environ) {
+func tuneMountRuntime(ctx context.Context, env *environ) {
 	limitMemory(ctx, env, mountMemory)
-	collectSeldom(env)
+	raiseGCPercent(env)
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))
 	}
 }
 
-// rideOverStalls lets a master on a small machine run more of Go's threads than that has
+// raiseMaxProcs lets a master on a small machine run more of Go's threads than that has
 // processors. When Badger merges tables, several of them wait for the disk in msync and page
 // faults, where Go takes them for busy, and for up to 10 ms each nothing else would run: calls took
 // a second.
-func rideOverStalls(env *environ) {
+func raiseMaxProcs(env *environ) {
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))
 	}

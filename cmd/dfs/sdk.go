@@ -17,20 +17,20 @@ type sdk struct{ *client.Client }
 
 var _ remote = (*sdk)(nil)
 
-// patience is for how long one operation is tried again while servers are away: longer than it
+// opTimeout is for how long one operation is tried again while servers are away: longer than it
 // takes to go on without one of them or to start them again, shorter than a person waits without a
 // word.
-const patience = 30 * time.Second
+const opTimeout = 30 * time.Second
 
 // dialSDK connects to a cluster; a failure names the addresses and who gave them.
 func dialSDK(ctx context.Context, where target) (remote, error) {
-	cfg := client.Config{Masters: where.masters, LoginDir: where.loginDir, MachineDir: where.runDir, OpTimeout: patience, Umask: uint32(where.umask)}
+	cfg := client.Config{Masters: where.masters, LoginDir: where.loginDir, MachineDir: where.runDir, OpTimeout: opTimeout, Umask: uint32(where.umask)}
 	if where.logLevel != "" && where.logLevel != "off" {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(where.logLevel), Output: os.Stderr})
 	}
 	c, err := client.Dial(ctx, cfg)
 	if err != nil {
-		return nil, where.failed(err)
+		return nil, where.dialError(err)
 	}
 	return &sdk{c}, nil
 }

@@ -16,7 +16,7 @@ import (
 
 func serversVerb() *verb {
 	return &verb{
-		name: "servers", under: "admin", short: "List the chunkservers, one on a line",
+		name: "servers", parent: "admin", short: "List the chunkservers, one on a line",
 		long: `A chunkserver is live, away (the master does not hear it) or dead (its replicas are made anew elsewhere). A live one that takes no new replicas is full, or draining.
 The room is what is free for data. 'dfs admin report' and --json say more of each.`,
 		max: noLimit, printsJSON: true, run: runServers,
@@ -87,9 +87,9 @@ func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.Cl
 	return r, err
 }
 
-// serversCalled returns the chunkservers that are meant by an id, with or without leading zeros, or
+// matchServers returns the chunkservers that are meant by an id, with or without leading zeros, or
 // by an address, whose port may be left out.
-func serversCalled(all []client.ServerReport, arg string) []client.ServerReport {
+func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
 	arg = strings.TrimSpace(arg)
 	id := strings.TrimLeft(strings.TrimPrefix(strings.ToLower(arg), "0x"), "0")
 	var found, onHost []client.ServerReport
@@ -113,7 +113,7 @@ func serversCalled(all []client.ServerReport, arg string) []client.ServerReport 
 // findServer finds the one chunkserver that is meant. Of several that had the same address, one
 // after the other, it is the dead one.
 func findServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
-	found := serversCalled(all, arg)
+	found := matchServers(all, arg)
 	oneAddress := !slices.ContainsFunc(found, func(s client.ServerReport) bool { return s.Addr != found[0].Addr })
 	if dead := slices.DeleteFunc(slices.Clone(found), func(s client.ServerReport) bool { return s.State != "dead" }); oneAddress && len(dead) > 0 {
 		found = dead

@@ -46,7 +46,7 @@ func TestRefusalsNameFlags(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "-p", "/d/e")
 	r.ok("put", r.local("f", "text"), "/d/e/f")
-	masters, err := r.env.noted()
+	masters, err := r.env.recordedClusters()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if live < n {
-		sh.note("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.as, n, live)
+		sh.notify("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.as, n, live)
 	}
 	if !sh.opts.on("w") {
 		return nil
@@ -65,7 +65,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 			sh.printf("Waiting for %s ...", o.shown)
 		}
 		if err := sh.waitReplicated(ctx, o, n); err != nil {
-			return about(o.shown, err)
+			return withPath(o.shown, err)
 		}
 		if !sh.json {
 			fmt.Fprintln(sh.out, " done")

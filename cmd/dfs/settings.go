@@ -71,12 +71,12 @@ func defaultChunkserver() *chunkserverSettings {
 	}
 }
 
-// founded reports whether the master's directory is that of a configuration that 'dfs init' has
+// dirFromInit reports whether the master's directory is that of a configuration that 'dfs init' has
 // written, which had made a cluster there. Earlier ones do not say which.
-func (l *layered) founded() bool { return l.written != "" && l.origin["dir"] == l.written }
+func (l *layeredConfig) dirFromInit() bool { return l.generatedFile != "" && l.origin["dir"] == l.generatedFile }
 
 // clusterSettings returns the settings of the cluster that a master's configuration has.
-func (l *layered) clusterSettings() (given []conf.Given) {
+func (l *layeredConfig) clusterSettings() (given []conf.Given) {
 	for _, k := range l.settings() {
 		if isOfCluster(k.Name) && l.origin[k.Name] != "default" {
 			given = append(given, conf.Given{Name: k.Name, Value: k.Text(), Origin: l.origin[k.Name]})
@@ -91,6 +91,6 @@ func isOfCluster(key string) bool {
 }
 
 // daemonSettings are the configurations of the daemons, with their defaults.
-func daemonSettings() []*layered {
-	return []*layered{newLayered("master", defaultMaster()), newLayered("chunkserver", defaultChunkserver()), newLayered("gateway", defaultGateway())}
+func daemonSettings() []*layeredConfig {
+	return []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver()), newLayeredConfig("gateway", defaultGateway())}
 }

@@ -506,9 +506,9 @@ func TestTailAndHead(t *testing.T) {
 	}
 }
 
-// TestTextOfCutFile prints what can be read of a compressed file that is cut, and then says that it
+// TestTextOfTruncatedFile prints what can be read of a compressed file that is cut, and then says that it
 // is.
-func TestTextOfCutFile(t *testing.T) {
+func TestTextOfTruncatedFile(t *testing.T) {
 	r := newRig(t)
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)

@@ -69,7 +69,7 @@ func openLocal(path string, follow bool) (localSource, error) {
 	if link {
 		info, err = os.Stat(path)
 	}
-	return localSource{path: path, info: info, link: link}, about(path, err)
+	return localSource{path: path, info: info, link: link}, withPath(path, err)
 }
 
 func (s localSource) Shown() string { return s.path }
@@ -104,12 +104,12 @@ func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	}
 	f, err := os.OpenFile(s.path, flags, 0)
 	if err != nil {
-		return nil, about(s.path, err)
+		return nil, withPath(s.path, err)
 	}
 	info, err := f.Stat()
 	if err != nil {
 		f.Close() //nolint:errcheck // nothing was written
-		return nil, about(s.path, err)
+		return nil, withPath(s.path, err)
 	}
 	if !info.Mode().IsRegular() || hidesLength(f, info) {
 		return streamFile{interruptibleReader{ctx, f}, f}, nil
@@ -160,14 +160,14 @@ func (r interruptibleReader) Read(p []byte) (int, error) {
 func (s localSource) List(ctx context.Context, failed func(error)) ([]source, error) {
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
-		return nil, about(s.path, err)
+		return nil, withPath(s.path, err)
 	}
 	var items []source
 	for _, e := range entries {
 		item, err := openLocal(filepath.Join(s.path, e.Name()), !s.keepLinks)
 		item.keepLinks, item.within = s.keepLinks, &s
 		if err == nil && item.info.IsDir() {
-			err = item.leadsBack()
+			err = item.checkCycle()
 		}
 		if err != nil {
 			failed(err)
@@ -178,9 +178,9 @@ func (s localSource) List(ctx context.Context, failed func(error)) ([]source, er
 	return items, ctx.Err()
 }
 
-// leadsBack returns an error for a directory that is one of those it was reached through, or a link
+// checkCycle returns an error for a directory that is one of those it was reached through, or a link
 // to one that the link itself is in.
-func (s localSource) leadsBack() error {
+func (s localSource) checkCycle() error {
 	back := false
 	for up := s.within; up != nil && !back; up = up.within {
 		back = os.SameFile(up.info, s.info)
@@ -273,12 +273,12 @@ func (f *localFile) EachData(_ context.Context, off, end int64, each func(from, 
 func (f *localFile) Unchanged(n int64) error {
 	now, err := f.file.Stat()
 	if err != nil {
-		return about(f.path, err)
+		return withPath(f.path, err)
 	}
-	for try := 0; try < appendLooks && now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()); try++ {
+	for try := 0; try < appendRetries && now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()); try++ {
 		<-time.After(appendPause)
 		if now, err = f.file.Stat(); err != nil {
-			return about(f.path, err)
+			return withPath(f.path, err)
 		}
 	}
 	switch {
@@ -302,7 +302,7 @@ func (f *localFile) Unchanged(n int64) error {
 // A write that appends sets a file's time a moment before its length. Where only the time is new,
 // so many more looks tell whether it was one.
 const (
-	appendLooks = 20
+	appendRetries = 20
 	appendPause = 5 * time.Millisecond
 )
 
@@ -367,9 +367,9 @@ func (s remoteSource) Info() sourceInfo {
 }
 
 func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
-	r, err := s.sh.fs.Open(s.sh.found(ctx, s.o), s.o.path)
+	r, err := s.sh.fs.Open(s.sh.pinnedContext(ctx, s.o), s.o.path)
 	if err != nil {
-		return nil, about(s.o.shown, err)
+		return nil, withPath(s.o.shown, err)
 	}
 	if sparse, ok := r.(sparseReader); ok && s.o.info.Holes > 0 {
 		return sparseRemote{sparse}, nil
@@ -385,7 +385,7 @@ func (s remoteSource) List(ctx context.Context, failed func(error)) ([]source, e
 	sources := make([]source, 0, len(items))
 	for _, item := range items {
 		if err := dfs.CheckName([]byte(item.info.Name)); err != nil {
-			failed(about(item.shown, err))
+			failed(withPath(item.shown, err))
 			continue
 		}
 		sources = append(sources, remoteSource{sh: s.sh, o: item})

@@ -14,8 +14,8 @@ func TestCopyOntoAFifo(t *testing.T) {
 	for _, args := range [][]string{
 		{"put", "-f", r.local("small", "x"), "/p"}, {"put", "-f", r.local("large", seqText(5000)), "/p"}, {"cp", "-f", "/g/a.txt", "/p"},
 	} {
-		if code, _, said := r.run(args...); code == 0 || !strings.Contains(said, "is a fifo") {
-			t.Errorf("dfs %q: exit %d, %s", args, code, said)
+		if code, _, specified := r.run(args...); code == 0 || !strings.Contains(specified, "is a fifo") {
+			t.Errorf("dfs %q: exit %d, %s", args, code, specified)
 		}
 	}
 }

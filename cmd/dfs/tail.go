@@ -31,7 +31,7 @@ func runTail(ctx context.Context, sh *shell, args []string) error {
 		every = time.Duration(ms) * time.Millisecond
 	}
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.reading(ctx, o, func(r reader) error {
+		return sh.withReader(ctx, o, func(r reader) error {
 			length, err := r.Size(ctx)
 			if err != nil {
 				return err
@@ -58,7 +58,7 @@ func runTail(ctx context.Context, sh *shell, args []string) error {
 
 // printFrom prints bytes [from, to).
 func (sh *shell) printFrom(ctx context.Context, r reader, from, to int64) error {
-	_, err := pour(ctx, sh.out, io.NewSectionReader(r, from, to-from))
+	_, err := copyFrames(ctx, sh.out, io.NewSectionReader(r, from, to-from))
 	return err
 }
 

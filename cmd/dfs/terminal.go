@@ -53,7 +53,7 @@ func (sh *shell) text(s string) string {
 	switch {
 	case sh.verb.report:
 		return escaped(s)
-	case sh.env.screen || sh.plain:
+	case sh.env.outIsTerminal || sh.plain:
 		return printable(s)
 	}
 	return s

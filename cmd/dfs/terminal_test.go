@@ -11,7 +11,7 @@ import (
 func TestNamesOnATerminal(t *testing.T) {
 	for _, screen := range []bool{true, false} {
 		r := newRig(t)
-		r.env.screen = screen
+		r.env.outIsTerminal = screen
 		const name = "report\x1b]0;title\x07\x1b[8m\n\xc2\x9b2J\xff"
 		r.place("/d/", "", time.Time{})
 		r.place("/d/"+name, "x", time.Time{})
@@ -73,8 +73,8 @@ func TestNamesInFsck(t *testing.T) {
 	}
 }
 
-// TestFsckSaysWho: on a cluster with certificates the report names that with which it was made.
-func TestFsckSaysWho(t *testing.T) {
+// TestFsckNamesCertificate: on a cluster with certificates the report names that with which it was made.
+func TestFsckNamesCertificate(t *testing.T) {
 	r := newRig(t)
 	r.fs.member = "admin/ann"
 	if out := r.ok("fsck", "/"); !strings.HasPrefix(out, "FSCK started by root (auth:CERTIFICATE) from admin/ann for path / at ") {

@@ -12,12 +12,12 @@ import (
 
 func runText(ctx context.Context, sh *shell, args []string) error {
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.reading(ctx, o, func(r reader) error {
+		return sh.withReader(ctx, o, func(r reader) error {
 			plain, err := decompress(bufio.NewReaderSize(r, copyBuffer))
 			if err != nil {
 				return err
 			}
-			_, err = pour(ctx, sh.out, plain)
+			_, err = copyFrames(ctx, sh.out, plain)
 			return err
 		})
 	})

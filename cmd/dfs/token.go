@@ -54,11 +54,11 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	case len(args) > 1:
 		name = args[1]
 	}
-	users, said, err := usersFor(sh.opts)
+	users, specified, err := usersFor(sh.opts)
 	if err != nil {
 		return err
 	}
-	if said && (role != "client" || joins != 1) {
+	if specified && (role != "client" || joins != 1) {
 		return usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
 	}
 	members, err := sh.fs.Members(ctx)
@@ -66,7 +66,7 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	var token string
-	if said {
+	if specified {
 		token, err = sh.fs.MakeClientToken(ctx, name, users, life)
 	} else {
 		token, err = sh.fs.MakeToken(ctx, role, name, life, joins)
@@ -85,18 +85,18 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	}
 	if holder >= 0 {
-		sh.note("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+		sh.notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
 			role, name, members[holder].Since.In(sh.env.zone).Format(time.DateTime))
 	}
 	if users.Gateway {
-		sh.note("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+		sh.notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
 	}
 	if users.Path != "" {
 		if _, err := sh.fs.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
-			sh.note("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+			sh.notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
 		}
 	}
-	if !sh.env.screen {
+	if !sh.env.outIsTerminal {
 		fmt.Fprintln(sh.out, call+token)
 		return nil
 	}
@@ -160,16 +160,16 @@ func (sh *shell) revoke(ctx context.Context, id string) error {
 
 // usersFor reads on whose behalf a client is to ask, and for what; said is false when that is left
 // to the master.
-func usersFor(opts map[string]string) (users client.Users, said bool, err error) {
-	users, said, err = idsFor(opts)
+func usersFor(opts map[string]string) (users client.Users, specified bool, err error) {
+	users, specified, err = idsFor(opts)
 	groups, some := opts["gids"]
 	_, readOnly := opts["read-only"]
 	path, below := opts["path"]
 	_, gateway := opts["gateway"]
 	if err != nil || !some && !readOnly && !below && !gateway {
-		return users, said, err
+		return users, specified, err
 	}
-	if !said {
+	if !specified {
 		users = client.AllButRoot()
 	}
 	if some {
@@ -188,7 +188,7 @@ func usersFor(opts map[string]string) (users client.Users, said bool, err error)
 }
 
 // idsFor reads who the users of a client are.
-func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
+func idsFor(opts map[string]string) (users client.Users, specified bool, err error) {
 	_, root := opts["root"]
 	name, one := opts["user"]
 	ids, some := opts["uids"]
@@ -196,7 +196,7 @@ func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
 	case root && (one || some) || one && some:
 		return users, false, usagef("only one of --root, --user and --uids can be given")
 	case one:
-		who, err := personCalled(name)
+		who, err := lookupUser(name)
 		return client.Users{Only: &who}, true, err
 	case some:
 		var ok bool
@@ -216,8 +216,8 @@ func uidRange(text string) (first, last uint32, ok bool) {
 	return uint32(from), uint32(to), err1 == nil && err2 == nil && from != 0 && from <= to
 }
 
-// personCalled returns the ids of a user, by name or number, as this machine knows them.
-func personCalled(name string) (client.Caller, error) {
+// lookupUser returns the ids of a user, by name or number, as this machine knows them.
+func lookupUser(name string) (client.Caller, error) {
 	names := accounts.System()
 	if uid, ok := names.UID(name); ok {
 		if groups := names.GroupsOf(uid); len(groups) > 0 {

@@ -14,17 +14,17 @@ import (
 // copyBuffer is how much of a file travels in one read or write: a frame.
 const copyBuffer = dfs.FrameSize
 
-// pourBuffers has the buffers of pour, which is called for thousands of small files.
-var pourBuffers = sync.Pool{New: func() any {
+// frameBuffers has the buffers of pour, which is called for thousands of small files.
+var frameBuffers = sync.Pool{New: func() any {
 	b := make([]byte, copyBuffer)
 	return &b
 }}
 
-// pour copies r to w in whole frames until the end. That r is cut (io.ErrUnexpectedEOF) is an
+// copyFrames copies r to w in whole frames until the end. That r is cut (io.ErrUnexpectedEOF) is an
 // error, after what came before.
-func pour(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
-	kept := pourBuffers.Get().(*[]byte)
-	defer pourBuffers.Put(kept)
+func copyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
+	kept := frameBuffers.Get().(*[]byte)
+	defer frameBuffers.Put(kept)
 	buf := *kept
 	var n int64
 	for {
@@ -75,7 +75,7 @@ func skip(ctx context.Context, w io.Writer, n int64) error {
 	if s, ok := w.(skipper); ok {
 		return s.Skip(n)
 	}
-	_, err := pour(ctx, w, io.LimitReader(zeros{}, n))
+	_, err := copyFrames(ctx, w, io.LimitReader(zeros{}, n))
 	return err
 }
 
@@ -94,11 +94,11 @@ var errShorter = errors.New("the file became shorter")
 func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
 	file, ok := r.(sparseFile)
 	if !ok {
-		return pour(ctx, w, &named{r: r, shown: shown})
+		return copyFrames(ctx, w, &namedReader{r: r, shown: shown})
 	}
 	length, err := file.Length(ctx)
 	if err != nil {
-		return 0, about(shown, err)
+		return 0, withPath(shown, err)
 	}
 	at := int64(0)
 	var failed error // by the copying, not by the search for data
@@ -111,7 +111,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 			return failed
 		}
 		var n int64
-		n, failed = pour(ctx, w, &named{io.LimitReader(file, to-from), shown, from})
+		n, failed = copyFrames(ctx, w, &namedReader{io.LimitReader(file, to-from), shown, from})
 		if at += n; failed == nil && at < to {
 			failed = errShorter
 		}
@@ -123,13 +123,13 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 	case failed != nil:
 		return at, failed
 	case err != nil:
-		return at, about(shown, err)
+		return at, withPath(shown, err)
 	}
 	return length, skip(ctx, w, length-at)
 }
 
-// reading opens a regular file and hands it to use.
-func (sh *shell) reading(ctx context.Context, o operand, use func(reader) error) error {
+// withReader opens a regular file and hands it to use.
+func (sh *shell) withReader(ctx context.Context, o operand, use func(reader) error) error {
 	if o.isDir() {
 		return failure(o.shown, dfserr.ErrIsDir)
 	}
@@ -188,5 +188,5 @@ func unreadable(shown string, at int64, err error) error {
 	if errors.Is(err, io.EOF) {
 		return err
 	}
-	return about(shown, err)
+	return withPath(shown, err)
 }

@@ -74,7 +74,7 @@ exit 1
 // people mount, although their units make all else read-only.
 func TestUnitsWriteWhereTheManualSays(t *testing.T) {
 	h := newHosts(t, 1, ipv4)[0]
-	ctx, cancel := context.WithTimeout(t.Context(), longest)
+	ctx, cancel := context.WithTimeout(t.Context(), eventuallyTimeout)
 	defer cancel()
 	cmd := h.on(ctx)
 	program := cmd.Args[len(cmd.Args)-1]
@@ -96,7 +96,7 @@ func TestUnitsWriteWhereTheManualSays(t *testing.T) {
 func TestMastersDiskIsMissing(t *testing.T) {
 	hosts := newHosts(t, 2, ipv4)
 	first, second := hosts[0], hosts[1]
-	second.join(first.found())
+	second.join(first.initCluster())
 	content := strings.Repeat("x", 100_000)
 	eventually(t, func() error {
 		_, err := first.typed("dfs put -f " + first.file("content", content) + " /f")
@@ -108,19 +108,19 @@ func TestMastersDiskIsMissing(t *testing.T) {
 		}
 	}
 	master, disk := first.servers[0], filepath.Join(first.dir, "var") // certificates and all
-	before := len(master.said())
+	before := len(master.logText())
 	if err := errors.Join(os.Rename(disk, disk+".away"), os.Mkdir(disk, 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	master.start()
 	eventually(t, func() error {
-		if said := master.said()[before:]; !strings.Contains(said, "is not mounted") {
-			return fmt.Errorf("the master says %s", said)
+		if specified := master.logText()[before:]; !strings.Contains(specified, "is not mounted") {
+			return fmt.Errorf("the master says %s", specified)
 		}
 		return nil
 	})
-	if err := master.end(syscall.SIGTERM); err == nil || strings.Contains(master.said()[before:], "leading") {
-		t.Errorf("the master has begun something: %v\n%s", err, master.said()[before:])
+	if err := master.end(syscall.SIGTERM); err == nil || strings.Contains(master.logText()[before:], "leading") {
+		t.Errorf("the master has begun something: %v\n%s", err, master.logText()[before:])
 	}
 	if err := errors.Join(os.Remove(disk), os.Rename(disk+".away", disk)); err != nil { // Remove fails if something was made there
 		t.Fatal(err)

@@ -29,31 +29,31 @@ const (
 	smallFactor   = 4
 )
 
-// cleanUpTime bounds what a copy does after it was interrupted: removing its temporary names.
-const cleanUpTime = 5 * time.Second
+// cleanupTimeout bounds what a copy does after it was interrupted: removing its temporary names.
+const cleanupTimeout = 5 * time.Second
 
-// copying is one put, get or cp. Files are copied by its group; directories are made by the
+// copyJob is one put, get or cp. Files are copied by its group; directories are made by the
 // goroutine that walks.
-type copying struct {
+type copyJob struct {
 	sh       *shell
 	group    *errgroup.Group
 	progress progress
-	waits    sync.WaitGroup // explains them
+	stallReporter    sync.WaitGroup // explains them
 	force    bool
 	keep     preserved
 	tree     bool          // a directory is being downloaded
 	large    chan struct{} // full while as many files that are not small are being uploaded as may be at a time
 	mounts   *mounts
-	above    struct { // what holds was asked about last
+	lastAncestors    struct { // what holds was asked about last
 		path   string
 		inodes map[uint64]bool
 	}
-	// into has the directories, by inode, that the copy has come to other than from their parents:
+	// targetDirs has the directories, by inode, that the copy has come to other than from their parents:
 	// it may meet them as a source.
-	into     map[uint64]bool
+	targetDirs     map[uint64]bool
 	moves    bool       // what was stored is to be removed here
 	mu       sync.Mutex // guards finished, into and stored
-	finished []func(context.Context) error
+	finalizers []func(context.Context) error
 	stored   []localSource // if moves
 }
 
@@ -63,7 +63,7 @@ type preserved struct{ times, owner, mode bool }
 // startCopying prepares a copy with the options of the verb. The returned context is for the
 // copying itself: it ends when the cluster fails, and with wait. upload says that files are copied
 // into the cluster.
-func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copying, context.Context, error) {
+func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copyJob, context.Context, error) {
 	workers := filesInFlight
 	if text, ok := sh.opts["t"]; ok {
 		n, err := strconv.Atoi(text)
@@ -77,20 +77,20 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 	if upload {
 		g.SetLimit(smallFactor * workers)
 	}
-	c := &copying{
+	c := &copyJob{
 		sh: sh, group: g, force: sh.opts.on("f"), keep: keep, large: make(chan struct{}, workers),
-		into: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
+		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
 	}
 	sh.copied = &c.progress
 	if upload {
-		c.waits.Go(func() { c.explainWaits(work) })
+		c.stallReporter.Go(func() { c.reportStalls(work) })
 	}
 	return c, work, nil
 }
 
 // spawn copies one file in the group. A failure of the file is reported and the rest goes on; a
 // failure of the whole cluster ends the copy.
-func (c *copying) spawn(one func() error) {
+func (c *copyJob) spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
 		if err != nil && fatal(err) {
@@ -112,13 +112,13 @@ func fatal(err error) bool {
 }
 
 // wait joins the copies, then gives directories the attributes they are to have, the deepest first.
-func (c *copying) wait(ctx context.Context) error {
+func (c *copyJob) wait(ctx context.Context) error {
 	err := c.group.Wait() // it ends the context of the copying
-	c.waits.Wait()
+	c.stallReporter.Wait()
 	if err != nil {
 		return err
 	}
-	for _, finish := range slices.Backward(c.finished) {
+	for _, finish := range slices.Backward(c.finalizers) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -127,15 +127,15 @@ func (c *copying) wait(ctx context.Context) error {
 	return nil
 }
 
-// later notes what is to be done when everything is there.
-func (c *copying) later(f func(context.Context) error) {
+// addFinalizer notes what is to be done when everything is there.
+func (c *copyJob) addFinalizer(f func(context.Context) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.finished = append(c.finished, f)
+	c.finalizers = append(c.finalizers, f)
 }
 
 // inodeOf returns the number of a source in the cluster; 0: it is not in it.
-func (c *copying) inodeOf(src source) uint64 {
+func (c *copyJob) inodeOf(src source) uint64 {
 	switch s := src.(type) {
 	case remoteSource:
 		return uint64(s.o.info.Inode)
@@ -145,29 +145,29 @@ func (c *copying) inodeOf(src source) uint64 {
 	return 0
 }
 
-// goesInto notes a directory that is written to, by its inode; 0: it is not in the cluster.
-func (c *copying) goesInto(inode uint64) {
+// recordTargetDir notes a directory that is written to, by its inode; 0: it is not in the cluster.
+func (c *copyJob) recordTargetDir(inode uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if inode != 0 {
-		c.into[inode] = true
+		c.targetDirs[inode] = true
 	}
 }
 
-// notInto returns an error for a source directory that is being written to: copying it would never
+// checkNotTargetDir returns an error for a source directory that is being written to: copying it would never
 // end.
-func (c *copying) notInto(src source) error {
+func (c *copyJob) checkNotTargetDir(src source) error {
 	inode := c.inodeOf(src)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.into[inode] {
+	if c.targetDirs[inode] {
 		return failuref(src.Shown(), "is where the copies go; it was skipped")
 	}
 	return nil
 }
 
-// keepStored notes a local file, link or directory that is in the cluster now, for moves.
-func (c *copying) keepStored(src source) {
+// recordStored notes a local file, link or directory that is in the cluster now, for moves.
+func (c *copyJob) recordStored(src source) {
 	s, ok := src.(localSource)
 	if !ok || !c.moves || s.throughLink() {
 		return
@@ -193,7 +193,7 @@ func temporaryName(base string) string {
 
 // upload copies src to target, a path of the cluster, with everything below it. fresh says that
 // nothing can be there yet.
-func (c *copying) upload(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) upload(ctx context.Context, src source, target operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -212,12 +212,12 @@ func (c *copying) upload(ctx context.Context, src source, target operand, fresh 
 }
 
 // uploadDir copies a directory.
-func (c *copying) uploadDir(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadDir(ctx context.Context, src source, target operand, fresh bool) error {
 	d := c.makeDir(ctx, target, fresh)
 	if d.err != nil {
 		return d.err
 	}
-	c.goesInto(uint64(d.info.Inode))
+	c.recordTargetDir(uint64(d.info.Inode))
 	return c.fillDir(ctx, src, d)
 }
 
@@ -230,8 +230,8 @@ type madeDir struct {
 
 // makeDir makes a directory, or finds the one that is there. A link that has the name is not
 // followed.
-func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
-	ctx = c.sh.found(ctx, target)
+func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
+	ctx = c.sh.pinnedContext(ctx, target)
 	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up
 	// with.
 	const perm = 0o777
@@ -242,7 +242,7 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		switch {
 		case err != nil:
 		case info.Mode.IsDir():
-			c.goesInto(uint64(info.Inode))
+			c.recordTargetDir(uint64(info.Inode))
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
 		case !c.force:
@@ -255,7 +255,7 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		}
 	}
 	target.info = &info
-	return madeDir{target, made, about(target.shown, err)}
+	return madeDir{target, made, withPath(target.shown, err)}
 }
 
 // linkInTheWay is the error of a symbolic link where a copy is to go, below what was named.
@@ -264,13 +264,13 @@ func linkInTheWay(shown string) error {
 }
 
 // makeDirs makes the directories among items, which are below target, at the same time.
-func (c *copying) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
+func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
 	g.SetLimit(cap(c.large))
 	for i, item := range items {
 		if item.Info().mode.IsDir() {
-			if out[i].err = c.notInto(item); out[i].err != nil {
+			if out[i].err = c.checkNotTargetDir(item); out[i].err != nil {
 				continue
 			}
 			g.Go(func() error {
@@ -284,13 +284,13 @@ func (c *copying) makeDirs(ctx context.Context, items []source, target operand, 
 }
 
 // fillDir copies what a directory holds into target.
-func (c *copying) fillDir(ctx context.Context, src source, target madeDir) error {
-	if err := c.notInto(src); err != nil {
+func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error {
+	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
 	items, err := src.List(ctx, c.sh.fail)
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	dirs := c.makeDirs(ctx, items, target.operand, target.made)
 	for i, item := range items {
@@ -310,23 +310,23 @@ func (c *copying) fillDir(ctx context.Context, src source, target madeDir) error
 		}
 		c.sh.fail(err)
 	}
-	c.keepStored(src)
+	c.recordStored(src)
 	if c.keep != (preserved{}) {
-		c.later(func(ctx context.Context) error { return c.keepAttributes(ctx, src, target.operand, target.path) })
+		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.operand, target.path) })
 	}
 	return nil
 }
 
-func (c *copying) uploadLink(ctx context.Context, src source, target operand) error {
+func (c *copyJob) uploadLink(ctx context.Context, src source, target operand) error {
 	to, err := src.Target()
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
-	into := c.sh.found(ctx, target)
+	into := c.sh.pinnedContext(ctx, target)
 	err = c.sh.fs.Symlink(into, to, target.path)
 	if errors.Is(err, fs.ErrExist) && c.force {
 		// Made beside the old one and moved over it, so that the name is never missing.
-		temp := target.beside()
+		temp := target.tempSibling()
 		if err = c.sh.fs.Symlink(into, to, temp); err == nil {
 			if err = c.sh.fs.Rename(into, temp, target.path, true); err != nil {
 				c.discard(into, temp)
@@ -334,20 +334,20 @@ func (c *copying) uploadLink(ctx context.Context, src source, target operand) er
 		}
 	}
 	if err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	c.progress.finished()
-	c.keepStored(src)
-	return c.keepAttributes(ctx, src, target, target.path)
+	c.recordStored(src)
+	return c.preserveAttributes(ctx, src, target, target.path)
 }
 
 // uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
 // any other is written under a temporary name and renamed when it is complete and the source is
 // known not to have changed.
-func (c *copying) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	defer f.Close()
 	var begin []byte
@@ -359,7 +359,7 @@ func (c *copying) uploadFile(ctx context.Context, src source, target operand, fr
 		n, err := io.ReadFull(f, begin)
 		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !ended {
-			return about(src.Shown(), err)
+			return withPath(src.Shown(), err)
 		}
 	}
 	if ended {
@@ -375,45 +375,45 @@ func (c *copying) uploadFile(ctx context.Context, src source, target operand, fr
 	if opened, ok := f.(*localFile); ok {
 		s := src.(localSource)
 		s.info = opened.was
-		c.keepStored(s)
+		c.recordStored(s)
 	}
 	return nil
 }
 
 // filePerm is the mode that a new file gets.
-func (c *copying) filePerm(src source) fs.FileMode {
+func (c *copyJob) filePerm(src source) fs.FileMode {
 	if c.keep.mode {
 		return src.Info().mode.Perm()
 	}
 	return c.sh.newPerm(0o666)
 }
 
-func (c *copying) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
+func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.sh.fs.WriteSmall(c.sh.found(ctx, target), target.path, data, c.filePerm(src)); err != nil {
+	if err := c.sh.fs.WriteSmall(c.sh.pinnedContext(ctx, target), target.path, data, c.filePerm(src)); err != nil {
 		if ctx.Err() != nil {
-			c.progress.perhaps.Add(1) // the master may have got it
+			c.progress.uncertain.Add(1) // the master may have got it
 		}
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	c.progress.moved(int64(len(data)))
-	return c.keepAttributes(ctx, src, target, target.path)
+	return c.preserveAttributes(ctx, src, target, target.path)
 }
 
 // uploadLarge is uploadFile for a file of any size. begin was read from it.
-func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
+func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
 	select {
 	case c.large <- struct{}{}:
 		defer func() { <-c.large }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	into := c.sh.found(ctx, target)
+	into := c.sh.pinnedContext(ctx, target)
 	if !fresh { // find out before the bytes travel; the rename at the end decides
 		now := operand{shown: target.shown, path: target.path, in: target.in}
 		if err := c.sh.fill(ctx, &now, false); err != nil {
@@ -429,17 +429,17 @@ func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 			return failure(target.shown, fs.ErrExist)
 		}
 	}
-	temp := target.beside()
+	temp := target.tempSibling()
 	w, err := c.sh.fs.Create(into, temp, c.filePerm(src), !src.Info().sparse)
 	if err != nil {
 		c.discard(into, temp)
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
-	landing := false // the file is getting its name, or has it
+	renaming := false // the file is getting its name, or has it
 	defer func() {
 		if err != nil {
 			w.Abandon()
-			if there := c.discard(into, temp); !there && landing && ctx.Err() != nil {
+			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
 				c.progress.finished() // only the answer was not awaited
 			}
 		}
@@ -447,12 +447,12 @@ func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	out := progressWriter{ctx, w, &c.progress}
 	var total int64
 	if len(begin) > 0 {
-		total, err = pour(ctx, out, &named{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
+		total, err = copyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
 	} else {
 		total, err = transfer(ctx, out, f, src.Shown())
 	}
 	if err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	if err := f.Unchanged(total); err != nil {
 		return err
@@ -460,43 +460,43 @@ func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if s, ok := w.(syncer); ok && c.moves {
 		// Soon there is no other copy.
 		if err := s.Sync(); err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 	}
 	if c.keep == (preserved{}) {
-		landing = true
-		return about(target.shown, w.CloseAs(target.path, c.force))
+		renaming = true
+		return withPath(target.shown, w.CloseAs(target.path, c.force))
 	}
 	if err := w.Close(); err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
-	if err := c.keepAttributes(ctx, src, target, temp); err != nil {
+	if err := c.preserveAttributes(ctx, src, target, temp); err != nil {
 		return err
 	}
-	landing = true
-	return about(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
+	renaming = true
+	return withPath(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
 }
 
 // discard removes a temporary name, also after an interrupt, and reports whether it was there, as
 // far as is known.
-func (c *copying) discard(ctx context.Context, temp string) (there bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTime)
+func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := c.sh.fs.Remove(ctx, temp)
 	if err != nil && !isGone(err) {
-		c.sh.note("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.as, temp, describe(err))
+		c.sh.notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.as, temp, describe(err))
 	}
 	return !isGone(err)
 }
 
-// keepAttributes gives at, which is or becomes target, the attributes of src that the options ask
+// preserveAttributes gives at, which is or becomes target, the attributes of src that the options ask
 // for.
-func (c *copying) keepAttributes(ctx context.Context, src source, target operand, at string) error {
-	ctx, info := c.sh.found(ctx, target), src.Info()
+func (c *copyJob) preserveAttributes(ctx context.Context, src source, target operand, at string) error {
+	ctx, info := c.sh.pinnedContext(ctx, target), src.Info()
 	if c.keep.owner {
 		now, err := c.sh.fs.Lstat(ctx, at)
 		if err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
 			if err := c.sh.fs.Chown(ctx, at, info.uid, info.gid); err != nil {
@@ -505,18 +505,18 @@ func (c *copying) keepAttributes(ctx context.Context, src source, target operand
 		}
 	}
 	if info.mode&fs.ModeSymlink != 0 { // it has no mode of its own
-		if k, ok := c.sh.fs.(linkKeeper); ok && c.keep.times {
-			return about(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
+		if k, ok := c.sh.fs.(symlinkTimesSetter); ok && c.keep.times {
+			return withPath(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
 		}
 		return nil
 	}
 	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.at.umask) != 0) {
 		if err := c.sh.fs.Chmod(ctx, at, bitsMode(modeBits(info.mode))); err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 	}
 	if c.keep.times {
-		return about(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
+		return withPath(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 // anywhere before "--".
 type verb struct {
 	name    string
-	under   string // the command that it is below, if any
+	parent   string // the command that it is below, if any
 	aliases []string
 	usage   string // what follows the name in the usage line
 	short   string // one line of help
@@ -42,13 +42,13 @@ type verb struct {
 	// report says that the verb prints reports, in which each name has one line, also where
 	// programs read them.
 	report bool
-	// aside verbs open no session: they go to the masters by themselves, and have no shell.fs.
-	aside bool
-	// patience is how long the verb may take in all; 0: as long as it does.
-	patience time.Duration
-	// unreached, if set, reports in the verb's own way that there is no cluster to ask, and returns
+	// noSession verbs open no session: they go to the masters by themselves, and have no shell.fs.
+	noSession bool
+	// timeout is how long the verb may take in all; 0: as long as it does.
+	timeout time.Duration
+	// onUnreachable, if set, reports in the verb's own way that there is no cluster to ask, and returns
 	// how the verb ends.
-	unreached func(sh *shell, why error) error
+	onUnreachable func(sh *shell, why error) error
 	run       func(ctx context.Context, sh *shell, args []string) error
 }
 
@@ -222,7 +222,7 @@ type shell struct {
 	// mu guards failed, talk and standard output, which the goroutines of a copy share.
 	mu     sync.Mutex
 	failed bool
-	talk   io.Writer // where messages go
+	messages   io.Writer // where messages go
 }
 
 // environ is what a command sees of the process around it; tests make their own.
@@ -230,8 +230,8 @@ type environ struct {
 	in       io.Reader
 	out      io.Writer
 	err      io.Writer
-	terminal bool                                      // err is a terminal: progress may be shown
-	screen   bool                                      // out is a terminal
+	errIsTerminal bool                                      // err is a terminal: progress may be shown
+	outIsTerminal   bool                                      // out is a terminal
 	columns  int                                       // of help; 0: lines are as long as they are
 	lookup   func(name string) (value string, ok bool) // os.LookupEnv
 	user     string                                    // for relative paths
@@ -282,14 +282,14 @@ func (sh *shell) fail(err error) {
 	case errors.As(err, &known):
 		text = firstLine(known.Error())
 	}
-	prose(sh.talk, "%s: %s\n", sh.as, printable(text))
+	printWrapped(sh.messages, "%s: %s\n", sh.as, printable(text))
 }
 
-// note prints a line of talk on standard error.
-func (sh *shell) note(format string, args ...any) {
+// notify prints a line of talk on standard error.
+func (sh *shell) notify(format string, args ...any) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	prose(sh.talk, format+"\n", shown(args, printable)...)
+	printWrapped(sh.messages, format+"\n", shown(args, printable)...)
 }
 
 func firstLine(s string) string {
@@ -307,13 +307,13 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 		printVerbHelp(env, v)
 		return exitDone
 	}
-	sh := &shell{env: env, verb: v, opts: opts, as: as, out: bufio.NewWriterSize(env.out, 64<<10), json: opts.on("json"), talk: env.err}
+	sh := &shell{env: env, verb: v, opts: opts, as: as, out: bufio.NewWriterSize(env.out, 64<<10), json: opts.on("json"), messages: env.err}
 	if v.replaced != "" {
-		sh.note("%s: DEPRECATED: Please use '%s' instead.", as, v.replaced)
+		sh.notify("%s: DEPRECATED: Please use '%s' instead.", as, v.replaced)
 	}
-	if v.patience > 0 {
+	if v.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, v.patience)
+		ctx, cancel = context.WithTimeout(ctx, v.timeout)
 		defer cancel()
 	}
 	where, err := findCluster(env, opts, operands)
@@ -321,19 +321,19 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 	if errors.As(err, &usage) {
 		return reportUsage(env, v, as, err)
 	}
-	err = env.asMachineAdmin(ctx, &where, err, v.under == "admin")
+	err = env.asMachineAdmin(ctx, &where, err, v.parent == "admin")
 	sh.at = where
 	if err == nil && where.loginDir == "" {
-		env.sayWhich(ctx, where)
+		env.announceCluster(ctx, where)
 	}
-	if err == nil && !v.aside {
+	if err == nil && !v.noSession {
 		err = sh.dial(ctx)
 	}
 	switch {
 	case err == nil:
 		err = v.run(ctx, sh, operands)
-	case v.unreached != nil:
-		err = v.unreached(sh, err)
+	case v.onUnreachable != nil:
+		err = v.onUnreachable(sh, err)
 	}
 	if flushErr := sh.out.Flush(); err == nil && flushErr != nil {
 		err = fmt.Errorf("writing to standard output: %w", flushErr)
@@ -348,10 +348,10 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 	case interrupted(ctx):
 		if sh.copied != nil {
 			begin := ""
-			if env.terminal {
+			if env.errIsTerminal {
 				begin = "\r" // over the ^C
 			}
-			sh.note(begin+"%s: interrupted; %s", as, sh.copied.stored())
+			sh.notify(begin+"%s: interrupted; %s", as, sh.copied.stored())
 		}
 		return exitInterrupted
 	case errors.As(err, &exit):
@@ -380,7 +380,7 @@ func (sh *shell) dial(ctx context.Context) error {
 	if err != nil {
 		return sh.env.unreachable(sh.at, err)
 	}
-	sh.fs = refusals{cluster, sh.env, cluster.CountsAs(sh.env.ids)}
+	sh.fs = explainingRemote{cluster, sh.env, cluster.CountsAs(sh.env.ids)}
 	return nil
 }
 
@@ -398,8 +398,8 @@ func reportUsage(env *environ, v *verb, as string, err error) int {
 
 func (v *verb) usageLine() string {
 	call := "dfs [generic options] -" + v.name
-	if v.under != "" {
-		call = "dfs " + v.under + " " + v.name
+	if v.parent != "" {
+		call = "dfs " + v.parent + " " + v.name
 	}
 	return strings.TrimRight("Usage: "+call+" "+v.usage, " ")
 }
@@ -484,7 +484,7 @@ func (sh *shell) eachItem(ctx context.Context, items []operand, missing, do func
 		if errors.As(err, &usage) {
 			return err
 		}
-		sh.fail(about(item.shown, err))
+		sh.fail(withPath(item.shown, err))
 	}
 	return ctx.Err()
 }

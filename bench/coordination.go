@@ -12,9 +12,9 @@ import (
 	"dfs/client"
 )
 
-// togetherRows say what programs pay that work on the same files. Each is the time of one step,
+// coordinationRows say what programs pay that work on the same files. Each is the time of one step,
 // beside that of the simplest call that the master commits.
-func togetherRows() []row {
+func coordinationRows() []row {
 	mkdir := each(func(ctx context.Context, c *client.Client, path string) error { return c.Mkdir(ctx, path, 0o755) })
 	create := each(func(ctx context.Context, c *client.Client, path string) error {
 		f, err := c.OpenFile(ctx, path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
@@ -25,8 +25,8 @@ func togetherRows() []row {
 	})
 	return []row{
 		{name: "batch of 100 small files", unit: "ms", target: 2, lower: true, run: each(batchOf100), base: create},
-		{name: "guarded lock: free, until taken", unit: "ms", target: 2, lower: true, run: lockFree, base: mkdir},
-		{name: "guarded lock: handed to the next of 16", unit: "ms", target: 4, lower: true, run: lockHanded, base: mkdir},
+		{name: "guarded lock: free, until taken", unit: "ms", target: 2, lower: true, run: lockUncontended, base: mkdir},
+		{name: "guarded lock: handed to the next of 16", unit: "ms", target: 4, lower: true, run: lockHandoff, base: mkdir},
 	}
 }
 
@@ -50,8 +50,8 @@ func batchOf100(ctx context.Context, c *client.Client, path string) error {
 	return c.Commit(ctx, &b)
 }
 
-// lockFree takes a lock that nobody has. Milliseconds, without giving it up.
-func lockFree(ctx context.Context, e *env) (float64, error) {
+// lockUncontended takes a lock that nobody has. Milliseconds, without giving it up.
+func lockUncontended(ctx context.Context, e *env) (float64, error) {
 	path, spent, taken := "/"+e.fresh("lock"), time.Duration(0), 0
 	_, err := e.callRate(ctx, 1, func(ctx context.Context, _, _ int) error {
 		began := time.Now()
@@ -65,8 +65,8 @@ func lockFree(ctx context.Context, e *env) (float64, error) {
 	return 1000 * spent.Seconds() / float64(taken), err
 }
 
-// lockHanded has 16 clients take one lock and give it up. Milliseconds from one to the next.
-func lockHanded(ctx context.Context, e *env) (_ float64, err error) {
+// lockHandoff has 16 clients take one lock and give it up. Milliseconds from one to the next.
+func lockHandoff(ctx context.Context, e *env) (_ float64, err error) {
 	path, clients := "/"+e.fresh("lock"), make([]*client.Client, 16)
 	for i := range clients {
 		if clients[i], err = client.Dial(ctx, client.Config{Masters: e.cluster.Masters(), Name: "bench"}); err != nil {

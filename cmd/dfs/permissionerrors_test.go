@@ -99,7 +99,7 @@ func TestLinksKeepTimes(t *testing.T) {
 // permissions, which would allow it.
 func TestRefusalNamesTheLimit(t *testing.T) {
 	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
-	if got := describe(refusals{}.explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
+	if got := describe(explainingRemote{}.explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
 		t.Error(got)
 	}
 }

@@ -139,15 +139,15 @@ func TestGetStaysWhileNamesChange(t *testing.T) {
 	}
 }
 
-// strangeFS is a cluster whose directories say that they have such names, too, and in which
+// hostileFS is a cluster whose directories say that they have such names, too, and in which
 // somebody is at work between a copy's calls.
-type strangeFS struct {
+type hostileFS struct {
 	remote
 	names []string
 	after func(op, path string) error // a directory was listed or made
 }
 
-func (s strangeFS) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
+func (s hostileFS) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
 	for _, name := range s.names {
 		if err := each(fileInfo{Name: name, Attr: client.Attr{Mode: 0o644, Inode: 99}}); err != nil {
 			return err
@@ -160,7 +160,7 @@ func (s strangeFS) ReadDir(ctx context.Context, path string, each func(fileInfo)
 	return err
 }
 
-func (s strangeFS) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
+func (s hostileFS) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
 	info, err := s.remote.Mkdir(ctx, path, perm)
 	if err == nil && s.after != nil {
 		err = s.after("make", path)
@@ -175,7 +175,7 @@ func TestNamesLeadNowhere(t *testing.T) {
 	r.place("/d/sub/", "", recordedAt)
 	r.place("/d/sub/f", "f", recordedAt)
 	r.env.dial = func(context.Context, target) (remote, error) {
-		return strangeFS{remote: r.fs, names: []string{"..", ".", "", "../up", "a/../../up", "/up"}}, nil
+		return hostileFS{remote: r.fs, names: []string{"..", ".", "", "../up", "a/../../up", "/up"}}, nil
 	}
 	into := filepath.Join(r.dir, "a", "b")
 	if err := os.MkdirAll(into, 0o755); err != nil {
@@ -281,7 +281,7 @@ func TestWorkStaysBelow(t *testing.T) {
 		before, swapped := r.ok("ls", "-R", "/home"), false
 		r.env.dial = func(ctx context.Context, where target) (remote, error) {
 			cluster, err := dial(ctx, where)
-			return strangeFS{remote: cluster, after: func(op, path string) error {
+			return hostileFS{remote: cluster, after: func(op, path string) error {
 				if op != c.op || path != c.path {
 					return nil
 				}

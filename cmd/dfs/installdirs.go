@@ -17,19 +17,19 @@ import (
 	"dfs/internal/quote"
 )
 
-// site is where a machine keeps what is dfs's.
-type site struct {
+// installDirs is where a machine keeps what is dfs's.
+type installDirs struct {
 	config string // the daemons' TOML files
 	data   string // everything else
 }
 
 const (
 	defaultConfigDir = "/etc/dfs"
-	// writtenHere begins each file that writeConfig makes.
-	writtenHere = "# Written by dfs."
+	// generatedMark begins each file that writeConfig makes.
+	generatedMark = "# Written by dfs."
 )
 
-func (s *site) addFlags(c *cobra.Command) {
+func (s *installDirs) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.config, "config-dir", defaultConfigDir, "where the configuration files go")
 	c.Flags().StringVar(&s.data, "data-dir", "/var/lib/dfs", "where data and certificates go")
 	c.PreRunE = func(*cobra.Command, []string) (err error) { // daemons are started in any directory
@@ -40,15 +40,15 @@ func (s *site) addFlags(c *cobra.Command) {
 	}
 }
 
-func (s *site) file(section string) string   { return filepath.Join(s.config, section+".toml") }
-func (s *site) tlsDir(section string) string { return filepath.Join(s.data, "tls", section) }
+func (s *installDirs) file(section string) string   { return filepath.Join(s.config, section+".toml") }
+func (s *installDirs) tlsDir(section string) string { return filepath.Join(s.data, "tls", section) }
 
 // prepare makes what the users of all daemons go through, and sees that the configuration can be
 // written: before a cluster is founded, or a token is used.
-func (s *site) prepare() error {
+func (s *installDirs) prepare() error {
 	err := join.MakePublicDir(s.config)
 	if err == nil {
-		err = tryDir(s.config)
+		err = checkWritableDir(s.config)
 	}
 	if err == nil {
 		err = join.MakePublicDir(filepath.Join(s.data, "tls"))
@@ -60,7 +60,7 @@ func (s *site) prepare() error {
 }
 
 // command returns what starts a daemon: its unit, where the package has put one.
-func (s *site) command(section string) string {
+func (s *installDirs) command(section string) string {
 	unit := "dfs-" + section
 	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.config == defaultConfigDir {
 		return "systemctl enable --now " + unit
@@ -68,9 +68,9 @@ func (s *site) command(section string) string {
 	return "dfs " + section + " --config " + quote.Shell(s.file(section))
 }
 
-// give hands directories, and what is in them, over to the user that a unit runs as, if there is
+// chownTo hands directories, and what is in them, over to the user that a unit runs as, if there is
 // one.
-func (s *site) give(name string, dirs ...string) error {
+func (s *installDirs) chownTo(name string, dirs ...string) error {
 	u, err := user.Lookup(name)
 	if err != nil || os.Geteuid() != 0 {
 		return nil
@@ -97,8 +97,8 @@ func (s *site) give(name string, dirs ...string) error {
 	return nil
 }
 
-// tryDir makes a directory if need be, and returns an error unless files can be made in it.
-func tryDir(dir string) error {
+// checkWritableDir makes a directory if need be, and returns an error unless files can be made in it.
+func checkWritableDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func tryDir(dir string) error {
 
 // writeConfig makes a TOML file of some keys.
 func writeConfig(name string, keys [][2]any) error {
-	text := writtenHere + " 'dfs config show' prints every key.\n"
+	text := generatedMark + " 'dfs config show' prints every key.\n"
 	for _, k := range keys {
 		text += fmt.Sprintf("%s = %s\n", k[0], tomlText(conf.Key{Value: reflect.ValueOf(k[1])}))
 	}

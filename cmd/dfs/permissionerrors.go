@@ -11,9 +11,9 @@ import (
 	"dfs/client"
 )
 
-// refusals is a cluster that says of a refusal who may not do what to which inode, in the words of
+// explainingRemote is a cluster that says of a refusal who may not do what to which inode, in the words of
 // HDFS. The master has decided; what it went by is looked up after that, for the message alone.
-type refusals struct {
+type explainingRemote struct {
 	remote
 	env *environ
 	ids identity // as whom the user counts there
@@ -42,7 +42,7 @@ var (
 	toList   = access{"READ_EXECUTE", 5}
 )
 
-func (r refusals) user() string {
+func (r explainingRemote) user() string {
 	is := r.env.names.User(r.env.ids.uid)
 	if r.ids.uid == r.env.ids.uid {
 		return is
@@ -51,18 +51,18 @@ func (r refusals) user() string {
 }
 
 // inode describes an inode by path, owner, group and permissions.
-func (r refusals) inode(path string, info fileInfo) string {
+func (r explainingRemote) inode(path string, info fileInfo) string {
 	return fmt.Sprintf("\"%s\":%s:%s:%s", path, r.env.names.User(info.UID), r.env.names.Group(info.GID), modeText(info.Mode))
 }
 
 // explain returns err, or, when somebody was refused access to one of the paths, an error that says
 // to which inode.
-func (r refusals) explain(ctx context.Context, err error, need access, paths ...string) error {
+func (r explainingRemote) explain(ctx context.Context, err error, need access, paths ...string) error {
 	var known *refusal
 	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.As(err, &known) {
 		return err
 	}
-	if flagged := r.flagged(ctx, err, paths...); flagged != nil {
+	if flagged := r.explainFlags(ctx, err, paths...); flagged != nil {
 		return flagged
 	}
 	for _, path := range paths {
@@ -73,9 +73,9 @@ func (r refusals) explain(ctx context.Context, err error, need access, paths ...
 	return &refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", r.user(), need.name, paths[len(paths)-1]), err}
 }
 
-// flagged returns an error that names the flag behind a refusal, if one of the paths, or its
+// explainFlags returns an error that names the flag behind a refusal, if one of the paths, or its
 // directory, has one; else nil.
-func (r refusals) flagged(ctx context.Context, err error, paths ...string) error {
+func (r explainingRemote) explainFlags(ctx context.Context, err error, paths ...string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return nil
 	}
@@ -94,7 +94,7 @@ func (r refusals) flagged(ctx context.Context, err error, paths ...string) error
 
 // denied looks for the first inode on the way to path that refuses the user. Of a path that does
 // not exist the last directory that does is asked for need.
-func (r refusals) denied(ctx context.Context, need access, path string) string {
+func (r explainingRemote) denied(ctx context.Context, need access, path string) string {
 	last, lastPath := fileInfo{}, ""
 	for at := range prefixes(path) {
 		if lastPath != "" && !r.ids.may(&last, toSearch.bits) {
@@ -106,7 +106,7 @@ func (r refusals) denied(ctx context.Context, need access, path string) string {
 			break
 		}
 		if err != nil {
-			return r.astray(ctx, at, &last)
+			return r.protectedSymlink(ctx, at, &last)
 		}
 		last, lastPath = info, at
 	}
@@ -116,9 +116,9 @@ func (r refusals) denied(ctx context.Context, need access, path string) string {
 	return "access=" + need.name + ", inode=" + r.inode(lastPath, last)
 }
 
-// astray says whose the symbolic link at path is, if it is not followed because others may have
+// protectedSymlink says whose the symbolic link at path is, if it is not followed because others may have
 // left it for the user in a directory like /tmp.
-func (r refusals) astray(ctx context.Context, path string, parent *fileInfo) string {
+func (r explainingRemote) protectedSymlink(ctx context.Context, path string, parent *fileInfo) string {
 	link, err := r.remote.Lstat(ctx, path)
 	if err != nil || link.Mode&fs.ModeSymlink == 0 || parent.Mode&fs.ModeSticky == 0 || parent.Mode&0o002 == 0 || link.UID == r.ids.uid || link.UID == parent.UID {
 		return ""
@@ -140,20 +140,20 @@ func prefixes(path string) func(yield func(string) bool) {
 	}
 }
 
-// owned is explain for what only an owner may do.
-func (r refusals) owned(ctx context.Context, err error, doing, path string) error {
+// explainOwnerOnly is explain for what only an owner may do.
+func (r explainingRemote) explainOwnerOnly(ctx context.Context, err error, doing, path string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return r.explain(ctx, err, toWrite, path)
 	}
 	if info, _ := r.remote.Stat(ctx, path); info.Flags&(client.Immutable|client.AppendOnly) != 0 {
-		return r.flagged(ctx, err, path)
+		return r.explainFlags(ctx, err, path)
 	}
 	return &refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, r.user(), path), err}
 }
 
-// renamed is explain for names that are taken away or given. In a directory with the sticky bit
+// explainRename is explain for names that are taken away or given. In a directory with the sticky bit
 // only owners may do so.
-func (r refusals) renamed(ctx context.Context, err error, paths ...string) error {
+func (r explainingRemote) explainRename(ctx context.Context, err error, paths ...string) error {
 	var parents []string
 	for _, path := range paths {
 		parents = append(parents, parentOf(path))
@@ -177,17 +177,17 @@ func (r refusals) renamed(ctx context.Context, err error, paths ...string) error
 			return &refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", r.user(), r.inode(path, info), r.inode(parents[i], parent)), err}
 		}
 	}
-	return cmp.Or(r.flagged(ctx, err, paths...), err)
+	return cmp.Or(r.explainFlags(ctx, err, paths...), err)
 }
 
 // The operations of a cluster, each with the access that it needs. What makes a name needs to write
 // the directory, which is the last inode there is on the way to it.
 
-func (r refusals) Stat(ctx context.Context, path string) (fileInfo, error) {
+func (r explainingRemote) Stat(ctx context.Context, path string) (fileInfo, error) {
 	info, err := r.remote.Stat(ctx, path)
 	if errors.Is(err, fs.ErrPermission) && path != "/" {
 		if parent, parentErr := r.remote.Stat(ctx, parentOf(path)); parentErr == nil {
-			if text := r.astray(ctx, path, &parent); text != "" {
+			if text := r.protectedSymlink(ctx, path, &parent); text != "" {
 				return info, &refusal{"Permission denied: " + text, err}
 			}
 		}
@@ -195,29 +195,29 @@ func (r refusals) Stat(ctx context.Context, path string) (fileInfo, error) {
 	return info, r.explain(ctx, err, toSearch, parentOf(path))
 }
 
-func (r refusals) Lstat(ctx context.Context, path string) (fileInfo, error) {
+func (r explainingRemote) Lstat(ctx context.Context, path string) (fileInfo, error) {
 	info, err := r.remote.Lstat(ctx, path)
 	return info, r.explain(ctx, err, toSearch, parentOf(path))
 }
 
-func (r refusals) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
+func (r explainingRemote) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
 	return r.explain(ctx, r.remote.ReadDir(ctx, path, each), toList, path)
 }
 
-func (r refusals) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
+func (r explainingRemote) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
 	info, err := r.remote.Mkdir(ctx, path, perm)
 	return info, r.explain(ctx, err, toWrite, path)
 }
 
-func (r refusals) MkdirAll(ctx context.Context, path string, perm fs.FileMode) error {
+func (r explainingRemote) MkdirAll(ctx context.Context, path string, perm fs.FileMode) error {
 	return r.explain(ctx, r.remote.MkdirAll(ctx, path, perm), toWrite, path)
 }
 
-func (r refusals) Symlink(ctx context.Context, target, path string) error {
+func (r explainingRemote) Symlink(ctx context.Context, target, path string) error {
 	return r.explain(ctx, r.remote.Symlink(ctx, target, path), toWrite, path)
 }
 
-func (r refusals) Link(ctx context.Context, old, new string) error {
+func (r explainingRemote) Link(ctx context.Context, old, new string) error {
 	err := r.remote.Link(ctx, old, new)
 	if errors.Is(err, client.ErrNotPermitted) {
 		if info, infoErr := r.remote.Lstat(ctx, old); infoErr == nil && !info.Mode.IsDir() {
@@ -227,13 +227,13 @@ func (r refusals) Link(ctx context.Context, old, new string) error {
 	return r.explain(ctx, err, toWrite, new)
 }
 
-func (r refusals) Remove(ctx context.Context, path string) error {
-	return r.renamed(ctx, r.remote.Remove(ctx, path), path)
+func (r explainingRemote) Remove(ctx context.Context, path string) error {
+	return r.explainRename(ctx, r.remote.Remove(ctx, path), path)
 }
 
-func (r refusals) RemoveAll(ctx context.Context, path string) error {
+func (r explainingRemote) RemoveAll(ctx context.Context, path string) error {
 	err := r.remote.RemoveAll(ctx, path)
-	explained := r.renamed(ctx, err, path)
+	explained := r.explainRename(ctx, err, path)
 	var known *refusal
 	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.Is(err, client.ErrNotPermitted) && errors.As(explained, &known) ||
 		r.denied(ctx, toWrite, parentOf(path)) != "" || r.denied(ctx, toWrite, path) != "" {
@@ -245,68 +245,68 @@ func (r refusals) RemoveAll(ctx context.Context, path string) error {
 	return &refusal{"Permission denied: user=" + r.user() + " may not remove all that is in \"" + path + "\"", err}
 }
 
-func (r refusals) Rename(ctx context.Context, old, new string, replace bool) error {
-	return r.renamed(ctx, r.remote.Rename(ctx, old, new, replace), old, new)
+func (r explainingRemote) Rename(ctx context.Context, old, new string, replace bool) error {
+	return r.explainRename(ctx, r.remote.Rename(ctx, old, new, replace), old, new)
 }
 
-func (r refusals) Chmod(ctx context.Context, path string, mode fs.FileMode) error {
-	return r.owned(ctx, r.remote.Chmod(ctx, path, mode), "permissions", path)
+func (r explainingRemote) Chmod(ctx context.Context, path string, mode fs.FileMode) error {
+	return r.explainOwnerOnly(ctx, r.remote.Chmod(ctx, path, mode), "permissions", path)
 }
 
-func (r refusals) SetACL(ctx context.Context, path string, entries []client.ACLEntry) error {
-	return r.owned(ctx, r.remote.SetACL(ctx, path, entries), "ACL", path)
+func (r explainingRemote) SetACL(ctx context.Context, path string, entries []client.ACLEntry) error {
+	return r.explainOwnerOnly(ctx, r.remote.SetACL(ctx, path, entries), "ACL", path)
 }
 
-func (r refusals) SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error {
-	return r.owned(ctx, r.remote.SetDefaultACL(ctx, path, entries), "ACL", path)
+func (r explainingRemote) SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error {
+	return r.explainOwnerOnly(ctx, r.remote.SetDefaultACL(ctx, path, entries), "ACL", path)
 }
 
-func (r refusals) Checksum(ctx context.Context, path string) (uint32, error) {
+func (r explainingRemote) Checksum(ctx context.Context, path string) (uint32, error) {
 	sum, err := r.remote.Checksum(ctx, path)
 	return sum, r.explain(ctx, err, toRead, path)
 }
 
-func (r refusals) Chown(ctx context.Context, path string, uid, gid int) error {
-	return r.owned(ctx, r.remote.Chown(ctx, path, uid, gid), "ownership", path)
+func (r explainingRemote) Chown(ctx context.Context, path string, uid, gid int) error {
+	return r.explainOwnerOnly(ctx, r.remote.Chown(ctx, path, uid, gid), "ownership", path)
 }
 
-func (r refusals) Chtimes(ctx context.Context, path string, atime, mtime time.Time) error {
-	return r.owned(ctx, r.remote.Chtimes(ctx, path, atime, mtime), "times", path)
+func (r explainingRemote) Chtimes(ctx context.Context, path string, atime, mtime time.Time) error {
+	return r.explainOwnerOnly(ctx, r.remote.Chtimes(ctx, path, atime, mtime), "times", path)
 }
 
-func (r refusals) Truncate(ctx context.Context, path string, length int64) error {
+func (r explainingRemote) Truncate(ctx context.Context, path string, length int64) error {
 	return r.explain(ctx, r.remote.Truncate(ctx, path, length), toWrite, path)
 }
 
-func (r refusals) SetReplication(ctx context.Context, path string, n int) error {
+func (r explainingRemote) SetReplication(ctx context.Context, path string, n int) error {
 	return r.explain(ctx, r.remote.SetReplication(ctx, path, n), toWrite, path)
 }
 
-func (r refusals) Open(ctx context.Context, path string) (reader, error) {
+func (r explainingRemote) Open(ctx context.Context, path string) (reader, error) {
 	f, err := r.remote.Open(ctx, path)
 	return f, r.explain(ctx, err, toRead, path)
 }
 
-func (r refusals) Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error) {
+func (r explainingRemote) Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error) {
 	f, err := r.remote.Create(ctx, path, perm, large)
 	return f, r.explain(ctx, err, toWrite, path)
 }
 
-func (r refusals) OpenAppend(ctx context.Context, path string) (writer, error) {
+func (r explainingRemote) OpenAppend(ctx context.Context, path string) (writer, error) {
 	f, err := r.remote.OpenAppend(ctx, path)
 	return f, r.explain(ctx, err, toWrite, path)
 }
 
-func (r refusals) WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
+func (r explainingRemote) WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	return r.explain(ctx, r.remote.WriteSmall(ctx, path, data, perm), toWrite, path)
 }
 
-func (r refusals) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error) {
+func (r explainingRemote) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error) {
 	chunks, err := r.remote.Chunks(ctx, path)
 	return chunks, r.explain(ctx, err, toRead, path)
 }
 
-func (r refusals) Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error) {
+func (r explainingRemote) Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error) {
 	t, err := r.remote.Fsck(ctx, path, each)
 	return t, r.explain(ctx, err, toList, path)
 }

@@ -13,15 +13,15 @@ import (
 	"time"
 )
 
-// someone is an ordinary user's number.
-const someone = 4711
+// ordinaryUID is an ordinary user's number.
+const ordinaryUID = 4711
 
 // program is a shell script, in a directory, of an ordinary user. The shell goes there, and not the
 // process that is to become it, during whose first steps all of this one may stand still: a mount
 // on a bad line needs this one.
 func program(dir, script string) *exec.Cmd {
 	cmd := exec.Command("sh", "-euc", `cd "$0"; `+script, dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: someone, Gid: someone}, Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: ordinaryUID, Gid: ordinaryUID}, Setpgid: true}
 	return cmd
 }
 
@@ -35,38 +35,38 @@ func runs(t *testing.T, dir, script string) string {
 	return out
 }
 
-// labour is what an ordinary user's programs do on a mount while something happens to the cluster:
+// workload is what an ordinary user's programs do on a mount while something happens to the cluster:
 // they make files, add lines to one, and write a few large ones anew and anew. No error may reach
 // them, and what they were told is done may not be lost.
-type labour struct {
-	mount *mounting
+type workload struct {
+	mount *hostMount
 	local string // a directory that is not on the mount
 	block []byte // what is in the large files
-	all   map[string]*labourer
+	all   map[string]*worker
 }
 
-// labourer is one of the programs. It prints a number when a piece of its work is done.
-type labourer struct {
+// worker is one of the programs. It prints a number when a piece of its work is done.
+type worker struct {
 	cmd  *exec.Cmd
-	said string // a file with the numbers
+	outputFile string // a file with the numbers
 }
 
 // largeFiles is how many there are.
 const largeFiles = 4
 
-func newLabour(m *mounting) *labour {
-	return &labour{mount: m, local: openDir(m.host.t), all: map[string]*labourer{}}
+func newLabour(m *hostMount) *workload {
+	return &workload{mount: m, local: openDir(m.host.t), all: map[string]*worker{}}
 }
 
 // start runs a program that repeats a script, with $n counting from 1.
-func (l *labour) start(what, script string) {
+func (l *workload) start(what, script string) {
 	t := l.mount.host.t
 	t.Helper()
-	w := &labourer{
+	w := &worker{
 		cmd:  program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
-		said: filepath.Join(l.local, what),
+		outputFile: filepath.Join(l.local, what),
 	}
-	out, err := os.Create(w.said)
+	out, err := os.Create(w.outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func (l *labour) start(what, script string) {
 	})
 }
 
-func beginLabour(m *mounting) *labour {
+func beginWorkload(m *hostMount) *workload {
 	t := m.host.t
 	t.Helper()
 	l := newLabour(m)
@@ -103,29 +103,29 @@ func beginLabour(m *mounting) *labour {
 }
 
 // done returns what a program has said.
-func (w *labourer) done() []string {
-	text, err := os.ReadFile(w.said)
+func (w *worker) done() []string {
+	text, err := os.ReadFile(w.outputFile)
 	if err != nil {
 		return []string{err.Error()}
 	}
 	return strings.Fields(string(text))
 }
 
-// lastSaid returns the end of that: where something is wrong, what.
-func (w *labourer) lastSaid() string {
-	said := w.done()
-	return strings.Join(said[max(0, len(said)-20):], " ")
+// lastOutput returns the end of that: where something is wrong, what.
+func (w *worker) lastOutput() string {
+	specified := w.done()
+	return strings.Join(specified[max(0, len(specified)-20):], " ")
 }
 
-// goesOn waits until every program has got further.
-func (l *labour) goesOn() {
+// awaitProgress waits until every program has got further.
+func (l *workload) awaitProgress() {
 	t := l.mount.host.t
 	t.Helper()
 	for what, w := range l.all {
 		before := len(w.done())
 		eventually(t, func() error {
 			if now := w.done(); len(now) < before+2 { // one may have been nearly done
-				return fmt.Errorf("%s stand still after %d: %s", what, len(now), w.lastSaid())
+				return fmt.Errorf("%s stand still after %d: %s", what, len(now), w.lastOutput())
 			}
 			return nil
 		})
@@ -133,16 +133,16 @@ func (l *labour) goesOn() {
 }
 
 // stop has the programs end; none may have failed.
-func (l *labour) stop() {
+func (l *workload) stop() {
 	t := l.mount.host.t
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(l.local, "stop"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	for what, w := range l.all {
-		late := time.AfterFunc(longest, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait says so
+		late := time.AfterFunc(eventuallyTimeout, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait says so
 		if err := w.cmd.Wait(); err != nil {
-			t.Errorf("%s: %v after %d: %s", what, err, len(w.done()), w.lastSaid())
+			t.Errorf("%s: %v after %d: %s", what, err, len(w.done()), w.lastOutput())
 		}
 		late.Stop()
 	}
@@ -150,7 +150,7 @@ func (l *labour) stop() {
 
 // end stops the programs of beginLabour, and looks at what they have left behind with a new mount,
 // which remembers nothing.
-func (l *labour) end() {
+func (l *workload) end() {
 	t := l.mount.host.t
 	t.Helper()
 	l.stop()

@@ -27,7 +27,7 @@ func (sh *shell) each(ctx context.Context, args []string, do func(context.Contex
 				return do(ctx, item)
 			}
 			files.Go(func() error {
-				sh.fail(about(item.shown, do(ctx, item)))
+				sh.fail(withPath(item.shown, do(ctx, item)))
 				return nil
 			})
 			return nil

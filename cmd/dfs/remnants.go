@@ -33,18 +33,18 @@ func (r remnant) name() string {
 	return r.Addr
 }
 
-// waited reports whether the chunkserver is to be started again, for it may have something.
-func (r remnant) waited() bool { return (r.State == "away" || r.State == "dead") && r.Worth != "lost" }
+// isAwaited reports whether the chunkserver is to be started again, for it may have something.
+func (r remnant) isAwaited() bool { return (r.State == "away" || r.State == "dead") && r.Worth != "lost" }
 
-// worthTexts say what replicas are worth.
-var worthTexts = map[string]string{
+// replicaStateTexts say what replicas are worth.
+var replicaStateTexts = map[string]string{
 	"whole": "has everything", "short": "may lack the last writes that were not synced", "damaged": "some bytes cannot be read",
 	"stuck": "on a failed disk", "old": "of an earlier day, or not known of which", "lost": "lost",
 }
 
-// worthText says what the replica is worth, as far as is known.
-func (r remnant) worthText() string {
-	switch text, known := worthTexts[r.Worth]; {
+// stateText says what the replica is worth, as far as is known.
+func (r remnant) stateText() string {
+	switch text, known := replicaStateTexts[r.Worth]; {
 	case !known:
 		return r.Worth
 	case r.Worth == "whole" && r.State != "live":
@@ -54,8 +54,8 @@ func (r remnant) worthText() string {
 	}
 }
 
-// printLeft prints a line for each replica that is left, or is waited for.
-func (sh *shell) printLeft(left []remnant) {
+// printRemnants prints a line for each replica that is left, or is waited for.
+func (sh *shell) printRemnants(left []remnant) {
 	for _, r := range left {
 		away := ""
 		switch {
@@ -66,7 +66,7 @@ func (sh *shell) printLeft(left []remnant) {
 		case r.State != "live":
 			away = fmt.Sprintf("%s, not heard since %s; ", r.State, r.HeardAt.In(sh.env.zone).Format(time.DateTime))
 		}
-		sh.printf("  %s: %s%s\n", r.name(), away, r.worthText())
+		sh.printf("  %s: %s%s\n", r.name(), away, r.stateText())
 	}
 }
 
@@ -90,7 +90,7 @@ func (sh *shell) advise(found []finding) {
 				unclear++
 			}
 			onFailedDisk = onFailedDisk || r.Worth == "stuck" && r.State == "live"
-			if r.waited() {
+			if r.isAwaited() {
 				waited = append(waited, r.name())
 			}
 		}

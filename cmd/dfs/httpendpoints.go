@@ -14,50 +14,50 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// page is an HTTP server beside a daemon.
-type page struct {
+// httpEndpoint is an HTTP server beside a daemon.
+type httpEndpoint struct {
 	key     string // that has its address
 	address string // "": there is none
 	server  *http.Server
 }
 
-// profiles has Go's profiles. They expose the daemon's memory and can load it heavily, so they are
+// pprofEndpoint has Go's profiles. They expose the daemon's memory and can load it heavily, so they are
 // served on loopback only.
-func profiles(address string) page {
+func pprofEndpoint(address string) httpEndpoint {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	return page{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
+	return httpEndpoint{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
 }
 
-// figures has what Prometheus asks for, and /healthz, which answers 503 while the server does not
+// metricsEndpoint has what Prometheus asks for, and /healthz, which answers 503 while the server does not
 // serve. Its address may face the network without authentication: add no other route here.
-func figures(address, prefix string, of watched) page {
+func metricsEndpoint(address, prefix string, of metricsSource) httpEndpoint {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{of, prefix}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := of.figures(sheet{prefix, func(prometheus.Metric) {}}); err != nil {
+		if err := of.collectMetrics(metricSink{prefix, func(prometheus.Metric) {}}); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	return page{"http_listen", address, limitedServer(mux)}
+	return httpEndpoint{"http_listen", address, limitedServer(mux)}
 }
 
-// announced is a server that says where its pages are, once it has started: what keeps it from that
+// announcingServer is a server that says where its pages are, once it has started: what keeps it from that
 // is said first.
-type announced struct {
+type announcingServer struct {
 	server
-	say []func()
+	announcements []func()
 }
 
-func (a *announced) Start(ctx context.Context) error {
+func (a *announcingServer) Start(ctx context.Context) error {
 	err := a.server.Start(ctx)
-	for _, say := range a.say {
+	for _, say := range a.announcements {
 		if err == nil {
 			say()
 		}
@@ -66,7 +66,7 @@ func (a *announced) Start(ctx context.Context) error {
 }
 
 // start serves a page until stop is called, and returns the address on which it listens.
-func (p page) start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
+func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
 	if err := listenRule(p.key, false)(p.address); err != nil {
 		return "", nil, fmt.Errorf("%s: %w", p.key, err)
 	}
@@ -88,8 +88,8 @@ func (p page) start(ctx context.Context, log hclog.Logger) (address string, stop
 }
 
 // serveWith is serve with pages beside it.
-func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) error {
-	told := &announced{server: s}
+func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...httpEndpoint) error {
+	told := &announcingServer{server: s}
 	for _, p := range pages {
 		if p.address == "" {
 			continue
@@ -99,7 +99,7 @@ func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) e
 			return err
 		}
 		defer stop()
-		told.say = append(told.say, func() { log.Info("serving HTTP", "for", p.key, "address", address) })
+		told.announcements = append(told.announcements, func() { log.Info("serving HTTP", "for", p.key, "address", address) })
 	}
 	return serve(ctx, told, log)
 }

@@ -18,9 +18,9 @@ func hasMaster(dir string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// mayFound refuses to start a master without data where chunkservers have some: it would found
+// checkNoOrphanedData refuses to start a master without data where chunkservers have some: it would found
 // another cluster, and nobody could find their files any more.
-func mayFound(masterDir, backups string, chunkDirs []string) error {
+func checkNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
 	if hasMaster(masterDir) {
 		return nil
 	}

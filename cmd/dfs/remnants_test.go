@@ -8,9 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestFsckNamesWhatIsLeft: who reads that a chunk cannot be read learns who may still have it, and
+// TestFsckListsSurvivingReplicas: who reads that a chunk cannot be read learns who may still have it, and
 // what to do.
-func TestFsckNamesWhatIsLeft(t *testing.T) {
+func TestFsckListsSurvivingReplicas(t *testing.T) {
 	r := newRig(t)
 	r.files()
 	at := time.Date(2026, 11, 22, 10, 11, 12, 0, time.UTC)

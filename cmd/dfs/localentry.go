@@ -14,17 +14,17 @@ import (
 	"dfs/internal/vfs"
 )
 
-// place is a name of this machine that a copy writes to. What was named on the command line is a
+// localEntry is a name of this machine that a copy writes to. What was named on the command line is a
 // path like any other. Below that, it is a name in a directory that is held open: no symbolic link
 // leads the copy elsewhere, also when names change meanwhile. (An os.Root follows links that stay
 // inside, and cannot hold a directory that may be written and not read.)
-type place struct {
+type localEntry struct {
 	dir   *localDir // nil: name is a path
 	name  string
 	shown string
 }
 
-func namedPlace(path string) place { return place{name: path, shown: path} }
+func entryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
 
 // localDir is a directory that is held open while a copy fills it.
 type localDir struct {
@@ -35,8 +35,8 @@ type localDir struct {
 }
 
 // within is the place of a name in the directory.
-func (d *localDir) within(name string) place {
-	return place{dir: d, name: name, shown: filepath.Join(d.shown, name)}
+func (d *localDir) within(name string) localEntry {
+	return localEntry{dir: d, name: name, shown: filepath.Join(d.shown, name)}
 }
 
 // use has the directory stay open until done is called as often, and once more.
@@ -63,14 +63,14 @@ func (d *localDir) chmod(mode fs.FileMode) error {
 }
 
 // at is the directory as system calls have it.
-func (p place) at() int {
+func (p localEntry) at() int {
 	if p.dir == nil {
 		return unix.AT_FDCWD
 	}
 	return int(p.dir.file.Fd())
 }
 
-func (p place) open(flags int, perm fs.FileMode) (*os.File, error) {
+func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
 	var fd int
 	err := vfs.Again(func() (err error) {
 		fd, err = unix.Openat(p.at(), p.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
@@ -83,14 +83,14 @@ func (p place) open(flags int, perm fs.FileMode) (*os.File, error) {
 }
 
 // stat describes what has the name. A link is followed only where it was named.
-func (p place) stat() (fs.FileInfo, error) {
+func (p localEntry) stat() (fs.FileInfo, error) {
 	if p.dir == nil {
 		return os.Stat(p.name)
 	}
 	return p.lstat()
 }
 
-func (p place) lstat() (fs.FileInfo, error) {
+func (p localEntry) lstat() (fs.FileInfo, error) {
 	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (p place) lstat() (fs.FileInfo, error) {
 }
 
 // openDir opens a directory that is there.
-func (p place) openDir() (*localDir, error) {
+func (p localEntry) openDir() (*localDir, error) {
 	flags := unix.O_PATH | unix.O_DIRECTORY
 	if p.dir != nil {
 		flags |= unix.O_NOFOLLOW
@@ -117,7 +117,7 @@ func (p place) openDir() (*localDir, error) {
 
 // makeDir makes a directory, or opens the one that is there. Below what was named, a link that has
 // the name is replaced, or without replace an error.
-func (p place) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
+func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
 	err := vfs.Again(mkdir)
 	if errors.Is(err, fs.ErrExist) {
@@ -146,7 +146,7 @@ func (p place) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 
 // mayReplace returns an error if a file or link must not take the place of what is there. Whoever
 // has a device there means it, and not its name.
-func (p place) mayReplace(there fs.FileMode, replace bool) error {
+func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	switch {
 	case there.IsDir():
 		return failure(p.shown, dfserr.ErrIsDir)
@@ -161,23 +161,23 @@ func (p place) mayReplace(there fs.FileMode, replace bool) error {
 }
 
 // remove takes away a name that is not a directory's.
-func (p place) remove() error {
+func (p localEntry) remove() error {
 	return vfs.Again(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
 }
 
-func (p place) symlink(target string) error {
+func (p localEntry) symlink(target string) error {
 	return vfs.Again(func() error { return unix.Symlinkat(target, p.at(), p.name) })
 }
 
-// beside is a temporary name in the same directory.
-func (p place) beside() place {
+// tempSibling is a temporary name in the same directory.
+func (p localEntry) tempSibling() localEntry {
 	name := temporaryName(filepath.Base(p.name))
-	return place{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
+	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
 }
 
 // rename gives what is at p, a temporary name, the name of to; without replace it fails if that has
 // come into being meanwhile. A file system that has no such rename gets a look before the move.
-func (p place) rename(to place, replace bool) error {
+func (p localEntry) rename(to localEntry, replace bool) error {
 	move := func(flags uint) error {
 		return vfs.Again(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
 	}
@@ -194,12 +194,12 @@ func (p place) rename(to place, replace bool) error {
 }
 
 // chown changes the owner, of a link that of the link itself.
-func (p place) chown(uid, gid int) error {
+func (p localEntry) chown(uid, gid int) error {
 	return vfs.Again(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
-// date sets the times, of a link those of the link itself.
-func (p place) date(atime, mtime time.Time) error {
+// setTimes sets the times, of a link those of the link itself.
+func (p localEntry) setTimes(atime, mtime time.Time) error {
 	times := make([]unix.Timespec, 2)
 	for i, t := range []time.Time{atime, mtime} {
 		var err error

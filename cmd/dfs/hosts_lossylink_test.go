@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// line is a long and bad one in the place of a host's cable: frames come late, and some never.
-type line struct {
+// lossyLink is a long and bad one in the place of a host's cable: frames come late, and some never.
+type lossyLink struct {
 	delay time.Duration // on the way to the host, and on the way back
 	loss  float64       // the share of frames that are lost, of either way
 	lost  atomic.Int64  // how many were
 }
 
 // replaceCable puts a line between the host and the bridge, until the test ends.
-func (h *host) replaceCable(l *line) {
+func (h *host) replaceCable(l *lossyLink) {
 	h.t.Helper()
 	own, far, near := "own"+h.port, "far"+h.port, "near"+h.port
 	var taps []*os.File
@@ -69,7 +69,7 @@ func openTap(name string) (*os.File, error) {
 }
 
 // carry takes frames from one end to the other until an end is closed.
-func (l *line) carry(from, to *os.File) {
+func (l *lossyLink) carry(from, to *os.File) {
 	type frame struct {
 		bytes []byte
 		at    time.Time // when it arrives
@@ -109,7 +109,7 @@ func TestBadLine(t *testing.T) {
 	}
 	hosts := newHosts(t, 5, ipv4)
 	first, user := hosts[0], hosts[4]
-	l := &line{delay: 10 * time.Millisecond, loss: 0.005}
+	l := &lossyLink{delay: 10 * time.Millisecond, loss: 0.005}
 	for _, h := range hosts {
 		h.replaceCable(l)
 	}
@@ -126,7 +126,7 @@ func TestBadLine(t *testing.T) {
 		}
 		return conn.Close()
 	})
-	work := beginLabour(user.mount())
+	work := beginWorkload(user.mount())
 	first.staysHealthy(func() bool { return len(work.all["blocks"].done()) >= 2**hostsRounds })
 	work.end()
 	if l.lost.Load() == 0 {

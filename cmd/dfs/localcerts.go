@@ -40,7 +40,7 @@ func (c *localCluster) admit(ctx context.Context) error {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		known, err := knownIn(n.DataDir)
+		known, err := identityIn(n.DataDir)
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
@@ -82,10 +82,10 @@ func (c *localCluster) loginHere(ctx context.Context) error {
 	for {
 		member, err := c.env.login(ctx, []string{c.Masters[0], "local"}, authority)
 		if err == nil {
-			return c.env.keepLogin(member)
+			return c.env.saveLogin(member)
 		}
 		if !master.alive() {
-			return master.ended()
+			return master.exitedError()
 		}
 		select {
 		case <-tick.C: // it has just been started
