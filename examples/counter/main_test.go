@@ -27,7 +27,7 @@ func TestEachAdditionCountsOnce(t *testing.T) {
 		k, err := open(ctx, w.Client, "/visits")
 		for i := 0; i < 5 && err == nil; i++ {
 			if i == 2 {
-				w.Strike()
+				w.InjectFault()
 			}
 			n := int64(1 + w.ID)
 			tried.Add(n)

@@ -19,7 +19,7 @@ func TestNumbersAreGivenOnce(t *testing.T) {
 	given, failed := map[string]int64{}, 0
 	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
 		who := fmt.Sprint("writer-", w.ID)
-		number, err := draw(ctx, w.Client, "/tickets", who, func(context.Context) { w.Strike() })
+		number, err := draw(ctx, w.Client, "/tickets", who, func(context.Context) { w.InjectFault() })
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil {

@@ -27,7 +27,7 @@ func TestEachMessageTakesEffectOnce(t *testing.T) {
 		}
 		if err == nil {
 			_, err = q.take(ctx, 2, func(b *client.Batch, message string) {
-				w.Strike()
+				w.InjectFault()
 				consume(b, message)
 			})
 		}

@@ -48,7 +48,7 @@ func TestMoneyIsKept(t *testing.T) {
 			}
 			most[from].Add(-amount)
 			least[to].Add(amount)
-			w.Strike()
+			w.InjectFault()
 			time.Sleep(rand.N(300 * time.Millisecond))
 		}
 		_, err := audit(ctx, w.Client)

@@ -32,15 +32,15 @@ type Writer struct {
 	kill    context.CancelFunc
 	faults  *sync.WaitGroup
 	once    sync.Once
-	struck  bool
+	faulted bool
 }
 
-// Strike is called where bad luck hurts most. To every tenth writer it does something, the first
+// InjectFault is called where bad luck hurts most. To every tenth writer it does something, the first
 // time: it is killed, cut off from the masters, or frozen, by turns. Only a frozen one returns
 // late.
-func (w *Writer) Strike() {
+func (w *Writer) InjectFault() {
 	w.once.Do(func() {
-		if w.struck = w.ID%10 == 3; !w.struck {
+		if w.faulted = w.ID%10 == 3; !w.faulted {
 			return
 		}
 		net, host := w.cluster.Net, testcluster.ClientHost(1+w.ID)
@@ -65,7 +65,7 @@ func (w *Writer) Strike() {
 }
 
 // Run calls write for each writer, all at the same time, and then check. Only a writer that was
-// struck may fail.
+// faulted may fail.
 func Run(t *testing.T, write func(context.Context, *Writer) error, check func(context.Context, *testing.T, *client.Client)) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func Run(t *testing.T, write func(context.Context, *Writer) error, check func(co
 			wg.Go(func() {
 				defer func() { _ = c.Shutdown(living) }() // it may be dead
 				<-time.After(rand.N(time.Second))
-				if err := write(living, w); err != nil && !w.struck {
+				if err := write(living, w); err != nil && !w.faulted {
 					t.Errorf("writer %d: %v", id, err)
 				}
 			})
