@@ -1,9 +1,9 @@
 package main
 
-// hadoopDate is how Java prints a Date.
+// hadoopDate is the layout of Java's Date.toString.
 const hadoopDate = "Mon Jan 02 15:04:05 MST 2006"
 
-// noOperands refuses operands of a verb that takes none.
+// noOperands returns a usage error if args is not empty.
 func noOperands(args []string) error {
 	if len(args) > 0 {
 		return usagef("Too many arguments: expected 0 but got %d", len(args))

@@ -1,6 +1,6 @@
 package main
 
-// The commands of administrators, with their options. What each does is in a file of its name.
+// adminVerbs declares the `dfs admin` commands. Each is implemented in the file of its name.
 
 func adminVerbs() []*verb {
 	return []*verb{

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// advertisedAddr returns the host:port that others are to dial, "" for the address listened on. Unless
-// one is configured, it is this machine's address on the route to the first master that has one.
+// advertisedAddr returns the host:port that peers should dial, or "" to use the listen address. If
+// none is configured and the server listens on all interfaces, it uses this machine's address on
+// the route to the first master that has a route.
 func advertisedAddr(specified, listen string, masters ...string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -31,7 +32,7 @@ func advertisedAddr(specified, listen string, masters ...string) (string, error)
 	case specified != "":
 		return "", fmt.Errorf("advertise is %q: want the address by which others reach this machine", specified)
 	default:
-		for _, master := range masters { // the name of one may be gone
+		for _, master := range masters { // a master's name may no longer resolve
 			if host, err = localAddrFor(master); err == nil {
 				break
 			}
@@ -49,7 +50,7 @@ func advertisedAddr(specified, listen string, masters ...string) (string, error)
 	return net.JoinHostPort(host, port), nil
 }
 
-// localAddrFor returns this machine's address on the way to another. Nothing is sent.
+// localAddrFor returns this machine's source address on the route to address. It sends no packet.
 func localAddrFor(address string) (string, error) {
 	conn, err := net.Dial("udp", address)
 	var unknown *net.DNSError
@@ -64,8 +65,8 @@ func localAddrFor(address string) (string, error) {
 	return host, err
 }
 
-// isLocalAddr reports whether an advertised host:port is one of this machine's, as far as that is known:
-// a name may be anything.
+// isLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when
+// it cannot tell, as for a host name.
 func isLocalAddr(advertise string) bool {
 	host, _, err := net.SplitHostPort(advertise)
 	ip := net.ParseIP(host)

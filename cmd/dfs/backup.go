@@ -61,10 +61,10 @@ func runBackup(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// backupFile makes a local file of a backup.
+// backupFile writes a backup to a local file.
 func (sh *shell) backupFile(name string, write func(io.Writer) error) (backup.Header, error) {
 	if real, err := filepath.EvalSymlinks(name); err == nil {
-		name = real // a link stays one
+		name = real // write to the link's target, and keep the link
 	}
 	info, err := os.Stat(name)
 	switch {
@@ -99,7 +99,8 @@ func (sh *shell) backupFile(name string, write func(io.Writer) error) (backup.He
 	return h, errors.Join(err, disk.Close())
 }
 
-// backupTo writes a backup to what cannot be read again, and proves it on the way.
+// backupTo writes a backup to a stream. The stream cannot be read back, so backupTo verifies the
+// bytes as they pass.
 func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
 	if f, ok := w.(*os.File); ok && isTerminal(f) {
 		return backup.Header{}, errors.New("a backup is not for the eye: redirect it to a file or a pipe")
@@ -111,7 +112,8 @@ func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
 	return c.Close()
 }
 
-// watchBackup counts what is written to w, and shows it on a terminal until done is called.
+// watchBackup counts the bytes written to w, and shows the count on a terminal until the caller
+// calls done.
 func (sh *shell) watchBackup(w io.Writer, size *int64) (counted io.Writer, done func()) {
 	if !sh.env.errIsTerminal {
 		return &countingWriter{w: w, n: size}, func() {}
@@ -127,11 +129,11 @@ func (sh *shell) watchBackup(w io.Writer, size *int64) (counted io.Writer, done 
 	}
 }
 
-// countingWriter counts what passes.
+// countingWriter counts the bytes written to w.
 type countingWriter struct {
 	w   io.Writer
 	n   *int64
-	bar *mpb.Bar // nil: nobody looks
+	bar *mpb.Bar // nil without a terminal
 }
 
 func (c *countingWriter) Write(p []byte) (int, error) {

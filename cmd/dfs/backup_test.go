@@ -14,7 +14,7 @@ func TestReportShowsBackups(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		backup *client.BackupReport
-		want   []string // lines begin so
+		want   []string // prefixes of lines
 	}{
 		{"of an older master", nil, nil},
 		{"none", &client.BackupReport{}, []string{"Newest backup of the master: none", "WARNING: the names of all files are on one disk"}},
@@ -42,8 +42,8 @@ func TestReportShowsBackups(t *testing.T) {
 	}
 }
 
-// A restored master has put the data that its backup does not know into directories of their own,
-// of which fsck tells.
+// A restored master puts data that its backup does not know into lost+found directories, which fsck
+// reports.
 func TestFsckReportsLostAndFound(t *testing.T) {
 	r := newRig(t)
 	r.ok("mkdir", "/lost+found-20261221T074339Z")

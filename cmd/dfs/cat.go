@@ -8,7 +8,7 @@ import (
 )
 
 func runCat(ctx context.Context, sh *shell, args []string) error {
-	var unread []error // told at the end, where what was printed does not hide it
+	var unread []error // reported last, so that the files' contents do not bury them
 	err := sh.eachOperand(ctx, args, true, nil, func(o operand) error {
 		return sh.withReader(ctx, o, func(r reader) error {
 			_, err := copyFrames(ctx, sh.out, r)

@@ -67,7 +67,7 @@ func parseMode(text string) (modeChange, error) {
 	}, nil
 }
 
-// applyMode carries out one symbolic step on twelve permission bits.
+// applyMode applies one symbolic operation to the twelve permission bits.
 func applyMode(bits, umask uint32, dir bool, who string, op byte, perms string) uint32 {
 	mask := uint32(0) // bits that the step may touch
 	for _, w := range who {

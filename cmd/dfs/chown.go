@@ -13,7 +13,7 @@ func runChown(ctx context.Context, sh *shell, args []string) error {
 	return sh.chown(ctx, m[1], m[3], args[1:])
 }
 
-// ownerPattern is what HDFS accepts as [owner][:group].
+// ownerPattern matches the [owner][:group] syntax of HDFS.
 func ownerPattern() *regexp.Regexp {
 	return regexp.MustCompile(`^\s*([-_./@a-zA-Z0-9]+)?([:]([-_./@a-zA-Z0-9]+)?)?\s*$`)
 }

@@ -28,7 +28,7 @@ var (
 	date    = "unknown" // of the commit
 )
 
-// processEnviron is the real environ of this process.
+// processEnviron returns the environ of this process.
 func processEnviron() *environ {
 	env := &environ{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, errIsTerminal: isTerminal(os.Stderr), outIsTerminal: isTerminal(os.Stdout), columns: helpWidth,
@@ -57,7 +57,7 @@ func isTerminal(f *os.File) bool {
 	return err == nil
 }
 
-// run carries out one command line and returns the exit status.
+// run executes one command line and returns the exit status.
 func run(ctx context.Context, env *environ, args []string) int {
 	args, err := normalize(args)
 	if err != nil {
@@ -87,8 +87,9 @@ func run(ctx context.Context, env *environ, args []string) int {
 	return exitFailed
 }
 
-// normalize brings every accepted spelling into cobra's order: `dfs [generic options] [dfs|fs]
-// [-]verb …` becomes verb, generic options, rest. dfsadmin is admin.
+// normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
+// options] [dfs|fs] [-]verb …` becomes the verb, the generic options and the rest. It also maps
+// dfsadmin to admin.
 func normalize(args []string) ([]string, error) {
 	var generic []string
 	i := 0
@@ -134,7 +135,7 @@ func normalize(args []string) ([]string, error) {
 	if word, dashed := strings.CutPrefix(name, "-"); dashed && (verbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
 		name = word
 	} else if dashed && name != "-h" && !strings.HasPrefix(word, "-") {
-		return []string{"--", name}, nil // no verb, and not to be taken for options of one letter
+		return []string{"--", name}, nil // not a verb; keep cobra from parsing it as one-letter options
 	}
 	return append([]string{name}, append(generic, rest[1:]...)...), nil
 }
@@ -210,8 +211,8 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	return root
 }
 
-// checkArgs makes a wrong number of operands, of c or a command below it, wrong usage, and so an
-// option that is given no text: the shell's variable was empty.
+// checkArgs makes c and its subcommands return a usage error for a wrong number of operands, and
+// for an option with an empty value, which an empty shell variable produces.
 func checkArgs(c *cobra.Command) {
 	if check := c.Args; check != nil {
 		c.Args = func(cmd *cobra.Command, args []string) error {
@@ -230,8 +231,8 @@ func checkArgs(c *cobra.Command) {
 	}
 }
 
-// emptyOption finds an option of text that was given none. Settings of daemons are checked with
-// those from other sources.
+// emptyOption returns an error if a string option has an empty value. It skips the commands that
+// take a daemon's settings, which layeredConfig.check validates for all sources.
 func emptyOption(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Lookup("config") != nil {
 		return nil
@@ -244,7 +245,7 @@ func emptyOption(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// childNamed finds a command below parent by name or alias, with or without the dash of HDFS.
+// childNamed finds a subcommand of parent by name or alias, with or without HDFS's leading dash.
 func childNamed(parent *cobra.Command, name string) *cobra.Command {
 	for _, c := range parent.Commands() {
 		if word := strings.TrimLeft(name, "-"); c.Name() == word || c.HasAlias(word) {
@@ -254,8 +255,8 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// helpCommand prints the help of commands: each operand names one, or one below the command before
-// it.
+// helpCommand prints the help of commands. Each operand names a subcommand of the previous operand,
+// or else another top-level command.
 func helpCommand(env *environ) *cobra.Command {
 	return &cobra.Command{
 		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
@@ -311,7 +312,7 @@ func verbCommand(env *environ, v *verb, group string) *cobra.Command {
 	return c
 }
 
-// onlySubcommands makes c a command that does nothing by itself: alone it prints its help.
+// onlySubcommands makes c a pure command group. Without a subcommand it prints its help.
 func onlySubcommands(env *environ, c *cobra.Command) {
 	c.Args = cobra.ArbitraryArgs
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -322,7 +323,7 @@ func onlySubcommands(env *environ, c *cobra.Command) {
 	}
 }
 
-// unknownCommand answers what is no command of parent, as HDFS does, with what was perhaps meant.
+// unknownCommand reports an unknown subcommand in HDFS's words, and suggests similar names.
 func unknownCommand(env *environ, parent *cobra.Command, name string) error {
 	fmt.Fprintf(env.err, "%s: Unknown command\n", name)
 	var known []string
@@ -338,8 +339,8 @@ func unknownCommand(env *environ, parent *cobra.Command, name string) error {
 	return &exitError{usageStatus(parent)}
 }
 
-// usageStatus is the exit status for a wrong use of a command that has others below it: HDFS has
-// dfs and dfs admin.
+// usageStatus returns the exit status for wrong usage of a command group. The root and `dfs admin`
+// have counterparts in HDFS, so they use its status.
 func usageStatus(c *cobra.Command) int {
 	if !c.HasParent() || c.Name() == "admin" {
 		return exitVerbUsage

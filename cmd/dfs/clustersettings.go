@@ -13,7 +13,7 @@ import (
 	"dfs/internal/health"
 )
 
-// `dfs admin settings`.
+// This file implements `dfs admin settings`.
 
 func settingsVerb() *verb {
 	return &verb{
@@ -42,7 +42,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if why != "" {
-		return &refusal{text: why} // which begins with the name of a setting
+		return &refusal{text: why} // the text begins with a setting's name, so do not capitalize it
 	}
 	all, err := sh.fs.Settings(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// explainMinReplicas says what the setting comes to where somebody may not expect it.
+// explainMinReplicas warns of effects of min_replicas that the operator may not expect.
 func (sh *shell) explainMinReplicas(ctx context.Context) error {
 	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
@@ -70,7 +70,7 @@ func (sh *shell) explainMinReplicas(ctx context.Context) error {
 	return nil
 }
 
-// parseSettings reads what is to be set, by name; an empty value means the default.
+// parseSettings returns the requested values by name. An empty value means the default.
 func parseSettings(action string, args []string) (map[string]string, error) {
 	if action != "set" && action != "reset" {
 		return nil, usagef("%s: want set or reset", action)
@@ -115,7 +115,8 @@ func (sh *shell) printSettings(all []client.Setting) {
 	}
 }
 
-// settingOrigin says where a value comes from, and where there is another.
+// settingOrigin describes where a setting's value comes from, and names a configured value that it
+// overrides.
 func (sh *shell) settingOrigin(s client.Setting) string {
 	var text string
 	switch {

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	completionTimeout = 2 * time.Second // for which a shell waits at most
-	completionMax  = 1000            // names that are proposed at most
+	completionTimeout = 2 * time.Second // the longest that a completion blocks the user's shell
+	completionMax     = 1000            // the most names that a completion proposes
 )
 
-// completion returns what can stand next in a verb's command line, for the shell's completion:
-// options, or what an operand can name in the cluster.
+// completion returns the candidates for the next word of a verb's command line: options, or paths
+// and other names from the cluster.
 func (v *verb) completion(ctx context.Context, env *environ, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	if strings.HasPrefix(word, "-") {
 		return v.optionsFor(word), cobra.ShellCompDirectiveNoFileComp
 	}
-	loose := *v // not all operands are there yet
+	loose := *v // the command line may still lack operands
 	loose.min, loose.max = 0, 0
 	opts, operands, err := loose.parse(args)
 	if err != nil {
@@ -45,7 +45,7 @@ func (v *verb) completion(ctx context.Context, env *environ, args []string, word
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	defer sh.fs.Close() //nolint:errcheck // it only asked questions
+	defer sh.fs.Close() // nothing was written
 	if v.parent == "" || strings.Contains(v.usage, "<path>") {
 		return sh.pathsFor(ctx, word)
 	}
@@ -59,7 +59,7 @@ func (v *verb) completion(ctx context.Context, env *environ, args []string, word
 	return fit, directive | cobra.ShellCompDirectiveNoFileComp
 }
 
-// optionsFor returns the options that begin with a word, each with what it means.
+// optionsFor returns the options that begin with word, each with its help text.
 func (v *verb) optionsFor(word string) []string {
 	var fit []string
 	for _, d := range slices.Concat(v.flags, globalFlags(v.printsJSON)) {
@@ -76,8 +76,8 @@ func (v *verb) optionsFor(word string) []string {
 	return fit
 }
 
-// pathsFor returns the paths in the cluster that begin with a word. Names that could do something
-// to a terminal are left out.
+// pathsFor returns the cluster's paths that begin with word. It omits names with unprintable
+// characters, which could control a terminal.
 func (sh *shell) pathsFor(ctx context.Context, word string) ([]string, cobra.ShellCompDirective) {
 	typed, begin := word[:strings.LastIndexByte(word, '/')+1], word[strings.LastIndexByte(word, '/')+1:]
 	errEnough := errors.New("enough")
@@ -103,7 +103,7 @@ func (sh *shell) pathsFor(ctx context.Context, word string) ([]string, cobra.She
 	return fit, directive
 }
 
-// operandsFor returns what the next operand of an administrator's command can be.
+// operandsFor returns the candidates for the next operand of an admin command.
 func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string, directive cobra.ShellCompDirective) {
 	first := len(before) == 0
 	switch {

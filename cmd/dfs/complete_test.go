@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestCompletion asks as a shell does when the tab key is pressed.
+// TestCompletion requests completions as a shell does for the tab key.
 func TestCompletion(t *testing.T) {
 	r := newRig(t)
 	r.place("/data/", "", r.now)
@@ -14,7 +14,7 @@ func TestCompletion(t *testing.T) {
 	r.place("/down", "1", r.now)
 	for _, c := range []struct {
 		line []string
-		want string // what is proposed, and cobra's directive: 4 is no local files, 2 no blank behind it
+		want string // the candidates and cobra's directive: 4 means no local files, 2 no trailing space
 	}{
 		{[]string{"ls", "/d"}, "/data/ /down :6"},
 		{[]string{"cat", "/down", "/data/o"}, "/data/one :4"},

@@ -14,18 +14,18 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Each daemon has one configuration struct. Its fields are the keys of the TOML file, with "-" for
-// "_" the flags, and in capitals behind DFS_<SECTION>_ the environment variables. Later layers win:
-// defaults, file, environment, flags. What a key may be stands beside it, and holds whoever gives
-// the value.
+// Each daemon has one configuration struct. Every field is a key of the TOML file, a flag (with "-"
+// for "_"), and an environment variable (in capitals, after DFS_<SECTION>_). Later layers override
+// earlier ones: defaults, file, environment, flags. A field's tags declare its allowed values,
+// which apply to every layer.
 
 // layeredConfig is a configuration struct with the origin of every value.
 type layeredConfig struct {
-	section string            // master, chunkserver or gateway
-	config  any               // pointer to the struct
-	origin  map[string]string // by key: "default", a file, a variable or a flag
-	sizes   map[string]string // by key: a size as it was given, for which there are several spellings
-	generatedFile string            // the file, if writeConfig has made it
+	section       string            // master, chunkserver or gateway
+	config        any               // pointer to the struct
+	origin        map[string]string // by key: "default", a file, a variable or a flag
+	sizes         map[string]string // by key: a size as the user wrote it, since a size has several spellings
+	generatedFile string            // the path of the file, if writeConfig generated it
 }
 
 func newLayeredConfig(section string, config any) *layeredConfig {
@@ -36,10 +36,10 @@ func newLayeredConfig(section string, config any) *layeredConfig {
 	return l
 }
 
-// settings are the keys in the order of the struct.
+// settings returns the keys in the order of the struct's fields.
 func (l *layeredConfig) settings() []conf.Key { return conf.Keys(l.config) }
 
-// set gives a setting a value from text.
+// set parses text into a key and records its origin.
 func (l *layeredConfig) set(k conf.Key, text, origin string) error {
 	if err := k.Set(text); err != nil {
 		return err
@@ -52,13 +52,13 @@ func (l *layeredConfig) set(k conf.Key, text, origin string) error {
 	return nil
 }
 
-// variable is the environment variable of a key.
+// variable returns the name of a key's environment variable.
 func (l *layeredConfig) variable(key string) string {
 	return "DFS_" + strings.ToUpper(l.section) + "_" + strings.ToUpper(key)
 }
 
-// loadEnv reads DFS_<SECTION>_<KEY>. An empty variable is a value like any other: who set it
-// expected something in it.
+// loadEnv reads DFS_<SECTION>_<KEY>. It does not ignore an empty variable, because the user who set
+// the variable expected it to have an effect.
 func (l *layeredConfig) loadEnv(lookup func(string) (string, bool)) error {
 	for _, s := range l.settings() {
 		name := l.variable(s.Name)
@@ -112,7 +112,7 @@ func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, 
 	return l.check()
 }
 
-// usageIfFlag makes an error about what an option says one of usage.
+// usageIfFlag turns err into a usage error if the bad value came from a flag.
 func usageIfFlag(origin string, err error) error {
 	if strings.HasPrefix(origin, "-") {
 		return &usageError{text: err.Error()}
@@ -120,8 +120,8 @@ func usageIfFlag(origin string, err error) error {
 	return err
 }
 
-// check returns an error for the first value that is not allowed. It names the key, who gave the
-// value, and what is allowed.
+// check returns an error for the first invalid value. The error names the key, the value's origin
+// and the allowed values.
 func (l *layeredConfig) check() error {
 	encrypted := false
 	for _, s := range l.settings() {
@@ -147,7 +147,7 @@ func (l *layeredConfig) check() error {
 	return nil
 }
 
-// checkKey returns "", or what is wanted instead of the value.
+// checkKey returns "" for a valid value, and otherwise describes the allowed values.
 func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err error) {
 	if want, err = k.Check(); want != "" || err != nil {
 		return want, err
@@ -172,8 +172,8 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 	return checkTilde(k), nil
 }
 
-// checkTilde returns what is wanted instead of a path that only a shell would expand. A directory
-// may have such a name, if it is there.
+// checkTilde is checkKey for paths that begin with ~, which only a shell expands. It accepts such a
+// path if it exists literally.
 func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
 		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
@@ -183,8 +183,8 @@ func checkTilde(k conf.Key) string {
 	return ""
 }
 
-// listenRule returns the check of the address that a key tells a daemon to listen on. Only
-// http_listen, and listen when connections are encrypted, may face the network.
+// listenRule returns the check for the listen address in a key. Only http_listen, and listen with
+// encryption, may be an address other than loopback.
 func listenRule(key string, encrypted bool) func(addr string) error {
 	if key == "http_listen" || key == "listen" && encrypted {
 		return rpc.CheckListenAddrForTLS

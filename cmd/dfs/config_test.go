@@ -44,7 +44,7 @@ func loadMaster(t *testing.T, file string, env map[string]string, args ...string
 	return s, l, l.load(flags, lookupIn(env))
 }
 
-// lookupIn is an environment.
+// lookupIn returns an os.LookupEnv for the variables in env.
 func lookupIn(env map[string]string) func(string) (string, bool) {
 	return func(name string) (string, bool) { value, ok := env[name]; return value, ok }
 }
@@ -97,7 +97,7 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// TestConfigRanges has a range for whatever is a number, and every default within it.
+// TestConfigRanges checks that every numeric key has a range that contains its default.
 func TestConfigRanges(t *testing.T) {
 	for _, l := range []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver())} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.config).Elem()) {
@@ -117,8 +117,8 @@ func TestConfigRanges(t *testing.T) {
 	}
 }
 
-// TestConfigAsWritten gives the same settings whatever editor has saved the file, and however
-// people write keys and values.
+// TestConfigAsWritten checks that the file's encoding and the spelling of keys and values do not
+// affect the settings.
 func TestConfigAsWritten(t *testing.T) {
 	const clean = "dir = \"/größe\"\nlisten = \"127.0.0.1:1\"\nmin_replicas = 1\ndead_after = \"90s\"\ncache_size = \"64MiB\"\nlog_level = \"warn\"\n"
 	utf16Of := func(text string, order binary.AppendByteOrder) string {
@@ -158,7 +158,7 @@ func TestConfigAsWritten(t *testing.T) {
 	}
 }
 
-// TestConfigRefusals names the key, who gave the value, and what is allowed.
+// TestConfigRefusals checks that errors name the key, the value's origin and the allowed values.
 func TestConfigRefusals(t *testing.T) {
 	for file, want := range map[string]string{
 		"log_level = \"loud\"\n":                     `log_level is "loud" (from FILE): want off, error, warn, info, debug or trace`,
@@ -209,7 +209,7 @@ func TestConfigRefusals(t *testing.T) {
 	}
 }
 
-// TestConfigShowSizes prints sizes as they were given, in text that can be given again.
+// TestConfigShowSizes checks that sizes print as they were given, in a form that parses again.
 func TestConfigShowSizes(t *testing.T) {
 	r := newRig(t)
 	for given, want := range map[string]string{
@@ -217,7 +217,7 @@ func TestConfigShowSizes(t *testing.T) {
 	} {
 		text := strconv.Quote(want)
 		if strings.Trim(want, "0123456789") == "" {
-			text = want // a number, as the first release had it
+			text = want // a number, as in the first release
 		}
 		if out := r.ok("config", "show", "master", "--repair-rate", given); !strings.Contains(out, "\nrepair_rate = "+text+"\n") {
 			t.Errorf("%s is shown so:\n%s", given, out)
@@ -268,7 +268,7 @@ func TestFindCluster(t *testing.T) {
 	if _, err := findCluster(r.env, options{}, nil); err != nil {
 		t.Errorf("another cluster's end made ours forgotten: %v", err)
 	}
-	// Of those that were current before, the last one that still runs is current again.
+	// The most recent earlier cluster that still runs becomes current again.
 	running, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -279,7 +279,7 @@ func TestFindCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // somebody may listen there
+	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:2"})
 	if got, err := findCluster(r.env, options{}, nil); err != nil || got.masters[0] != running.Addr().String() {
 		t.Errorf("after the end of the current cluster: %v, %v", got.masters, err)
@@ -300,7 +300,7 @@ func TestProcessIdentity(t *testing.T) {
 		t.Fatalf("identify: %+v, %v", id, err)
 	}
 	other := id
-	other.Start++ // what a recorded process looks like whose pid was given to another
+	other.Start++ // simulate a recorded process whose pid was reused
 	if other.alive() {
 		t.Error("a recycled pid counts as alive")
 	}
@@ -388,7 +388,7 @@ func TestLockPorts(t *testing.T) {
 	release()
 }
 
-// TestNoClusterThere says once that nothing listens, and who gave the address.
+// TestNoClusterThere checks that a refused connection is reported once, with the address's source.
 func TestNoClusterThere(t *testing.T) {
 	r := newRig(t)
 	r.env.dial = func(_ context.Context, where target) (remote, error) {
@@ -405,7 +405,7 @@ func TestNoClusterThere(t *testing.T) {
 	}
 }
 
-// TestConfigShowInstalled prints what runs: with the file that the daemon's unit names.
+// TestConfigShowInstalled checks that config show reads the file that the daemon's unit names.
 func TestConfigShowInstalled(t *testing.T) {
 	r := newRig(t)
 	file := r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\nreserve = 1\n")
@@ -420,7 +420,7 @@ func TestConfigShowInstalled(t *testing.T) {
 	if out := r.ok("config", "show", "--config", other); !strings.Contains(out, "reserve = \"1GiB\"\n") || strings.Contains(out, "# dfs master") {
 		t.Errorf("with the file of a chunkserver:\n%s", out)
 	}
-	if err := os.Symlink("chunkserver.toml", filepath.Join(r.dir, "etc/chunkserver.toml")); err != nil { // which root cannot read either
+	if err := os.Symlink("chunkserver.toml", filepath.Join(r.dir, "etc/chunkserver.toml")); err != nil { // a symlink loop, which even root cannot read
 		t.Fatal(err)
 	}
 	if code, out, errOut := r.run("config", "show"); code != 0 || !strings.Contains(out, `masters = ["127.0.0.1:7400"]`) || !strings.Contains(errOut, "chunkserver.toml, which cannot be read") {

@@ -21,8 +21,8 @@ import (
 	"dfs/internal/conf"
 )
 
-// loadFile reads a TOML file. What is wrong in it is said with file, line and column. Keys may be
-// written as flags are, with "-" for "_", and values as they are given to flags, in quotes.
+// loadFile reads a TOML file, and reports errors with file, line and column. Keys may be spelled
+// like flags, with "-" for "_", and any value may be a quoted string in the flag's syntax.
 func (l *layeredConfig) loadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -74,7 +74,7 @@ func (l *layeredConfig) loadFile(path string) error {
 	return errors.Join(all...)
 }
 
-// hint says what was perhaps meant by an unknown key.
+// hint suggests a correction for an unknown key.
 func (l *layeredConfig) hint(key string, value any) string {
 	if _, ok := value.(map[string]any); ok {
 		return "; its keys stand alone, in no table"
@@ -89,7 +89,7 @@ func (l *layeredConfig) hint(key string, value any) string {
 	return ""
 }
 
-// setTOML gives a setting the value that a file has for it.
+// setTOML sets a key from a decoded TOML value.
 func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 	text := ""
 	switch v := value.(type) {
@@ -123,8 +123,8 @@ func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 	return nil
 }
 
-// plainText returns the text of a file in UTF-8, without the byte order mark that editors on
-// Windows put before it. UTF-16 is told by its mark, or by the zeros between the letters.
+// plainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
+// add. It recognizes UTF-16 by that mark, or by the zero bytes between ASCII characters.
 func plainText(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
@@ -154,7 +154,7 @@ func plainText(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// runeAt returns the character at a line and a column in bytes, both from 1.
+// runeAt returns the character at a line and a byte column, both counted from 1.
 func runeAt(text []byte, row, column int) rune {
 	lines := bytes.SplitN(text, []byte("\n"), row+1)
 	if row > len(lines) || column > len(lines[row-1]) {
@@ -164,7 +164,7 @@ func runeAt(text []byte, row, column int) rune {
 	return r
 }
 
-// keyOffset returns the offset of a key of the file itself, which stands at the beginning of a line.
+// keyOffset returns the offset of a top-level key, which begins a line.
 func keyOffset(text []byte, key string) int {
 	m := regexp.MustCompile(`(?m)^[ \t\[]*["']?(` + regexp.QuoteMeta(key) + `)["' \t]*[=.\]]`).FindSubmatchIndex(text)
 	if m == nil {
@@ -173,7 +173,7 @@ func keyOffset(text []byte, key string) int {
 	return m[2]
 }
 
-// position is an offset as line and column, from 1.
+// position formats an offset as line:column, both counted from 1.
 func position(text []byte, offset int) string {
 	before := text[:offset]
 	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))

@@ -17,7 +17,7 @@ import (
 	"dfs/internal/conf"
 )
 
-// configCommand shows what a daemon would run with.
+// configCommand prints the effective configuration of the daemons.
 func configCommand(env *environ) *cobra.Command {
 	c := &cobra.Command{Use: "config", Short: "Show the configuration of daemons", GroupID: "run"}
 	onlySubcommands(env, c)
@@ -93,7 +93,7 @@ func configCommand(env *environ) *cobra.Command {
 	return c
 }
 
-// daemonsOf returns the daemons whose configuration a file can be.
+// daemonsOf returns the daemons for which file is a valid configuration.
 func daemonsOf(file string) (names []string, err error) {
 	for _, l := range daemonSettings() {
 		wrong := l.loadFile(file)
@@ -109,8 +109,9 @@ func daemonsOf(file string) (names []string, err error) {
 	return names, err
 }
 
-// installedLookup returns the environment with the file that the daemon's unit names, if there is one,
-// and nobody names another.
+// installedLookup returns an environment lookup whose config variable defaults to the file that the
+// daemon's systemd unit uses. The default applies if that file exists and the user has named no
+// other.
 func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func(string) (string, bool) {
 	variable := l.variable("config")
 	if _, given := env.lookup(variable); given || flags.Changed("config") {
@@ -125,7 +126,7 @@ func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func
 		fmt.Fprintf(env.err, "dfs: this is without %s, which cannot be read: %v\n", file, cause(err))
 		return env.lookup
 	}
-	_ = f.Close() // it was only opened to see whether that can be done
+	_ = f.Close() // opened only to test that it is readable
 	return func(name string) (string, bool) {
 		if name == variable {
 			return file, true
@@ -134,7 +135,7 @@ func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func
 	}
 }
 
-// tomlText writes a value as the TOML file would have it.
+// tomlText formats a value in TOML syntax.
 func tomlText(k conf.Key) string {
 	switch v := k.Value.Interface().(type) {
 	case []string:

@@ -231,8 +231,8 @@ func TestSourceChanges(t *testing.T) {
 	}
 }
 
-// TestInterrupt interrupts copies at every operation in turn: no half file may be under a final
-// name, no temporary name may stay.
+// TestInterrupt interrupts copies at every operation in turn. No partial file may have its final
+// name, and no temporary file may remain.
 func TestInterrupt(t *testing.T) {
 	suite.Long(t)
 	prepare := func(r *rig) {
@@ -292,8 +292,8 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// TestClusterFails fails every operation in turn for good: the copy ends, says so, and leaves
-// nothing half.
+// TestClusterFails makes every operation fail permanently in turn. The copy must stop, report the
+// error and leave no partial file.
 func TestClusterFails(t *testing.T) {
 	for step := 1; ; step++ {
 		r := newRig(t)
@@ -336,8 +336,7 @@ func TestGetIntoFullDisk(t *testing.T) {
 	}
 }
 
-// TestGetMeetsFullDisk lets the file system run full in the middle of a get, by a limit on file
-// size.
+// TestGetMeetsFullDisk simulates a full file system in the middle of a get, with a file size limit.
 func TestGetMeetsFullDisk(t *testing.T) {
 	r := newRig(t)
 	r.place("/big", bytesOf(4*copyBuffer), recordedAt)

@@ -25,14 +25,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These tests are about what a copy keeps, follows and refuses. Some need a cluster that knows
-// holes, links and damage: newClusterRig has one.
+// These tests cover what a copy preserves, follows and refuses. Those that need holes, links or
+// corruption use the real cluster of newClusterRig.
 
 // newClusterRig is a rig over a whole cluster inside this process, on real directories below
 // clusterDir.
 func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	t.Helper()
-	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // names of sockets are short
+	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,8 +64,8 @@ func (r *rig) fails(want []string, args ...string) {
 	}
 }
 
-// TestPutOfGrowingFile appends to a file at every operation of a put: what was there when it began
-// is stored.
+// TestPutOfGrowingFile appends to a file at every operation of a put. The put must store the
+// contents that the file had when the put began.
 func TestPutOfGrowingFile(t *testing.T) {
 	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, copyBuffer, 3*copyBuffer + 5} {
 		r := newRig(t)
@@ -78,7 +78,7 @@ func TestPutOfGrowingFile(t *testing.T) {
 		lines := 0
 		r.fs.hook = func(op, _ string) error {
 			if lines++; op == "stat" || lines > 100 {
-				return nil // before the file is opened, or when nobody wants to see the end
+				return nil // the file is not open yet, or the put no longer checks its end
 			}
 			_, err := log.WriteString("one line more\n")
 			return err
@@ -117,7 +117,7 @@ func TestPutOfBusyLog(t *testing.T) {
 	}
 }
 
-// TestPutOfFileWithoutLength stores what the kernel makes up while it is read.
+// TestPutOfFileWithoutLength stores a file whose contents the kernel generates on read.
 func TestPutOfFileWithoutLength(t *testing.T) {
 	want, err := os.ReadFile("/proc/version")
 	if err != nil {
@@ -171,7 +171,7 @@ func TestPutFollowsLinks(t *testing.T) {
 	}
 }
 
-// TestPutContinuesAfterErrors meets directories and files that it may not read.
+// TestPutContinuesAfterErrors puts a tree with unreadable directories and files.
 func TestPutContinuesAfterErrors(t *testing.T) {
 	if os.Geteuid() == 0 {
 		if os.Getenv("DFS_TEST_AS_NOBODY") != "" {
@@ -358,8 +358,8 @@ func TestLinksKeepAttributes(t *testing.T) {
 	}
 }
 
-// corruptReplicas overwrites the beginning of a mark in the logs of so many replicas of a cluster on real
-// directories.
+// corruptReplicas overwrites the start of mark in the logs of the given number of replicas. The
+// cluster must use real directories.
 func corruptReplicas(t *testing.T, clusterDir, mark string, replicas int) {
 	t.Helper()
 	err := filepath.WalkDir(clusterDir, func(path string, e fs.DirEntry, err error) error {
@@ -384,8 +384,8 @@ func corruptReplicas(t *testing.T, clusterDir, mark string, replicas int) {
 	}
 }
 
-// TestDamagedReplicas reads a file that has damage in two of its replicas, of which nothing is
-// missing, and one that has it in all: what comes before the block is printed, and the block named.
+// TestDamagedReplicas reads a file with two corrupt replicas, which must be complete. For a file
+// that is corrupt on all replicas, the output must reach the bad block, and the error must name it.
 func TestDamagedReplicas(t *testing.T) {
 	r, dir := newClusterRig(t)
 	const at = 5*dfs.MiB + 3*dfs.BlockSize
@@ -451,7 +451,7 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	}
 }
 
-// terminal is a pseudo-terminal of which the test reads what a program shows.
+// terminal is a pseudo-terminal from which the test reads a program's output.
 type terminal struct {
 	*os.File // the program's end
 	mu       sync.Mutex
@@ -507,7 +507,7 @@ func newTerminal(t *testing.T) *terminal {
 
 var barPattern = regexp.MustCompile(`\[(=*)>?(-*)\]`)
 
-// fills returns how full each bar shown so far was, of 1000.
+// fills returns the fill level of each bar drawn so far, in thousandths.
 func (p *terminal) fills() []int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

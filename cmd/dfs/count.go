@@ -25,7 +25,7 @@ func runCount(ctx context.Context, sh *shell, args []string) error {
 			sh.printJSON(map[string]any{"path": o.shown, "directories": s.dirs, "files": s.files, "length": s.length, "disk_bytes": s.disk})
 			return nil
 		}
-		if quota || only { // no quota is set anywhere: there are none
+		if quota || only { // dfs has no quotas
 			sh.printf("%12s %15s %15s %15s ", "none", "inf", "none", "inf")
 		}
 		if !only {

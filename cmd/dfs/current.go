@@ -18,21 +18,21 @@ import (
 	"dfs/internal/join"
 )
 
-// defaultMasterPort is where a master listens unless told otherwise.
+// defaultMasterPort is the port on which a master listens by default.
 const defaultMasterPort = "7400"
 
-// target is a cluster to connect to, and who said so, for messages.
+// target is a cluster to connect to. Its source tells messages where the address came from.
 type target struct {
-	masters  []string // host:port
-	source   string
-	emptySource    string // which option or variable would have named another, and is empty; "": none
-	logLevel string
-	runDir   string      // as in environ
-	loginDir string      // "": the user's
-	umask    fs.FileMode // taken off the modes of what is made, unless a default ACL decides
+	masters     []string // host:port
+	source      string
+	emptySource string // an option or variable that was ignored because it is empty; "" if none
+	logLevel    string
+	runDir      string      // as in environ
+	loginDir    string      // "" means the user's login directory
+	umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
 }
 
-// dialError says of an error of dialling the cluster where that is, and who has named it.
+// dialError adds the cluster's address, and the source of that address, to a dial error.
 func (t target) dialError(err error) error {
 	what := "cannot reach"
 	if errors.Is(err, fs.ErrPermission) {
@@ -43,8 +43,9 @@ func (t target) dialError(err error) error {
 
 var errNoCluster = errors.New("no cluster is known: start one with 'dfs mini', get access to one with 'dfs login', or name its masters with --masters host:port or DFS_MASTERS")
 
-// findCluster decides which cluster a command line means: an address in an operand, -fs or
-// --masters, DFS_MASTERS, or the current cluster as mini or local noted it, in this order.
+// findCluster selects the cluster of a command line. In order of precedence it uses an address in
+// an operand, -fs, --masters, DFS_MASTERS, the first entry of currentFile, and the only mounted
+// cluster.
 func findCluster(env *environ, opts options, operands []string) (t target, err error) {
 	t.runDir = env.runDir
 	source := "--log-level"
@@ -71,8 +72,8 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 		named = authority
 	}
 	list, source := named, "the path's address"
-	// An option or a variable that is empty counts as not given: whoever has set it from a variable
-	// of his own may have meant that.
+	// An empty option or variable counts as not given. A user who sets it from a shell variable may
+	// intend that.
 	ask := func(from string, value string, given bool) {
 		switch {
 		case list != "" || !given:
@@ -113,12 +114,11 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 	return t, nil
 }
 
-// isMasterRunning ends what is said when nothing runs at the address of a cluster of several
-// machines.
+// isMasterRunning is the hint after a refused connection to a multi-machine cluster.
 const isMasterRunning = ": is 'dfs master' running there?"
 
-// unreachable says in a few words that nothing runs at a cluster's address, which is what most
-// failures to reach one come to. Others are returned as they are.
+// unreachable shortens the error for a refused connection, which is the most common reason that a
+// cluster is unreachable. It returns other errors unchanged.
 func (env *environ) unreachable(where target, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
@@ -133,8 +133,8 @@ func (env *environ) unreachable(where target, err error) error {
 	return fmt.Errorf("no cluster runs at %s (from %s): connection refused%s", strings.Join(where.masters, ","), where.source, hint)
 }
 
-// parseMasters reads host:port,host:port; a missing port is the default one. Blanks and semicolons
-// separate, too, and an address may have the scheme.
+// parseMasters parses host:port,host:port. Ports default to defaultMasterPort. Spaces and
+// semicolons also separate addresses, and an address may begin with dfs://.
 func parseMasters(list string) ([]string, error) {
 	var masters []string
 	for _, m := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }) {
@@ -154,11 +154,11 @@ func parseMasters(list string) ([]string, error) {
 	return masters, nil
 }
 
-// currentFile has a line for each cluster that mini or local has started here: its masters. The
-// first is the current one.
+// currentFile returns the path of a file with one line of master addresses for each cluster that
+// the user has started or logged in to. The first line is the current cluster.
 func (env *environ) currentFile() string { return filepath.Join(env.configDir, "current") }
 
-// recordedClusters reads currentFile.
+// recordedClusters returns the lines of currentFile.
 func (env *environ) recordedClusters() ([]string, error) {
 	b, err := os.ReadFile(env.currentFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -167,7 +167,7 @@ func (env *environ) recordedClusters() ([]string, error) {
 	return strings.Fields(string(b)), err
 }
 
-// setCurrent notes the cluster that commands without an address mean.
+// setCurrent records the cluster that commands use when they name none.
 func (env *environ) setCurrent(masters []string) error {
 	recorded, err := env.recordedClusters()
 	if err == nil {
@@ -187,20 +187,20 @@ func (env *environ) setCurrent(masters []string) error {
 	return nil
 }
 
-// recordStarted is setCurrent for a cluster that has just been started here. One that cannot be noted
-// can still be used.
+// recordStarted calls setCurrent for a cluster that has just started here. A failure is only a
+// warning, because the cluster is still usable by its address.
 func (env *environ) recordStarted(masters []string) {
 	if err := env.setCurrent(masters); err != nil {
 		fmt.Fprintf(env.err, "dfs: commands have to name this cluster, with --masters %s: %v\n", strings.Join(masters, ","), err)
 	}
 }
 
-// endedFile names the last current cluster when that has ended, and nobody has been told yet that
-// another one is current instead.
+// endedFile returns the path of a file that names the previous current cluster. It exists from that
+// cluster's end until the user has seen that another cluster is current.
 func (env *environ) endedFile() string { return filepath.Join(env.configDir, "ended") }
 
-// dropCurrent forgets a cluster that ends. Of those that were current before it, the last one that
-// still runs, or to which the user has logged in, becomes the current one.
+// dropCurrent forgets a cluster that is stopping. The most recent earlier cluster that still runs,
+// or for which the user has a login, becomes current.
 func (env *environ) dropCurrent(ctx context.Context, masters []string) {
 	recorded, err := env.recordedClusters()
 	this := strings.Join(masters, ",")
@@ -212,7 +212,7 @@ func (env *environ) dropCurrent(ctx context.Context, masters []string) {
 	for i == 0 && len(rest) > 0 && !env.loggedIn(rest[0]) && !listening(ctx, rest[0]) {
 		rest = rest[1:]
 	}
-	if env.loggedIn(this) && join.StartedOpen(env.loginDir(), masters) { // it had the address of another cluster
+	if env.loggedIn(this) && join.StartedOpen(env.loginDir(), masters) { // it shared its address with a cluster that has a login
 		rest = append(rest, this)
 	}
 	if i == 0 {
@@ -228,8 +228,8 @@ func (env *environ) dropCurrent(ctx context.Context, masters []string) {
 	}
 }
 
-// listening reports whether anybody listens on the address of one of the masters, also when ctx has
-// ended.
+// listening reports whether any of the master addresses accepts connections. It works even after
+// ctx has ended.
 func listening(ctx context.Context, masters string) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
@@ -242,7 +242,7 @@ func listening(ctx context.Context, masters string) bool {
 	return false
 }
 
-// makeHome makes the user's directory in a cluster that has just started, so that relative paths
+// makeHome creates the user's home directory in a newly started cluster, so that relative paths
 // work.
 func (env *environ) makeHome(ctx context.Context, fsys remote) error {
 	home := "/user/" + env.user

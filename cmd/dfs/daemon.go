@@ -29,7 +29,7 @@ import (
 	"dfs/master"
 )
 
-// daemonCommands are the commands that run servers.
+// daemonCommands returns the commands that set up and run servers.
 func daemonCommands(env *environ) []*cobra.Command {
 	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
 }
@@ -39,13 +39,13 @@ type server interface {
 	Start(ctx context.Context) error
 	Addr() string
 	Close() error
-	// wait returns nil when ctx ends, or why the server cannot go on.
+	// wait returns nil when ctx ends, or the error that has stopped the server.
 	wait(ctx context.Context) error
 }
 
 type masterServer struct {
 	*master.Master
-	backupDir string // "": no backups are made
+	backupDir string // "" disables backups
 }
 
 func (m masterServer) Start(ctx context.Context) error {
@@ -71,20 +71,20 @@ func (m masterServer) wait(ctx context.Context) error {
 type chunkServer struct {
 	*chunkserver.Server
 	disks  []*vfs.Disk
-	member *join.Membership // nil: it has no certificate
+	member *join.Membership // nil without a certificate
 	log    hclog.Logger
 
-	cancel  context.CancelFunc // ends the renewals
+	cancel  context.CancelFunc // stops certificate renewal
 	renewal sync.WaitGroup
 }
 
-// Start also keeps the certificate young.
+// Start starts the server and a goroutine that renews its certificate.
 func (s *chunkServer) Start(ctx context.Context) error {
 	if err := s.Server.Start(ctx); err != nil || s.member == nil {
 		return err
 	}
 	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	s.member.Through = s.Masters // those in the certificate's file are of the first day
+	s.member.Through = s.Masters // the addresses in the certificate's file date from the join
 	s.renewal.Go(func() {
 		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("the certificate could not be renewed", "error", err) })
 	})
@@ -100,7 +100,7 @@ func (s *chunkServer) wait(ctx context.Context) error {
 	}
 }
 
-// Close stops the server and gives its directories back.
+// Close stops the server and releases its directories.
 func (s *chunkServer) Close() error {
 	if s.cancel != nil {
 		s.cancel()
@@ -113,10 +113,10 @@ func (s *chunkServer) Close() error {
 	return errors.Join(errs...)
 }
 
-// logLevels are the levels as all commands have them.
+// logLevels lists the log levels for help and error messages.
 const logLevels = "off, error, warn, info, debug or trace"
 
-// logLevel reads a level.
+// logLevel parses a log level.
 func logLevel(text string) (hclog.Level, error) {
 	level := hclog.LevelFromString(text)
 	if level == hclog.NoLevel {
@@ -125,7 +125,7 @@ func logLevel(text string) (hclog.Level, error) {
 	return level, nil
 }
 
-// logger makes the log of a daemon on standard error.
+// logger returns a daemon's logger, which writes to standard error.
 func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 	level, err := logLevel(s.LogLevel)
 	if err != nil {
@@ -238,7 +238,7 @@ func chunkserverCommand(env *environ) *cobra.Command {
 	return c
 }
 
-// newChunkserver opens the data directories, which are made if need be, and constructs the server.
+// newChunkserver opens the data directories, creating missing ones, and constructs the server.
 func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
 	if err != nil {
@@ -280,7 +280,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 			return giveUp(fmt.Errorf("data directory: %w", err))
 		}
 		d, err := vfs.OS(dir)
-		if errors.Is(err, fs.ErrPermission) { // as a mount point that root has made with a strict umask
+		if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
 			return giveUp(fmt.Errorf("a disk of the chunkserver is not mounted, as it seems: %s cannot be read by the chunkserver's user. Mount it, and start again. "+
 				"If it is mounted, give the directory to that user, with chown", dir))
 		}
@@ -318,7 +318,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	return &chunkServer{Server: c, disks: opened, member: member, log: log}, nil
 }
 
-// networkOf returns what a daemon listens and dials on.
+// networkOf returns the network on which a daemon listens and dials.
 func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
 	if tlsDir == "" {
 		return rpc.TCP(), rpc.CheckListenAddr(listen)
@@ -331,7 +331,8 @@ func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
 	return rpc.TCPForTLS(), nil
 }
 
-// localSocket is where a chunkserver hands out the logs in its directories, "" for nowhere.
+// localSocket returns the socket on which a chunkserver passes replica log descriptors to local
+// readers, or "" if local reads are off.
 func localSocket(localReads string, dirs []string) (string, error) {
 	if localReads == "off" || len(dirs) == 0 {
 		return "", nil
@@ -371,16 +372,16 @@ func serve(ctx context.Context, s server, log hclog.Logger) error {
 		log.Info("stopped")
 	}
 	if err != nil && !interrupted(ctx) && log.IsError() {
-		return errors.Join(&exitError{exitFailed}, err) // the log has said why
+		return errors.Join(&exitError{exitFailed}, err) // the error is already in the log
 	}
 	return err
 }
 
-// portTries is how many ports are looked at before giving up.
+// portTries is the number of ports that nextFreePort tries.
 const portTries = 200
 
-// choosePort returns address if its port is free. If it is taken and may move, the next free port
-// is taken and said; otherwise that is an error.
+// choosePort returns address if its port is free. Otherwise, with mayMove, it picks the next free
+// port and logs a warning; without mayMove it returns an error.
 func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
 	if !mayMove {
 		if err := portFree(ctx, address); err != nil {
@@ -395,7 +396,8 @@ func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove b
 	return chosen, err
 }
 
-// nextFreePort looks for a free port from address on; avoid are ports that are promised to others.
+// nextFreePort returns the first free port at or above address. It skips the addresses in avoid,
+// which are reserved for other servers.
 func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
@@ -417,12 +419,12 @@ func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 	return "", fmt.Errorf("no free port from %s on", address)
 }
 
-// portsSocket is a name of Linux's abstract sockets: like ports, it exists once in a network
-// namespace, and is free again when its process ends.
+// portsSocket is a Linux abstract socket that serves as a lock. Like a port, it exists once per
+// network namespace, and the kernel frees it when its process exits.
 const portsSocket = "@dfs-ports"
 
 // lockPorts waits until no other command on this machine is between choosing ports and listening on
-// them. say is told when that takes a while.
+// them. It calls say if the wait is long.
 func lockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
 	var lc net.ListenConfig
 	var l net.Listener
@@ -433,11 +435,11 @@ func lockPorts(ctx context.Context, say func(format string, args ...any)) (relea
 	if err != nil {
 		return nil, fmt.Errorf("cannot reserve ports: %w", opCause(err))
 	}
-	return func() { l.Close() }, nil //nolint:errcheck // nobody connects to it
+	return func() { l.Close() }, nil // the socket has no connections
 }
 
-// retryWhileBusy calls take until it fails no more because somebody else has taken it. tell is called
-// once, when that lasts for a second.
+// retryWhileBusy calls take until it succeeds, or fails with an error for which taken is false. It
+// calls tell once if the wait exceeds a second.
 func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
@@ -458,7 +460,7 @@ func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() err
 	}
 }
 
-// portFree tries to listen.
+// portFree returns nil if it can listen on address.
 func portFree(ctx context.Context, address string) error {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
@@ -468,7 +470,7 @@ func portFree(ctx context.Context, address string) error {
 	return l.Close()
 }
 
-// opCause takes the wrapper off a network error.
+// opCause unwraps a net.OpError.
 func opCause(err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) {
@@ -477,7 +479,7 @@ func opCause(err error) error {
 	return err
 }
 
-// emptyOrMarked reports whether dir is missing, empty, or marked as made by this command.
+// emptyOrMarked reports whether dir is missing, is empty, or has an entry named mark.
 func emptyOrMarked(dir, mark string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// unclosableServer is a server that cannot be closed, and may fail by itself.
+// unclosableServer is a server whose Close fails, and which may also fail while it runs.
 type unclosableServer struct{ failure, closing error }
 
 func (s unclosableServer) Start(context.Context) error { return nil }
@@ -24,8 +24,8 @@ func (s unclosableServer) Addr() string                { return "" }
 func (s unclosableServer) Close() error                { return s.closing }
 func (s unclosableServer) wait(context.Context) error  { return s.failure }
 
-// TestServeLogsCloseErrors: a daemon that is told to stop ends with status 130 whatever comes
-// of it, so its log has to say it.
+// TestServeLogsCloseErrors: an interrupted daemon always exits with status 130, so only its log can
+// report a failed Close.
 func TestServeLogsCloseErrors(t *testing.T) {
 	failure, closing := errors.New("it broke"), errors.New("the disk is gone")
 	for _, c := range []struct {
@@ -42,7 +42,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 	}
 }
 
-// TestIDsInLogs: what is in one log can be looked for in another, whatever their formats.
+// TestIDsInLogs: ids have the same text in every log format, so that they can be searched for.
 func TestIDsInLogs(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out strings.Builder
@@ -60,7 +60,7 @@ func TestIDsInLogs(t *testing.T) {
 }
 
 // TestMasterRefusesEmptyDataDir: a master knows from its configuration that its directory had data,
-// also from one that earlier releases have written.
+// even if an earlier release wrote the configuration.
 func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	r := newRig(t)
 	dir, config := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
@@ -92,8 +92,8 @@ func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	}
 }
 
-// TestMountPointOfRoot: a mount point that root has made with umask 077 cannot be read by a daemon
-// with a user of its own. That says that the disk is not mounted.
+// TestMountPointOfRoot: a daemon's own user cannot read a mount point that root created with umask
+// 077. The daemon must report that the disk is not mounted.
 func TestMountPointOfRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("it takes root to be somebody else")
@@ -105,7 +105,7 @@ func TestMountPointOfRoot(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // for good: the thread, which is another user's, ends with the goroutine
+		runtime.LockOSThread() // never unlocked: the thread changes its user, and must exit with the goroutine
 		if _, err := unix.SetfsuidRetUid(65534); err != nil {
 			t.Error(err)
 			return

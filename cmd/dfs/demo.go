@@ -26,9 +26,8 @@ import (
 	"dfs/internal/wording"
 )
 
-// The demo shows what the system is for, on real processes: store many files and a large one, lose
-// a chunkserver and the leading master in the middle of a write, go on, heal, and give every byte
-// back.
+// The demo runs a cluster of real processes. It stores many files and one large file, kills a
+// chunkserver and the leader in the middle of a write, waits for repair, and verifies every byte.
 
 const (
 	demoMasters  = 3
@@ -37,15 +36,15 @@ const (
 	demoBigFile  = int64(dfs.GiB)
 	// demoKillAt is how much of the large file is written when the chunkserver is killed.
 	demoKillAt = demoBigFile * 2 / 5
-	// demoKillLeaderAt is how much of it is when the leading master is.
+	// demoKillLeaderAt is how much of the large file is written when the leader is killed.
 	demoKillLeaderAt = demoBigFile * 7 / 10
-	// demoDeadAfter is how soon the master gives a silent chunkserver up, for the sake of an
-	// impatient audience.
-	demoDeadAfter = 3 * time.Second
+	// demoDeadAfter shortens the time until the master declares a silent chunkserver dead, to keep
+	// the demo brief.
+	demoDeadAfter     = 3 * time.Second
 	demoRepairTimeout = 2 * time.Minute
 )
 
-// demo is one run.
+// demo holds the state and the measurements of one run.
 type demo struct {
 	env     *environ
 	cluster *localCluster
@@ -57,16 +56,16 @@ type demo struct {
 	treeTime                time.Duration
 	bigSum                  [sha256.Size]byte
 	bigTime, stall          time.Duration
-	leader                  *localNode // that was killed
-	failoverTime                time.Duration
+	leader                  *localNode // the leader that was killed
+	failoverTime            time.Duration
 	killed                  *localNode
 	killedRole              string
 	killedAt                time.Time
 	readFiles, readBytes    int64
-	readTime, repairTime      time.Duration
+	readTime, repairTime    time.Duration
 	checked                 int64 // chunks
 	restart                 time.Duration
-	repaired                 chan error // gets the watcher's result
+	repaired                chan error // receives the result of watchRepair
 }
 
 func demoCommand(env *environ) *cobra.Command {
@@ -130,7 +129,7 @@ func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, ke
 	defer func() {
 		cancel()
 		if d.repaired != nil {
-			<-d.repaired // an earlier step failed; that is what is reported
+			<-d.repaired // an earlier step failed, and its error is the one to report
 		}
 		if downErr := c.down(context.WithoutCancel(ctx)); downErr != nil {
 			err = errors.Join(err, downErr)
@@ -151,7 +150,7 @@ func (d *demo) logf(format string, args ...any) {
 	fmt.Fprintf(d.env.out, "[%5.1f s] %s\n", d.env.now().Sub(d.begin).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// connect dials a client of its own.
+// connect dials a new client.
 func (d *demo) connect(ctx context.Context) (remote, error) {
 	return d.env.dial(ctx, target{masters: d.cluster.Masters, source: "demo"})
 }
@@ -165,7 +164,7 @@ func (d *demo) start(ctx context.Context) error {
 	return nil
 }
 
-// countTree counts what is to be stored.
+// countTree counts the files, links and bytes of the source tree.
 func (d *demo) countTree() error {
 	err := filepath.WalkDir(d.tree, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -217,13 +216,13 @@ func rate(n int64, t time.Duration) float64 {
 // bigPath is the large file.
 const bigPath = "/random.bin"
 
-// storeBig writes the large file, and kills a chunkserver and the leading master in the middle.
+// storeBig writes the large file, and kills a chunkserver and the leader during the write.
 func (d *demo) storeBig(ctx context.Context) error {
 	fsys, err := d.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer fsys.Close() //nolint:errcheck // what was written is checked by reading it
+	defer fsys.Close() // readBack verifies what was written
 	d.logf("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
 	begin := d.env.now()
 	w, err := fsys.Create(ctx, bigPath, 0o644, true)
@@ -268,8 +267,8 @@ func (d *demo) storeBig(ctx context.Context) error {
 	return nil
 }
 
-// kill ends, with SIGKILL, a chunkserver that holds a replica of the chunk being written: the
-// primary, the hardest case.
+// kill sends SIGKILL to a chunkserver that holds a replica of the chunk being written. It prefers
+// the primary, which is the hardest case.
 func (d *demo) kill(ctx context.Context, fsys remote) error {
 	chunks, err := fsys.Chunks(ctx, bigPath)
 	if err != nil {
@@ -303,7 +302,7 @@ func (d *demo) kill(ctx context.Context, fsys remote) error {
 	return fmt.Errorf("no chunkserver of this cluster holds chunk %s", last.Chunk)
 }
 
-// killLeader ends the leading master, and waits until another one makes a directory.
+// killLeader kills the leader, and measures the time until its successor commits a mkdir.
 func (d *demo) killLeader(ctx context.Context, fsys remote) error {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {
@@ -331,13 +330,13 @@ func (d *demo) killLeader(ctx context.Context, fsys remote) error {
 	return errors.New("no master of this cluster leads")
 }
 
-// readBack compares everything with its source through a client that has seen nothing yet.
+// readBack compares every stored file with its source, through a new client with empty caches.
 func (d *demo) readBack(ctx context.Context) error {
 	fsys, err := d.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer fsys.Close() //nolint:errcheck // only read
+	defer fsys.Close() // nothing was written
 	d.logf("reading everything back through a fresh client")
 	begin := d.env.now()
 	g, gctx := errgroup.WithContext(ctx)
@@ -410,7 +409,7 @@ func sameFile(ctx context.Context, fsys remote, local, stored string) (int64, er
 	if err != nil {
 		return 0, err
 	}
-	defer r.Close() //nolint:errcheck // only read
+	defer r.Close() // nothing was written
 	want, got := sha256.New(), sha256.New()
 	n, err := copyHash(ctx, got, r)
 	if err != nil {
@@ -425,7 +424,7 @@ func sameFile(ctx context.Context, fsys remote, local, stored string) (int64, er
 	return n, nil
 }
 
-// copyHash reads all of r in pieces that suit small files.
+// copyHash hashes all of r, with a buffer that suits small files.
 func copyHash(ctx context.Context, h hash.Hash, r io.Reader) (int64, error) {
 	n, err := io.CopyBuffer(struct{ io.Writer }{h}, struct{ io.Reader }{r}, make([]byte, 64<<10))
 	return n, errors.Join(err, ctx.Err())
@@ -446,14 +445,14 @@ func sameLink(ctx context.Context, fsys remote, local, stored string) error {
 	return nil
 }
 
-// watchRepair runs beside the demo from the kill on: it returns when the master does not hear the
-// killed server any more, has looked at every chunk since, and finds all replicas there.
+// watchRepair runs in its own goroutine after the kill. It returns when the master no longer counts
+// the killed server as live, has finished a scan of the chunks, and finds no replica missing.
 func (d *demo) watchRepair(ctx context.Context) error {
 	fsys, err := d.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer fsys.Close() //nolint:errcheck // only asked questions
+	defer fsys.Close() // nothing was written
 	ctx, cancel := context.WithTimeout(ctx, demoRepairTimeout)
 	defer cancel()
 	tick := time.NewTicker(250 * time.Millisecond)
@@ -465,8 +464,8 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		}
 		silent := slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.Addr == d.killed.Address && s.State != "live" })
 		if silent && r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
-			// Also when the server has only just gone, and its chunks are not counted yet: fsck
-			// knows.
+			// Confirm with fsck. Right after the server's failure, the report may not count its
+			// chunks yet.
 			at := d.env.now()
 			lacking := 0
 			if _, err := fsys.Fsck(ctx, "/", func(finding) error { lacking++; return nil }); err != nil {
@@ -485,7 +484,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 	}
 }
 
-// awaitRepair waits until every chunk has all its replicas again, without the dead server.
+// awaitRepair waits until every chunk is fully replicated without the dead server.
 func (d *demo) awaitRepair(ctx context.Context) error {
 	d.logf("waiting until every chunk has %d replicas again", dfs.DefaultReplication)
 	err := <-d.repaired
@@ -497,12 +496,12 @@ func (d *demo) awaitRepair(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer fsys.Close() //nolint:errcheck // only asked questions
+	defer fsys.Close() // nothing was written
 	return d.verifyReplicas(ctx, fsys)
 }
 
-// verifyReplicas asks fsck about every chunk, and the chunkservers about each replica of the large
-// file.
+// verifyReplicas checks every chunk with fsck, and asks the chunkservers about each replica of the
+// large file.
 func (d *demo) verifyReplicas(ctx context.Context, fsys remote) error {
 	totals, err := fsys.Fsck(ctx, "/", func(f finding) error {
 		return fmt.Errorf("fsck: %s chunk %d is %s (%d of %d replicas)", f.Path, f.Index, f.Problem, f.Live, f.Want)
@@ -539,7 +538,7 @@ func (d *demo) restartKilled(ctx context.Context) error {
 	return nil
 }
 
-// print is the table.
+// print prints the tables of results.
 func (d *demo) print() {
 	t := table{right: []bool{false, true, true, true, true, true}}
 	t.add("", "files", "bytes", "seconds", "MB/s", "files/s")

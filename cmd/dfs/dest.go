@@ -17,9 +17,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// destination resolves the last argument of mv, cp, put and ln, with the rules of HDFS: several
-// sources need an existing directory; one source needs a free name in an existing directory, or a
-// directory to go into, or overwrite.
+// destination resolves the last argument of mv, cp, put and ln by the rules of HDFS. Several
+// sources need an existing directory. A single source needs an existing directory, an unused name
+// in one, or overwrite.
 func (sh *shell) destination(ctx context.Context, arg string, sources int, overwrite bool) (operand, error) {
 	items, err := sh.expand(ctx, arg, true)
 	if err != nil {
@@ -52,7 +52,8 @@ func (sh *shell) destination(ctx context.Context, arg string, sources int, overw
 	return dst, nil
 }
 
-// targetIn is where a source called base goes: into dst if that is a directory, else to dst itself.
+// targetIn returns the target for a source named base: an entry of dst if dst is a directory, and
+// otherwise dst itself.
 func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operand, error) {
 	if !dst.isDir() {
 		return dst, nil
@@ -64,16 +65,16 @@ func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operan
 	return target, sh.fill(ctx, &target, false)
 }
 
-// A directory must not be copied or moved into itself. Names do not tell, since links may lead
-// there, and mounts; inodes do.
+// A directory must not be copied or moved into itself. Symbolic links and mounts can lead into it
+// under another path, so the check compares inodes.
 
-// intoItselfError is the error of a source that holds its target.
+// intoItselfError returns the error for a source that contains its target.
 func intoItselfError(src, target string) error {
 	return &operandError{path: src, to: target, text: "is a subdirectory of itself", err: dfserr.ErrInvalid}
 }
 
-// ancestors returns the inodes of the directories in which something at p is or would be, and of itself
-// if it is a directory.
+// ancestors returns the inodes of the directories above p, which need not exist, and p's own inode
+// if p is a directory.
 func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, error) {
 	info, err := sh.fs.Stat(ctx, p)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode.IsDir() {
@@ -87,16 +88,16 @@ func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, erro
 		info, err = sh.fs.Stat(ctx, p)
 	}
 	if errors.Is(err, dfserr.ErrNameTooLong) {
-		err = nil // the tree is so deep that nothing more fits into it
+		err = nil // the tree is too deep for anything more to be created in it
 	}
 	return inodes, err
 }
 
-// isInside reports whether a target is, or will be, at or below the directory with this inode.
+// isInside reports whether target is, or will be, at or below the directory with this inode.
 func (c *copyJob) isInside(ctx context.Context, inode uint64, target operand) (bool, error) {
 	at := target.path
 	if !target.exists() {
-		at = parentOf(at) // that of many targets
+		at = parentOf(at) // many targets share a parent, so the cached result applies
 	}
 	if c.lastAncestors.path != at {
 		inodes, err := c.sh.ancestors(ctx, at)
@@ -108,8 +109,8 @@ func (c *copyJob) isInside(ctx context.Context, inode uint64, target operand) (b
 	return c.lastAncestors.inodes[inode], nil
 }
 
-// mounts knows which local files are the cluster's own, seen through a mount. Safe for concurrent
-// use.
+// mounts recognizes local files that belong to the cluster, because they are on a mount of it. It
+// is safe for concurrent use.
 type mounts struct {
 	master string // host:port
 
@@ -117,7 +118,8 @@ type mounts struct {
 	own map[uint64]bool // guarded by mu: by device
 }
 
-// inode returns the number in the cluster of a local file; 0: it is none of it.
+// inode returns a local file's inode number in the cluster, or 0 if the file is not on a mount of
+// the cluster.
 func (m *mounts) inode(info fs.FileInfo) uint64 {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -136,7 +138,7 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 	return st.Ino
 }
 
-// ancestors is shell.above for a local path.
+// ancestors is shell.ancestors for a local path.
 func (m *mounts) ancestors(path string) map[uint64]bool {
 	inodes := map[uint64]bool{}
 	real, err := filepath.EvalSymlinks(path)

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/wording"
 )
 
-// `dfs admin drain`, and what it shares with `dfs admin rebalance`.
+// This file implements `dfs admin drain` and the parts that `dfs admin rebalance` shares.
 
 func drainVerb() *verb {
 	return &verb{
@@ -24,7 +24,7 @@ Exit status 1: it is not done; the message says why.`,
 	}
 }
 
-// moveAction reads -plan and -cancel.
+// moveAction parses -plan and -cancel.
 func (sh *shell) moveAction() (client.MoveAction, error) {
 	switch plan, cancel := sh.opts.on("plan"), sh.opts.on("cancel"); {
 	case plan && cancel:
@@ -82,7 +82,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// planText says how much is to move.
+// planText describes the amount of data to move.
 func planText(p client.MovePlan) string {
 	return fmt.Sprintf("%s in %s", humanSize(p.Bytes), wording.Count(p.Replicas, "replica"))
 }
@@ -91,7 +91,7 @@ func planJSON(p client.MovePlan) map[string]any {
 	return map[string]any{"replicas": p.Replicas, "bytes": p.Bytes, "targets": p.Targets, "fullest_percent": p.Fullest, "emptiest_percent": p.Emptiest}
 }
 
-// drainState says how far the draining of a chunkserver is.
+// drainState describes the progress of a chunkserver's drain.
 func drainState(s client.ServerReport, scanned bool) string {
 	switch {
 	case s.ChunksLeft < 0:

@@ -230,7 +230,7 @@ func TestLocalCluster(t *testing.T) {
 		t.Errorf("ls from a chunkserver: exit %d %s", code, errOut)
 	}
 
-	// A killed chunkserver is missed by nobody.
+	// Clients do not notice a killed chunkserver.
 	w.ok("local", "kill", "chunkserver2", "--dir", dir)
 	if n := first["chunkserver2"]; n.alive() {
 		t.Error("chunkserver2 lives after kill")
@@ -272,7 +272,7 @@ func TestLocalCluster(t *testing.T) {
 	}
 }
 
-// localDirectories tries what is no cluster's directory, and one that another command works on.
+// localDirectories tries a directory without a cluster, and one that another command has locked.
 func (w *world) localDirectories(dir string) {
 	w.t.Helper()
 	own := filepath.Join(dir, "master1")
@@ -296,7 +296,7 @@ func (w *world) localDirectories(dir string) {
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		w.t.Fatal(err)
 	}
-	cmd.Wait() //nolint:errcheck // the status is looked at
+	cmd.Wait() // the test checks the status
 	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
 		w.t.Errorf("interrupted while waiting: exit %d", code)
 	}
@@ -327,7 +327,7 @@ func (w *world) startMini(args ...string) *runningMini {
 		}
 	})
 	if err := json.NewDecoder(out).Decode(&m.banner); err != nil {
-		m.cmd.Wait() //nolint:errcheck // what it said is shown
+		m.cmd.Wait() // the test prints its output
 		w.t.Fatalf("mini did not start: %v\n%s", err, m.errOut.String())
 	}
 	return m
@@ -412,7 +412,7 @@ func (w *world) interruptPut() {
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		w.t.Fatal(err)
 	}
-	cmd.Wait() //nolint:errcheck // the status is looked at
+	cmd.Wait() // the test checks the status
 	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
 		w.t.Errorf("interrupted put: exit %d", code)
 	}

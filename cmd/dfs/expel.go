@@ -16,7 +16,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
 		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
 	}
-	if role == "chunkserver" { // which is a member by its id
+	if role == "chunkserver" { // a chunkserver's member name is its id
 		r, err := sh.fs.ClusterReport(ctx)
 		if err != nil {
 			return err
@@ -25,7 +25,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 		case 0:
 		case 1:
 			name = found[0].Server.String()
-		default: // a dead one must not be expelled in place of its successor
+		default: // do not risk expelling a dead server in place of its successor
 			return severalServers(found)
 		}
 	}
@@ -39,7 +39,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	if err := sh.fs.Expel(ctx, role, name); err != nil {
 		return err
 	}
-	if members, err = sh.fs.Members(ctx); err != nil { // again: nobody joins by its tokens any more
+	if members, err = sh.fs.Members(ctx); err != nil { // list again, now that its tokens admit no more members
 		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)
@@ -68,8 +68,8 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// admittedBy returns who is a member by a token of another's, administrators first, and of how many
-// that is not known.
+// admittedBy returns the members that joined with one of maker's tokens, administrators first. It
+// also counts the members for which the token's maker is unknown.
 func admittedBy(maker string, members []client.Member) (admitted []client.Member, unknown int) {
 	for _, m := range members {
 		switch {
@@ -80,5 +80,5 @@ func admittedBy(maker string, members []client.Member) (admitted []client.Member
 			unknown++
 		}
 	}
-	return admitted, unknown // by role, and "admin" is the first
+	return admitted, unknown // members are sorted by role, and "admin" sorts first
 }

@@ -24,7 +24,7 @@ type fakeFS struct {
 	keyring // nil: keys are tested with real clusters
 
 	masters  []client.MasterInfo
-	noRoot   bool // root counts as nobody
+	noRoot   bool // root is squashed to the user nobody
 	member   string
 	mu       sync.Mutex
 	root     *fakeNode
@@ -35,7 +35,7 @@ type fakeFS struct {
 	gid      uint32
 	hook     func(op, path string) error
 	report   client.ClusterReport
-	noReport error // the answer in its place
+	noReport error // returned in place of the report
 	fsck     client.FsckTotals
 	found    []finding
 	totals   client.FSStats
@@ -133,7 +133,7 @@ func (f *fakeFS) walk(path string, follow bool, depth int) (*fakeNode, error) {
 	return stack[len(stack)-1], nil
 }
 
-// fakeDir is under which a context has the node that a path stands for.
+// fakeDir is the context key under which Below stores the node of a path.
 type fakeDir string
 
 func (f *fakeFS) Below(ctx context.Context, path string, dir *fileInfo) context.Context {
@@ -142,7 +142,7 @@ func (f *fakeFS) Below(ctx context.Context, path string, dir *fileInfo) context.
 	return context.WithValue(ctx, fakeDir(strings.TrimRight(path, "/")), f.nodes[uint64(dir.Inode)])
 }
 
-// find is walk that goes by what Below has put into ctx.
+// find is like walk, but honors the directories that Below has pinned in ctx.
 func (f *fakeFS) find(ctx context.Context, path string, follow bool) (*fakeNode, error) {
 	path = strings.TrimRight(path, "/")
 	if n, ok := ctx.Value(fakeDir(path)).(*fakeNode); ok {
@@ -235,7 +235,7 @@ func (f *fakeFS) ReadDir(ctx context.Context, path string, each func(fileInfo) e
 	return nil
 }
 
-// add makes a name.
+// add creates a directory entry.
 func (f *fakeFS) add(ctx context.Context, op, path string, n func() *fakeNode) error {
 	end, err := f.begin(ctx, op, path)
 	if err != nil {
@@ -380,7 +380,7 @@ func (f *fakeFS) Chmod(ctx context.Context, path string, mode fs.FileMode) error
 	})
 }
 
-// ACLs are tried on a cluster.
+// The tests of ACLs use a real cluster.
 func (f *fakeFS) SetACL(context.Context, string, []client.ACLEntry) error {
 	return dfserr.ErrUnsupported
 }
@@ -612,7 +612,7 @@ func (f *fakeFS) Settings(context.Context) ([]client.Setting, error) {
 
 func (f *fakeFS) ListMasters(context.Context) ([]client.MasterInfo, error) { return f.masters, nil }
 
-// HandOver gives the lead to the last one.
+// HandOver makes the last master the leader.
 func (f *fakeFS) HandOver(_ context.Context, name string) (string, error) {
 	for i, m := range f.masters {
 		f.masters[i].Leads = name == m.Name || name == "" && i == len(f.masters)-1
@@ -754,7 +754,7 @@ var (
 	_ io.ReaderAt = fakeReader{}
 )
 
-// maskedFS is a fakeFS as a client with a umask has it.
+// maskedFS is a fakeFS that applies a client's umask.
 type maskedFS struct {
 	*fakeFS
 	umask fs.FileMode

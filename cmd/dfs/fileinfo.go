@@ -48,7 +48,7 @@ func runFileinfo(ctx context.Context, sh *shell, args []string) error {
 	})
 }
 
-// fileinfoJSON is the documented form of `dfs fileinfo --json`.
+// fileinfoJSON returns the documented output of `dfs fileinfo --json`.
 func (sh *shell) fileinfoJSON(o operand, chunks []client.ChunkInfo) any {
 	type replicaRow struct {
 		Server  string         `json:"server"`

@@ -4,7 +4,7 @@ import (
 	"context"
 )
 
-// The commands that work on files, with their options. What each does is in a file of its name.
+// This file declares the file commands. Each is implemented in the file of its name.
 
 func treeVerbs() []*verb {
 	rmFlags := []flagDef{

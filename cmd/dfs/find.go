@@ -20,16 +20,19 @@ func findVerbs() []*verb {
 	}}
 }
 
-// findTest is one condition, or several joined.
+// findTest is one condition or a combination of conditions.
 type findTest func(ctx context.Context, o operand) bool
 
-// findParser reads an expression: or := and {-o and}; and := not {[-a] not}; not := ! not | ( or ) |
-// test.
+// findParser parses an expression with this grammar:
+//
+//	or  := and {-o and}
+//	and := not {[-a] not}
+//	not := ! not | ( or ) | test
 type findParser struct {
 	sh       *shell
 	ctx      context.Context
 	words    []string
-	acts     bool // -print or -print0 was among the words
+	acts     bool // the expression contains -print or -print0
 	maxDepth int
 }
 
@@ -73,7 +76,7 @@ func runFind(ctx context.Context, sh *shell, args []string) error {
 	})
 }
 
-// walkDepth is walk, not deeper than limit levels below o; a negative limit is none.
+// walkDepth is like walk, but descends at most limit levels. A negative limit means no limit.
 func (sh *shell) walkDepth(ctx context.Context, o operand, limit int, do func(context.Context, operand) error) error {
 	if limit < 0 {
 		return sh.walk(ctx, o, do)
@@ -258,7 +261,7 @@ func typeTest(letter string) (findTest, error) {
 	return func(_ context.Context, o operand) bool { return is(o.info.Mode) }, nil
 }
 
-// compareTo reads +N, -N or N.
+// compareTo splits +N, -N or N into a comparison sign and the number.
 func compareTo(text string) (sign byte, rest string) {
 	if text != "" && (text[0] == '+' || text[0] == '-') {
 		return text[0], text[1:]

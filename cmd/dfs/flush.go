@@ -40,10 +40,10 @@ It does for dfs what sync(1) does for local disks: the kernel does not pass sync
 	}
 }
 
-// flushMount flushes the mount that holds a path, and says so while that takes long.
+// flushMount flushes the mount that contains path, and prints a notice periodically while it waits.
 func flushMount(ctx context.Context, env *environ, path string) error {
 	done := make(chan error, 1)
-	go func() { done <- fusefs.Flush(path) }() // only the end of the process interrupts it
+	go func() { done <- fusefs.Flush(path) }() // only the process's exit interrupts this call
 	for {
 		select {
 		case err := <-done:

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helpWidth is how many columns help takes: a terminal has as many.
+// helpWidth is the width of help text, that of a standard terminal.
 const helpWidth = 80
 
-// printHelp prints a help text. Lines that are longer than env.columns are broken between words.
-// What an option means goes on below where it begins, unless that is far to the right.
+// printHelp prints help text, and wraps lines that are longer than env.columns. An option's
+// description keeps its indentation, unless it starts far to the right.
 func (env *environ) printHelp(text string) {
 	if env.columns == 0 {
 		fmt.Fprint(env.out, text)
@@ -29,7 +29,7 @@ func (env *environ) printHelp(text string) {
 			} else {
 				indent += 4
 			}
-			// The value that counts without the option stays in the option's own line.
+			// Move the default value forward, so that it stays on the option's first line.
 			if rest, standard, ok := strings.Cut(line, " (default "); ok && len(line) > env.columns {
 				line = rest[:m[4]] + "(default " + standard + " " + rest[m[4]:]
 			}
@@ -38,13 +38,13 @@ func (env *environ) printHelp(text string) {
 	}
 }
 
-// printWrapped prints text for people. On a terminal lines that are too long for it are broken between
-// words. Those that begin with a blank are commands: they are copied, and stay whole.
+// printWrapped prints a message, and wraps long lines if w is a terminal. A line that begins with a
+// space is a command for the user to copy, so it is never wrapped.
 func printWrapped(w io.Writer, format string, args ...any) {
 	fmt.Fprint(w, wrapped(w, fmt.Sprintf(format, args...)))
 }
 
-// wrapped returns text as prose prints it on w.
+// wrapped returns text as printWrapped would print it on w.
 func wrapped(w io.Writer, text string) string {
 	columns := columnsOf(w)
 	if columns == 0 {
@@ -62,7 +62,7 @@ func wrapped(w io.Writer, text string) string {
 	return b.String()
 }
 
-// columnsOf returns how wide a terminal is; 0: w is none, or does not say.
+// columnsOf returns the width of a terminal, or 0 if w is not a terminal or reports no width.
 func columnsOf(w io.Writer) int {
 	f, ok := w.(interface{ Fd() uintptr })
 	if !ok {
@@ -78,7 +78,7 @@ func columnsOf(w io.Writer) int {
 // A command in quotation marks counts as one word.
 var wordOrBlanks = regexp.MustCompile(`\S*'dfs [^']*'\S*|\S+| +`)
 
-// fold breaks one line. What follows the first break is indented.
+// fold wraps one line and indents the continuation lines.
 func fold(line string, indent, columns int) string {
 	var b strings.Builder
 	column, blanks := 0, ""

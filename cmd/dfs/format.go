@@ -52,7 +52,7 @@ func binarySize(n int64, decimals int, unit string) string {
 	return fmt.Sprintf("%s%d.%0*d %c%s", sign, scaled/pow, decimals, scaled%pow, letters[i-1], unit)
 }
 
-// sizeText prints n as a plain number or for people.
+// sizeText formats n as a plain number, or with a unit if human is set.
 func sizeText(n int64, human bool) string {
 	if human {
 		return humanSize(n)
@@ -187,7 +187,7 @@ func pad(s string, width int, right bool) string {
 	return s + fill
 }
 
-// percent prints part of whole with the given decimals; of nothing it is 0.
+// percent formats part/whole as a percentage with the given decimals. It is 0 if whole is 0.
 func percent(part, whole int64, decimals int) string {
 	v := 0.0
 	if whole > 0 {

@@ -23,7 +23,7 @@ func javaFloat(v float32) string {
 	return s
 }
 
-// share prints n of all as HDFS's fsck does.
+// share formats n and its percentage of all, as HDFS's fsck does.
 func share(n, all int64) string {
 	if all == 0 {
 		return strconv.FormatInt(n, 10)
@@ -31,7 +31,7 @@ func share(n, all int64) string {
 	return fmt.Sprintf("%d (%s %%)", n, javaFloat(float32(n*100)/float32(all)))
 }
 
-// fsckOptions are read by hand: HDFS lets them stand before and after the path.
+// fsckOptions have their own parser, because HDFS accepts them before and after the path.
 type fsckOptions struct{ files, blocks, locations, listCorrupt bool }
 
 func parseFsck(args []string) (fsckOptions, string, error) {
@@ -111,7 +111,7 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	case opts.listCorrupt:
 		sh.listCorrupt(o, found)
 	default:
-		from := "(auth:SIMPLE) from /127.0.0.1" // as HDFS has it
+		from := "(auth:SIMPLE) from /127.0.0.1" // the text that HDFS prints
 		if member := sh.fs.Member(); member != "" {
 			from = "(auth:CERTIFICATE) from " + member
 		}
@@ -139,8 +139,9 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// lostAndFound returns the directories below the root in which a restored master has put data that had
-// no name in its backup, and the number of files in each.
+// lostAndFound returns the lost+found directories, with the number of files in each. A restored
+// master creates them for data that had no name in its backup. The result is empty unless o is the
+// root.
 func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, error) {
 	found := map[string]int{}
 	if o.path != "/" {
@@ -158,7 +159,7 @@ func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, e
 		}
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		err = nil // they are root's
+		err = nil // the directories belong to root
 	}
 	return found, err
 }

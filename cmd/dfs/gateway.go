@@ -17,7 +17,7 @@ import (
 	"dfs/internal/join"
 )
 
-// Where gateways listen unless they are told: for a cluster without certificates, and with.
+// These are the gateway's default ports, for a cluster without and with certificates.
 const (
 	gatewayPort      = "7440"
 	gatewayHTTPSPort = "7443"
@@ -124,7 +124,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	return &gatewayServer{g, cluster, s.UserMetrics == "on"}, nil
 }
 
-// Addr is what the log says that it serves.
+// Addr returns the gateway's URL, for the log.
 func (g *gatewayServer) Addr() string { return g.URL() }
 
 func (g *gatewayServer) wait(ctx context.Context) error {

@@ -35,7 +35,7 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 		if inside, err = entryForPath(dst).openDir(); err != nil {
 			return withPath(dst, err)
 		}
-		defer inside.done() //nolint:errcheck // there is nothing to be done
+		defer inside.done() // without an end function, done cannot fail
 	}
 	keep := sh.opts.on("p")
 	c, work, err := sh.startCopying(ctx, preserved{times: keep, owner: keep, mode: keep}, false)
@@ -46,7 +46,7 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 	err = sh.eachItem(work, sources, nil, func(src operand) error {
 		to, base := entryForPath(dst), src.base()
 		switch {
-		case !into || base == "" && src.isDir(): // what is in the root goes into dst itself
+		case !into || base == "" && src.isDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
 			return failuref(src.shown, "has no name of its own; give the full destination")
 		default:
@@ -64,8 +64,8 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// localDestination applies the rules of destination to a local path; into says that it is a
-// directory.
+// localDestination applies the rules of shell.destination to a local path. into reports that the
+// path is a directory.
 func localDestination(dst string, sources int, overwrite, asDir bool) (into bool, err error) {
 	info, err := os.Stat(dst)
 	switch {
@@ -91,7 +91,7 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 	return false, nil
 }
 
-// download copies src to a place of this machine with everything below it.
+// download copies src recursively to a local entry.
 func (c *copyJob) download(ctx context.Context, src source, to localEntry) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -111,7 +111,7 @@ func (c *copyJob) download(ctx context.Context, src source, to localEntry) error
 	return nil
 }
 
-// spawnInto is spawn for what goes into a local directory.
+// spawnInto is like spawn, and keeps dir open until the copy into it has finished.
 func (c *copyJob) spawnInto(dir *localDir, one func() error) {
 	dir.use()
 	c.spawn(func() error {
@@ -147,7 +147,7 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 	}
 	dir.end = func() error {
 		if ctx.Err() != nil {
-			return nil // it is not complete
+			return nil // the directory is incomplete
 		}
 		return withPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
 	}
@@ -169,7 +169,7 @@ func (c *copyJob) downloadLink(src source, to localEntry) error {
 	return withPath(to.shown, c.preserveLocal(src, to, nil))
 }
 
-// replaceByLink makes a link beside what has its name, and moves it over that.
+// replaceByLink creates a symbolic link under a temporary name and renames it over to.
 func (c *copyJob) replaceByLink(target string, to localEntry) error {
 	info, err := to.lstat()
 	if err == nil {
@@ -207,11 +207,11 @@ func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t
 	return withPath(to.shown, err)
 }
 
-// namedReader is a reader whose failures name what was read.
+// namedReader adds the file's name to read errors.
 type namedReader struct {
 	r     io.Reader
 	shown string
-	at    int64 // of the next byte in the file
+	at    int64 // file offset of the next byte
 }
 
 func (n *namedReader) Read(p []byte) (int, error) {
@@ -220,8 +220,8 @@ func (n *namedReader) Read(p []byte) (int, error) {
 	return m, unreadable(n.shown, n.at, err)
 }
 
-// preserveLocal gives a place the attributes of src that the options ask for. chmod changes the mode
-// there; nil: a link has none.
+// preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
+// the entry's mode; it is nil for a symbolic link, which has none.
 func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMode) error) error {
 	info := src.Info()
 	if c.keep.owner {
@@ -240,16 +240,16 @@ func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMod
 			return err
 		}
 	}
-	if c.keep.mode && chmod != nil { // last: it may close a directory to this user
+	if c.keep.mode && chmod != nil { // last, because the mode may lock this user out of a directory
 		return chmod(bitsMode(modeBits(info.mode)))
 	}
 	return nil
 }
 
-// localWriter writes a new local file, and makes holes in it.
+// localWriter writes a new local file, which may be sparse.
 type localWriter struct {
 	*os.File
-	hole bool // it ends with one, which is not yet part of it
+	hole bool // the file ends in a hole that its length does not cover yet
 }
 
 func (w *localWriter) Write(p []byte) (int, error) {
@@ -263,7 +263,7 @@ func (w *localWriter) Skip(n int64) error {
 	return err
 }
 
-// end gives the file its length.
+// end extends the file over a trailing hole.
 func (w *localWriter) end() error {
 	if !w.hole {
 		return nil
@@ -275,19 +275,19 @@ func (w *localWriter) end() error {
 	return w.Truncate(length)
 }
 
-// localTarget says how storeLocal makes a file.
+// localTarget holds the options of storeLocal.
 type localTarget struct {
 	perm    fs.FileMode
 	replace bool
 	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
-	// syncsLater says that the caller makes it durable, with many others. What replaces a file is
-	// synced at once all the same.
+	// syncsLater means that the caller syncs many files at once afterwards. A file that replaces
+	// another is still synced immediately.
 	syncsLater bool
 }
 
-// storeLocal writes a local file so that its name appears when it is complete and on stable
-// storage, or not at all: fill writes to a temporary name in the same directory, which is synced
-// and renamed. A device or pipe that was named is written as it is.
+// storeLocal writes a local file atomically: fill writes to a temporary name in the same directory,
+// which storeLocal syncs (but see syncsLater) and renames. It writes directly to a device or pipe
+// that the command line names.
 func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
 	info, err := to.stat()
 	if err == nil {
@@ -353,8 +353,8 @@ func fillDevice(path string, fill func(io.Writer) error) error {
 	return withPath(path, err)
 }
 
-// syncFileSystem makes everything durable that was written to the file system of a local path: for
-// thousands of files that is much faster than one after the other.
+// syncFileSystem syncs the whole file system that contains path. For thousands of files this is
+// much faster than one fsync per file.
 func syncFileSystem(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -72,7 +72,8 @@ func (sh *shell) printACL(o operand) {
 	sh.printf("\n")
 }
 
-// aclLines returns entries as text; with effective also what is left of those that the mask limits.
+// aclLines formats ACL entries. With effective it adds the effective permissions of the entries
+// that the mask limits.
 func (sh *shell) aclLines(prefix string, entries []client.ACLEntry, effective bool) (lines []string) {
 	mask := slices.IndexFunc(entries, func(e client.ACLEntry) bool { return e.Tag == client.ACLMask })
 	for _, e := range entries {

@@ -36,7 +36,7 @@ func runGetmerge(ctx context.Context, sh *shell, args []string) error {
 			return nil
 		})
 		if err == nil && sh.failed {
-			return &exitError{exitFailed} // what is missing was said; the local file is not made
+			return &exitError{exitFailed} // the failures are already reported; do not create the local file
 		}
 		return err
 	}

@@ -23,7 +23,7 @@ func hasMeta(s string) bool {
 	return false
 }
 
-// unescape drops the backslashes that protect characters.
+// unescape removes the backslashes that escape characters.
 func unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
@@ -38,8 +38,8 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// expandBraces turns {a,b} into the patterns it stands for; braces nest, and may hold slashes. A
-// brace that is not closed, or more than maxPatterns patterns, is ErrInvalid.
+// expandBraces expands {a,b} into separate patterns. Braces may nest and may contain slashes. It
+// returns ErrInvalid for an unclosed brace or for more than maxPatterns patterns.
 func expandBraces(pattern string) ([]string, error) {
 	open := -1
 	depth := 0
@@ -88,9 +88,9 @@ func expandBraces(pattern string) ([]string, error) {
 	return []string{pattern}, nil
 }
 
-// matchName reports whether one name matches one component of a pattern: * ? [abc] [a-z] [^a] [!a]
-// and \ as HDFS has them; unlike in a shell, * also matches a leading dot. Names are bytes: ?
-// matches one character, or one byte that is none.
+// matchName reports whether a name matches one component of a pattern. It supports * ? [abc] [a-z]
+// [^a] [!a] and \ as HDFS does; unlike in a shell, * also matches a leading dot. Names are bytes: ?
+// matches one character, or one byte of invalid UTF-8.
 func matchName(pattern, name string) (bool, error) {
 	ok, err := path.Match(shellClass(pattern), name)
 	if err != nil {

@@ -40,7 +40,7 @@ func runHead(ctx context.Context, sh *shell, args []string) error {
 	})
 }
 
-// endBytes is what head and tail print unless told otherwise.
+// endBytes is the number of bytes that head and tail print by default.
 const endBytes = 1024
 
 // endOptions reads -c and -n; lines is -1 unless -n was given.

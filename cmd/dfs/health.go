@@ -10,9 +10,10 @@ import (
 	"dfs/internal/health"
 )
 
-// `dfs admin health`: one line for a monitoring system, judged by what `dfs admin report` prints.
+// `dfs admin health` prints one line for a monitoring system, derived from the cluster report.
 
-// healthTimeout is for how long a master is asked: less than monitoring systems wait for a plugin.
+// healthTimeout bounds the whole check. It is shorter than the time that monitoring systems allow a
+// plugin.
 const healthTimeout = 8 * time.Second
 
 func runHealth(ctx context.Context, sh *shell, args []string) error {
@@ -24,7 +25,7 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 		return sh.healthUnknown(err)
 	}
 	masters, err := sh.fs.ListMasters(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // one of an earlier release is alone
+	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
 		return sh.healthUnknown(err)
 	}
 	v := health.Judge(r, masters, sh.env.now())
@@ -49,7 +50,7 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 	return &exitError{int(v.Status)}
 }
 
-// healthUnknown says that no master answers.
+// healthUnknown reports that no master answers.
 func (sh *shell) healthUnknown(err error) error {
 	text := firstLine(describe(err))
 	if sh.json {

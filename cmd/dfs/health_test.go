@@ -24,7 +24,7 @@ func healthy(now time.Time, servers int) client.ClusterReport {
 	return r
 }
 
-// checkAdvice wants advice for each problem, whose commands the shell has, with those options.
+// checkAdvice checks that each problem has advice, and that the advised commands and options exist.
 func checkAdvice(t *testing.T, r *rig) {
 	t.Helper()
 	for _, p := range health.Judge(&r.fs.report, nil, r.now).Problems {
@@ -115,8 +115,8 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestHealthUnknown: whatever keeps the question from a master, the answer is a line on standard
-// output and status 3.
+// TestHealthUnknown: whenever no master can be asked, the command prints one line on standard
+// output and exits with status 3.
 func TestHealthUnknown(t *testing.T) {
 	r := newRig(t)
 	r.env.dial = func(ctx context.Context, _ target) (remote, error) {

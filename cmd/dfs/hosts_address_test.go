@@ -42,7 +42,7 @@ func (h *host) replicasOf(file string) ([]string, error) {
 	return servers, nil
 }
 
-// sameReplicas waits until a host sees good replicas of /f where they have always been.
+// sameReplicas waits until the host sees good replicas of /f on the same chunkservers as before.
 func (h *host) sameReplicas(want []string) {
 	h.t.Helper()
 	eventually(h.t, func() error {
@@ -54,11 +54,11 @@ func (h *host) sameReplicas(want []string) {
 	})
 }
 
-// inNet returns an address with the size of the hosts' networks.
+// inNet returns an address with the prefix length of the hosts' networks.
 func inNet(address string) netip.Prefix { return netip.MustParsePrefix(address + "/24") }
 
-// TestNewAddresses: a chunkserver that comes back with another address has its replicas, and nobody
-// else is restarted.
+// TestNewAddresses: a chunkserver that returns with another address keeps its replicas, and no
+// other process needs a restart.
 func TestNewAddresses(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, specified, silent, user := hosts[0], hosts[1], hosts[2], hosts[3]
@@ -99,8 +99,8 @@ func TestNewAddresses(t *testing.T) {
 	}
 }
 
-// TestNames: machines that are known by names, which lead the servers to one address and users to
-// another. When they move, nobody is restarted.
+// TestNames uses host names that resolve to one address for servers and to another for clients.
+// When the machines change addresses, no process needs a restart.
 func TestNames(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 4, ipv4)

@@ -23,12 +23,12 @@ var (
 	freezes   = flag.Int("freezes", 0, "how often TestLeaderFrozen freezes the leader")
 )
 
-// holdFault keeps a fault in place. It waits for no event: its length is the fault's size.
+// holdFault keeps a fault in place. It waits for no event: the duration is part of the fault.
 func holdFault(d time.Duration) { <-time.After(d) }
 
-// TestChaos freezes, kills and cuts off one machine after the other, while two mounts share an
-// SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or
-// doubled.
+// TestChaos freezes, kills and partitions one machine after another, while two mounts share an
+// SQLite database, a log and a locked counter. No call may fail, and no write may be lost or
+// duplicated.
 func TestChaos(t *testing.T) {
 	if *chaosFor == 0 {
 		t.Skip("make hosts runs it")
@@ -96,7 +96,7 @@ func TestChaos(t *testing.T) {
 	c.sameState()
 }
 
-// inject does one random thing to a machine, undoes it, and says what it was.
+// inject applies a random fault to a machine, undoes it, and returns its description.
 func (c *trio) inject(h *host, rng *rand.Rand) string {
 	d := time.Duration(300+rng.IntN(5000)) * time.Millisecond
 	switch rng.IntN(6) {
@@ -126,14 +126,14 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 		return fmt.Sprint("given the lead: ", err)
 	}
 	server := h.servers[rng.IntN(len(h.servers))]
-	_ = server.end(syscall.SIGKILL) // that is what it ends of
+	_ = server.end(syscall.SIGKILL) // the error only reports the kill
 	holdFault(d)
 	server.start()
 	return fmt.Sprintf("%s killed for %v", strings.Fields(server.line)[1], d)
 }
 
-// TestLeaderFrozen freezes the leader for longer than an election takes, while commands wait in it.
-// A resumed leader used to store them under its successor's term.
+// TestLeaderFrozen freezes the leader for longer than an election takes, while it has commands
+// queued. A resumed leader used to store them under its successor's term.
 func TestLeaderFrozen(t *testing.T) {
 	if *freezes == 0 {
 		t.Skip("make hosts runs it")

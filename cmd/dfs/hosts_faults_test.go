@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// archives makes a directory with four archives for tar(1), which have n small files together, of
-// which some do not fit into their inodes, and one of 32 MiB each.
+// archives creates a directory with four tar archives. They hold n small files in total, some too
+// large to be inline, and one 32 MiB file each.
 func archives(t *testing.T, n int) string {
 	t.Helper()
 	random := rand.NewChaCha8([32]byte{1})
@@ -42,8 +42,8 @@ func archives(t *testing.T, n int) string {
 	return dir
 }
 
-// TestCablePulled: with one machine's cable pulled everything that was stored is there, and the
-// cluster mends itself when it is back.
+// TestCablePulled: with one machine unplugged, all stored data stays readable, and the cluster
+// repairs itself when the machine returns.
 func TestCablePulled(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 5, ipv4)
@@ -71,13 +71,13 @@ func TestCablePulled(t *testing.T) {
 	hosts[2].plug()
 	first.healthy()
 	t.Logf("healthy after %v", time.Since(begin))
-	hosts[1].unplug() // now what was written meanwhile has to be where it was missing
+	hosts[1].unplug() // the data written meanwhile must have been repaired by now
 	m.remount()
 	runs(t, m.dir, "tail -c +$((32*1024*1024+1)) large1 | cmp - "+files+"/1.tar; cmp "+files+"/2.tar new; [ ! -e large3 ]")
 }
 
-// TestHalfSwitchedOff: half of the machines lose their power at once, the master's among them, and
-// later the other half. Programs wait, and nothing that they were told is done is lost.
+// TestHalfSwitchedOff: half of the machines, including the master's, lose power at once, and later
+// the other half. Programs wait, and no acknowledged write is lost.
 func TestHalfSwitchedOff(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 5, ipv4)
@@ -89,7 +89,7 @@ func TestHalfSwitchedOff(t *testing.T) {
 	for range *hostsRounds {
 		for _, half := range [][]*host{hosts[:2], hosts[2:4]} {
 			powerOff(half...)
-			time.Sleep(3 * time.Second) // long enough for the others to give them up
+			time.Sleep(3 * time.Second) // long enough for the others to declare them failed
 			powerOn(half...)
 			l.awaitProgress()
 		}

@@ -21,11 +21,11 @@ const actAsLockHolder = "TEST_ACT_AS_LOCK_HOLDER"
 
 // lockHolder is a program that locks a file, and adds numbered records to it until its input ends.
 type lockHolder struct {
-	name     string // also of its file
+	name     string // also the name of its file
 	flags    int
 	fcntl    bool // else flock
 	fsync    bool
-	truncate bool // it writes too much each time, and cuts that off
+	truncate bool // each write is too long, and the program truncates the excess
 }
 
 var lockHolders = []lockHolder{
@@ -65,7 +65,7 @@ func (p lockHolder) write(f *os.File, n int) (err error) {
 	return err
 }
 
-// runLockHolder is the program of a name, in a directory. It prints the number of each record.
+// runLockHolder runs the named program in a directory. It prints the number of each record.
 func runLockHolder(name, dir string) error {
 	p := lockHolders[slices.IndexFunc(lockHolders, func(p lockHolder) bool { return p.name == name })]
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|p.flags, 0o644)
@@ -100,7 +100,7 @@ func (p lockHolder) start(l *workload) (input io.Closer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer out.Close() //nolint:errcheck // the program has it
+	defer out.Close() // the program has its own descriptor
 	w.cmd.Env, w.cmd.Stdout, w.cmd.Stderr = []string{actAsLockHolder + "=" + p.name}, out, out
 	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if input, err = w.cmd.StdinPipe(); err == nil {
@@ -128,7 +128,7 @@ func TestLocksInAnOutage(t *testing.T) {
 		inputs = append(inputs, p.start(loads[i/3]))
 	}
 	goOn := func() {
-		for range 5 { // until the files have left their inodes
+		for range 5 { // until the files are no longer inline
 			for _, l := range loads {
 				l.awaitProgress()
 			}
@@ -138,7 +138,7 @@ func TestLocksInAnOutage(t *testing.T) {
 
 	down := []*daemon{c.h2.server("master"), c.h3.server("master")}
 	for _, d := range down {
-		_ = d.end(syscall.SIGKILL) // that is what it ends of
+		_ = d.end(syscall.SIGKILL) // the error only reports the kill
 	}
 	holdFault(time.Minute)
 	for _, d := range down {

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lossyLink is a long and bad one in the place of a host's cable: frames come late, and some never.
+// lossyLink replaces a host's cable with a link that delays frames and drops some.
 type lossyLink struct {
-	delay time.Duration // on the way to the host, and on the way back
-	loss  float64       // the share of frames that are lost, of either way
-	lost  atomic.Int64  // how many were
+	delay time.Duration // in each direction
+	loss  float64       // the fraction of frames dropped, in each direction
+	lost  atomic.Int64  // the number of dropped frames
 }
 
-// replaceCable puts a line between the host and the bridge, until the test ends.
+// replaceCable puts a lossyLink between the host and the bridge, until the test ends.
 func (h *host) replaceCable(l *lossyLink) {
 	h.t.Helper()
 	own, far, near := "own"+h.port, "far"+h.port, "near"+h.port
@@ -96,12 +96,12 @@ func (l *lossyLink) carry(from, to *os.File) {
 	}()
 	for f := range under {
 		time.Sleep(time.Until(f.at))
-		_, _ = to.Write(f.bytes) // what is not taken is lost
+		_, _ = to.Write(f.bytes) // a failed write counts as packet loss
 	}
 }
 
-// TestBadLine: with 20 ms between any two machines, and one packet in a hundred lost, files are
-// written and read, nobody is taken for dead, and no replica is given up.
+// TestBadLine: with 20 ms of latency between machines and 1% packet loss, reads and writes work, no
+// server is declared dead, and no replica is dropped.
 func TestBadLine(t *testing.T) {
 	takesMinutes(t)
 	if _, err := os.Stat("/dev/net/tun"); err != nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestThreeMachines: three machines become a cluster of three masters by what 'dfs init' prints.
-// The first one is switched off, and a mount goes on.
+// TestThreeMachines builds a three-master cluster with the commands that 'dfs init' prints. A mount
+// keeps working when the first machine is switched off.
 func TestThreeMachines(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, user := hosts[0], hosts[3]

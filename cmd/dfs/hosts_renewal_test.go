@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-// shortCertLife is for how long certificates of the dfs count that buildHasty makes.
+// shortCertLife is the certificate lifetime in the binary from buildWithShortCerts.
 const shortCertLife = 24 * time.Second
 
-// buildWithShortCerts builds a dfs whose certificates last for seconds: their life is no setting, so the
-// constants are replaced in what the compiler reads.
+// buildWithShortCerts builds a dfs whose certificates last for seconds. The lifetime is not a
+// setting, so a build overlay replaces the constants.
 func buildWithShortCerts(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil {
@@ -64,8 +64,8 @@ func buildWithShortCerts(t *testing.T) string {
 	return program
 }
 
-// TestRenewal: every certificate is renewed, and the one before ends, while files are written and
-// read. Nobody notices.
+// TestRenewal: every certificate is renewed and its predecessor expires while programs write and
+// read files. The programs see no error.
 func TestRenewal(t *testing.T) {
 	takesMinutes(t)
 	program := buildWithShortCerts(t)
@@ -82,7 +82,7 @@ func TestRenewal(t *testing.T) {
 	l.end()
 	for _, h := range hosts[:3] {
 		inside(t, h.ns, func() error {
-			conn, err := tls.Dial("tcp", net.JoinHostPort(h.addr, chunkserverPort), &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is looked at only
+			conn, err := tls.Dial("tcp", net.JoinHostPort(h.addr, chunkserverPort), &tls.Config{InsecureSkipVerify: true}) // the test only inspects the certificate
 			if err != nil {
 				return err
 			}

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestMachineReplaced has a new machine take the place of one of three, with a token that is good
-// for one. The command fails half-way the first time, and is typed again.
+// TestMachineReplaced replaces one of three machines, with a single-use token. The command fails
+// halfway the first time, and the test repeats it.
 func TestMachineReplaced(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, old, next := hosts[0], hosts[2], hosts[3]
@@ -57,7 +57,7 @@ func TestMachineReplaced(t *testing.T) {
 		t.Errorf("the new machine has no copy:\n%s", out)
 	}
 
-	// The old machine is found in a cupboard, switched on, and only then plugged in.
+	// The old machine returns: it is switched on first, and connected afterwards.
 	says := func(what string) {
 		t.Helper()
 		eventually(t, func() error {
@@ -71,8 +71,8 @@ func TestMachineReplaced(t *testing.T) {
 	says("cannot reach any master")
 	old.plug()
 	says("has joined anew with another certificate")
-	// It is told to join anew. With its data it would put the new machine out, and what only that
-	// one has.
+	// The old machine tries to rejoin. With its data it would displace the new machine, and with it
+	// the replicas that only the new one has.
 	if err := os.Remove(filepath.Join(old.dir, "etc", "chunkserver.toml")); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Hosts for tests of what crosses a network, and clusters on them as people make them.
+// This file provides simulated hosts for network tests, and builds clusters on them with the
+// commands that an operator types.
 
 var hostsRounds = flag.Int("hosts-rounds", 0, "run also the tests with several machines that take minutes; more than 1: repeat in them what may fail seldom")
 
@@ -34,15 +35,15 @@ func takesMinutes(t *testing.T) {
 	}
 }
 
-// host is a network namespace with an address of its own, and a directory in the place of its disk.
-// All hosts are on one bridge.
+// host is a network namespace with its own address, and a directory that stands for its disk. All
+// hosts are on one bridge.
 type host struct {
 	*world
 	ns, addr string
 	bridge   string // the bridge's namespace
 	port     string // of the bridge, where this host's cable is plugged in
-	names    string // the file that it has as /etc/hosts; "": the machine's
-	program  string // dfs; "": that of this source, which is in the test's own binary
+	names    string // the file that serves as its /etc/hosts; "" for the machine's
+	program  string // the dfs binary; "" for the test binary itself
 	servers  []*daemon
 }
 
@@ -59,11 +60,10 @@ func ip(t *testing.T, args ...string) {
 	}
 }
 
-// networks counts those that newHosts has made, so that tests can run side by side.
+// networks counts the networks that newHosts has created, so that tests can run in parallel.
 var networks atomic.Int32
 
-// newHosts makes n hosts on a bridge that leads nowhere else, with the first addresses of a
-// network.
+// newHosts creates n hosts on an isolated bridge, with the first addresses of a network.
 func newHosts(t *testing.T, n int, network string) []*host {
 	suite.Long(t)
 	if os.Geteuid() != 0 {
@@ -103,12 +103,12 @@ func newHosts(t *testing.T, n int, network string) []*host {
 	return hosts
 }
 
-// addAddress gives the host one address more.
+// addAddress adds an address to the host.
 func (h *host) addAddress(a netip.Prefix) {
 	h.t.Helper()
 	args := []string{"-n", h.ns, "addr", "add", a.String(), "dev", "eth0"}
 	if a.Addr().Is6() {
-		args = append(args, "nodad") // nobody else has it, and looking takes a second
+		args = append(args, "nodad") // the address is unique, and duplicate detection takes a second
 	}
 	ip(h.t, args...)
 }
@@ -117,8 +117,8 @@ func (h *host) addAddress(a netip.Prefix) {
 func (h *host) unplug() { ip(h.t, "-n", h.bridge, "link", "set", h.port, "down") }
 func (h *host) plug()   { ip(h.t, "-n", h.bridge, "link", "set", h.port, "up") }
 
-// typed runs a command line as a person types it on this host, with more options for where its
-// files go.
+// typed runs a command line on this host as an operator would type it, with the extra options in
+// more.
 func (h *host) typed(line string, more ...string) (string, error) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -126,7 +126,7 @@ func (h *host) typed(line string, more ...string) (string, error) {
 	return output(line, h.on(ctx, append(strings.Fields(line)[1:], more...)...))
 }
 
-// output runs a command to its end. Its error has what the command says.
+// output runs a command to completion. Its error includes the command's messages.
 func output(line string, cmd *exec.Cmd) (string, error) {
 	out, err := cmd.Output()
 	var exit *exec.ExitError
@@ -136,7 +136,7 @@ func output(line string, cmd *exec.Cmd) (string, error) {
 	return string(out), err
 }
 
-// must is typed for what has to succeed.
+// must is like typed, but fails the test on an error.
 func (h *host) must(line string, more ...string) string {
 	h.t.Helper()
 	out, err := h.typed(line, more...)
@@ -146,8 +146,8 @@ func (h *host) must(line string, more ...string) string {
 	return out
 }
 
-// on returns dfs with arguments, to be run on this host. It has the machine's mounts: ip(8) would
-// give it copies of its own, which outlive umount.
+// on returns a dfs command that runs on this host. It shares the machine's mount namespace: ip(8)
+// would give it private copies of the mounts, which outlive umount.
 func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := h.command(ctx, args...)
 	enter := []string{"nsenter", "--net=/run/netns/" + h.ns}
@@ -159,14 +159,14 @@ func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// setHostsFile writes the host's own /etc/hosts: lines of an address and a name. A host that is to have
-// one gets it before anything runs there.
+// setHostsFile writes the host's own /etc/hosts, one address and name per line. A host that needs
+// one must get it before anything runs there.
 func (h *host) setHostsFile(lines ...string) {
 	h.t.Helper()
 	h.names = h.file("hosts", strings.Join(lines, "\n")+"\n")
 }
 
-// changeAddress gives the host another address in the place of one that it has.
+// changeAddress replaces one of the host's addresses.
 func (h *host) changeAddress(from, to netip.Prefix) {
 	h.t.Helper()
 	ip(h.t, "-n", h.ns, "addr", "del", from.String(), "dev", "eth0")
@@ -221,7 +221,7 @@ func (d *daemon) start() {
 	if err != nil {
 		d.host.t.Fatal(err)
 	}
-	defer log.Close() //nolint:errcheck // the process has it
+	defer log.Close() // the process has its own descriptor
 	cmd := d.make()
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
@@ -251,15 +251,14 @@ func (d *daemon) logText() string {
 	return string(text)
 }
 
-// powerOff ends all that runs on some hosts, at once and without a word, and powerOn starts them
-// again.
+// powerOff kills every process on the hosts without warning, and powerOn restarts them.
 func powerOff(hosts ...*host) {
 	for _, h := range hosts {
 		h.unplug()
 	}
 	for _, h := range hosts {
 		for _, d := range h.servers {
-			_ = d.end(syscall.SIGKILL) // that is what it ends of
+			_ = d.end(syscall.SIGKILL) // the error only reports the kill
 		}
 	}
 }
@@ -275,8 +274,8 @@ func powerOn(hosts ...*host) {
 	}
 }
 
-// lineOf returns the line of a command's output that begins with a word, as a person picks it out
-// to type it.
+// lineOf returns the line of a command's output that begins with prefix, as an operator would copy
+// it.
 func lineOf(t *testing.T, output, prefix string) (found string) {
 	t.Helper()
 	for l := range strings.Lines(output) {
@@ -290,7 +289,8 @@ func lineOf(t *testing.T, output, prefix string) (found string) {
 	return found
 }
 
-// initCluster makes a cluster on this host, its master, and starts it. It returns what to type on others.
+// initCluster creates and starts a cluster with this host as its master. It returns the join
+// command for other hosts.
 func (h *host) initCluster(options ...string) (join string) {
 	h.t.Helper()
 	specified := h.must("dfs init", append(h.dirs(), options...)...)
@@ -299,7 +299,8 @@ func (h *host) initCluster(options ...string) (join string) {
 	return lineOf(h.t, specified, "dfs join")
 }
 
-// join makes the host a chunkserver, and a master if that is what the line is for, and starts it.
+// join runs a join command, which makes the host a chunkserver and possibly a master, and starts
+// the servers.
 func (h *host) join(line string, options ...string) {
 	h.t.Helper()
 	var specified string
@@ -313,8 +314,7 @@ func (h *host) join(line string, options ...string) {
 	h.daemon(lineOf(h.t, specified, "dfs chunkserver"))
 }
 
-// newCluster makes a cluster of some hosts, whose first is the master, and returns when it is in
-// order.
+// newCluster creates a cluster whose master is the first host, and waits until it is healthy.
 func newCluster(t *testing.T, hosts []*host) {
 	t.Helper()
 	join := hosts[0].initCluster()
@@ -324,14 +324,14 @@ func newCluster(t *testing.T, hosts []*host) {
 	hosts[0].healthy()
 }
 
-// login gives the host access to the files of a cluster, by its master.
+// login logs the host in to master's cluster as a client.
 func (h *host) login(master *host) {
 	h.t.Helper()
 	h.must(lineOf(h.t, master.must("dfs admin token client "+h.ns), "dfs login"))
 }
 
-// healthy waits until `dfs admin health` has nothing to say. It would warn that the backups are on
-// the master's disk, as all directories of these tests are.
+// healthy waits until `dfs admin health` reports no problem. It first takes a backup, or health
+// would warn that the backups are on the master's disk, as all directories of these tests are.
 func (h *host) healthy() {
 	h.t.Helper()
 	eventually(h.t, func() error {
@@ -347,8 +347,7 @@ func (h *host) healthy() {
 	})
 }
 
-// staysHealthy asks until something is over whether the cluster is in order, which it has to be all
-// the time.
+// staysHealthy polls the cluster's health until over returns true. Every poll must succeed.
 func (h *host) staysHealthy(over func() bool) {
 	h.t.Helper()
 	for begin := time.Now(); !over(); time.Sleep(200 * time.Millisecond) {
@@ -389,7 +388,7 @@ func (m *hostMount) await() {
 	})
 }
 
-// remount unmounts, and mounts anew: nothing that was read or written is remembered.
+// remount unmounts and mounts again, which empties the caches.
 func (m *hostMount) remount() {
 	m.host.t.Helper()
 	if err := m.end(syscall.SIGTERM); err != nil {
@@ -399,7 +398,7 @@ func (m *hostMount) remount() {
 	m.await()
 }
 
-// openDir makes a directory in which everybody may do everything.
+// openDir creates a directory that every user can read and write.
 func openDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "dfs-hosts-")
@@ -417,13 +416,13 @@ func openDir(t *testing.T) string {
 	return dir
 }
 
-// inside runs a function on a thread that is in a network namespace: sockets and devices that it
-// opens are there.
+// inside runs a function on a thread in a network namespace. The sockets and devices that it opens
+// belong to that namespace.
 func inside(t *testing.T, ns string, what func() error) {
 	t.Helper()
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 		f, err := os.Open("/run/netns/" + ns)
 		if err == nil {
 			err = errors.Join(unix.Setns(int(f.Fd()), unix.CLONE_NEWNET), f.Close())
@@ -438,10 +437,10 @@ func inside(t *testing.T, ns string, what func() error) {
 	}
 }
 
-// eventuallyTimeout is how long something may take that takes a moment on a machine with nothing else to do.
+// eventuallyTimeout bounds a step that takes only a moment on an idle machine.
 const eventuallyTimeout = 3 * time.Minute
 
-// eventually repeats what takes a moment after something has been changed.
+// eventually retries what until it succeeds.
 func eventually(t *testing.T, what func() error) {
 	t.Helper()
 	deadline := time.Now().Add(eventuallyTimeout)

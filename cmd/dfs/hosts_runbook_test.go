@@ -16,7 +16,7 @@ import (
 
 var runbookFlag = flag.String("runbook", "", "all: type each procedure of the manual in each position of the first master; share: in one position each")
 
-// firstMaster is what the first master does when a procedure begins.
+// firstMaster is the state of the first master when a procedure begins.
 type firstMaster string
 
 const (
@@ -25,8 +25,8 @@ const (
 	off       firstMaster = "off"
 )
 
-// runbook is one procedure on a new cluster. Its commands are typed on h2 unless they say
-// otherwise, where root has never logged in.
+// runbook runs one procedure on a new cluster. By default it types the commands on h2, where root
+// has never logged in.
 type runbook struct {
 	*trio
 	first firstMaster
@@ -123,7 +123,7 @@ func (r *runbook) administer() {
 		}
 	}
 
-	// A newcomer gets in by the printed line, and by the address of any master that runs.
+	// A new machine can join with the printed command, and through any running master.
 	newcomer := r.spares[0]
 	newcomer.login(r.h3)
 	newcomer.hasFiles(r.files)
@@ -131,11 +131,11 @@ func (r *runbook) administer() {
 	newcomer.must("dfs login " + r.h3.addr + " " + line[3])
 	newcomer.must("dfs admin backup " + newcomer.path("backup"))
 
-	// A login holds at an address that it has never heard of.
+	// A login also works at a master address that it has not seen before.
 	r.h3.addAddress(higherAddress(r.h3.addr))
 	r.user.must("dfs ls --masters " + higherAddress(r.h3.addr).Addr().String() + " /")
 
-	// Root's own login on a master's machine does not take the administration away.
+	// A client login of root on a master's machine does not remove root's administrative access.
 	r.h3.login(r.h2)
 	r.h3.must("dfs admin settings reset dead_after")
 
@@ -162,7 +162,7 @@ func (r *runbook) scrape() {
 				if failed = err; err != nil {
 					return nil
 				}
-				_, _ = io.WriteString(conn, "GET "+path+" HTTP/1.0\r\n\r\n") // the answer says whether it arrived
+				_, _ = io.WriteString(conn, "GET "+path+" HTTP/1.0\r\n\r\n") // the response shows whether it arrived
 				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 				if failed = err; err == nil && resp.Status != want {
 					failed = fmt.Errorf("%s: %s, want %s", path, resp.Status, want)
@@ -174,7 +174,7 @@ func (r *runbook) scrape() {
 	}
 }
 
-// handOver also aims at masters that cannot take over.
+// handOver also tries to transfer leadership to masters that cannot take over.
 func (r *runbook) handOver() {
 	if r.first == off {
 		r.h2.refused("dfs admin masters lead "+r.h1.addr, "does not answer")
@@ -189,7 +189,7 @@ func (r *runbook) handOver() {
 		}
 		r.h2.refused("dfs admin masters lead "+r.h3.addr, "does not answer")
 		r.check()
-		_ = d.end(syscall.SIGKILL) // that is what it ends of
+		_ = d.end(syscall.SIGKILL) // the error only reports the kill
 		d.start()
 		r.h2.awaitMasters(r.machines()...)
 	}
@@ -221,7 +221,7 @@ func (r *runbook) addAndDrain() {
 	r.h2.awaitReplicas()
 }
 
-// replaceMachine gives a new machine both places of the first one.
+// replaceMachine has a new machine replace the first one, as master and as chunkserver.
 func (r *runbook) replaceMachine() {
 	r.h2.must("dfs admin settings set dead_after=10s")
 	powerOff(r.h1)
@@ -250,7 +250,7 @@ func (r *runbook) replaceFirstMaster() {
 	}
 }
 
-// shrinkAndGrow keeps a master that does not lead.
+// shrinkAndGrow shrinks the cluster to a master that is not the leader, and grows it again.
 func (r *runbook) shrinkAndGrow() {
 	leader := r.h2.leaderAmong(r.machines()...)
 	others := slices.DeleteFunc(r.machines(), func(h *host) bool { return h == leader })
@@ -278,8 +278,8 @@ func (r *runbook) shrinkAndGrow() {
 	keep.awaitMasters(r.machines()...)
 }
 
-// moveOne needs no command: neither with a leader, nor when the first master is off and there is
-// none.
+// moveOne changes one master's address. That needs no command, whether there is a leader or the
+// first master is off and there is none.
 func (r *runbook) moveOne() {
 	moving := r.h3
 	if r.first == leading {
@@ -319,7 +319,7 @@ func (r *runbook) moveAll() {
 // clone starts clones beside the original: first by mistake, then as the manual says.
 func (r *runbook) clone() {
 	clones := r.spares
-	for _, h := range r.machines() { // snapshots of virtual machines, all of one moment
+	for _, h := range r.machines() { // simultaneous snapshots of virtual machines
 		h.signal(syscall.SIGSTOP)
 	}
 	for i, h := range r.machines() {
@@ -391,7 +391,7 @@ func (r *runbook) restore() {
 	backup := r.h2.path("backup")
 	r.h2.must("dfs admin backup " + backup)
 	for _, h := range r.machines() {
-		_ = h.server("master").end(syscall.SIGKILL) // that is what it ends of
+		_ = h.server("master").end(syscall.SIGKILL) // the error only reports the kill
 		h.remove("var/master")
 	}
 	r.h1.retire("master")

@@ -16,19 +16,18 @@ import (
 	"dfs/internal/auth"
 )
 
-// eavesdropper reads every packet that goes through a bridge, and notes which of some texts it has
-// seen.
+// eavesdropper reads every packet on a bridge, and records which of the given texts it sees.
 type eavesdropper struct {
 	t     *testing.T
 	fd    int
 	done  chan struct{}
 	stop  atomic.Bool
-	texts map[string][]byte // by what they are
-	seen  map[string]int    // in how many packets, by what they are; the reader's until done
-	bytes int               // of all packets; the reader's until done
+	texts map[string][]byte // by description
+	seen  map[string]int    // packet counts by description; owned by the reader goroutine until done
+	bytes int               // of all packets; owned by the reader goroutine until done
 }
 
-// allPackets is ETH_P_ALL in the order of the network.
+// allPackets is ETH_P_ALL in network byte order.
 const allPackets = unix.ETH_P_ALL>>8 | unix.ETH_P_ALL&0xff<<8
 
 func eavesdrop(t *testing.T, bridge string, texts map[string][]byte) *eavesdropper {
@@ -70,7 +69,7 @@ func (e *eavesdropper) listen() {
 	}
 }
 
-// heard returns in how many packets each text was, and how many bytes there were, and ends it.
+// heard stops the capture, and returns the packet count for each text and the total bytes.
 func (e *eavesdropper) heard() (seen map[string]int, bytes int) {
 	e.t.Helper()
 	e.stop.Store(true)
@@ -85,8 +84,7 @@ func (e *eavesdropper) heard() (seen map[string]int, bytes int) {
 	return e.seen, e.bytes
 }
 
-// TestNothingReadable: who listens on the network learns neither what is in files, nor their names,
-// nor a token.
+// TestNothingReadable: an eavesdropper on the network sees no file contents, file names or tokens.
 func TestNothingReadable(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, user := hosts[0], hosts[3]
@@ -96,8 +94,8 @@ func TestNothingReadable(t *testing.T) {
 	const size = 4 << 20
 	texts := map[string][]byte{control: []byte(control), "bytes of a file": []byte(line[:40]), "the name of a file": []byte(name), "the name of a directory": []byte(directory)}
 
-	// The first tokens are on nobody's screen yet while hosts join with them, so what is listened
-	// for grows.
+	// The first tokens are not known yet when hosts join with them, so the set of texts grows
+	// during the test.
 	join := first.initCluster()
 	secrets := func(kind, line string) {
 		token := line[strings.LastIndex(line, " ")+1:]
@@ -130,7 +128,7 @@ func TestNothingReadable(t *testing.T) {
 	runs(t, m.dir, "mkdir "+directory+"; cd "+directory+"; cp "+large+" "+name+"; echo '"+line+"' > "+name+"-2; mv "+name+" "+name+"-1; ls -l")
 	m.remount()
 	runs(t, m.dir, "cd "+directory+"; cmp "+large+" "+name+"-1; grep -q 'whoever listens' "+name+"-2")
-	inside(t, user.ns, func() error { // so that it is known that the listener hears
+	inside(t, user.ns, func() error { // proves that the capture works
 		conn, err := net.DialTimeout("udp", net.JoinHostPort(first.addr, "9"), time.Second)
 		if err != nil {
 			return err

@@ -21,7 +21,7 @@ type trio struct {
 	user       *host   // has a client's login and a mount
 	spares     []*host // empty machines
 	mount      *hostMount
-	files      int // that check has written
+	files      int // the number of files that check has written
 }
 
 func newTrio(t *testing.T, spares int) *trio {
@@ -249,16 +249,17 @@ func (h *host) remove(names ...string) {
 	}
 }
 
-// retire kills a server for good, and removes its configuration and data.
+// retire kills a server permanently, and removes its configuration and data.
 func (h *host) retire(role string) {
 	h.t.Helper()
 	d := h.server(role)
-	_ = d.end(syscall.SIGKILL) // that is what it ends of
+	_ = d.end(syscall.SIGKILL) // the error only reports the kill
 	h.servers = slices.DeleteFunc(h.servers, func(other *daemon) bool { return other == d })
 	h.remove("etc/"+role+".toml", "var/tls/"+role, "var/"+map[string]string{"master": "master", "chunkserver": "chunks"}[role])
 }
 
-// joinAs types on this host what 'dfs admin token ROLE' prints on another, and starts the servers.
+// joinAs runs on this host the command that 'dfs admin token ROLE' prints on admin, and starts the
+// servers.
 func (h *host) joinAs(role string, admin *host, options ...string) {
 	h.t.Helper()
 	specified := h.must(lineOf(h.t, admin.must("dfs admin token "+role), "dfs join"), append(h.dirs(), options...)...)
@@ -277,7 +278,9 @@ func higherAddress(addr string) netip.Prefix {
 }
 
 // renumber moves the host to its higherAddress.
-func (h *host) renumber() { h.changeAddress(netip.MustParsePrefix(h.addr+"/24"), higherAddress(h.addr)) }
+func (h *host) renumber() {
+	h.changeAddress(netip.MustParsePrefix(h.addr+"/24"), higherAddress(h.addr))
+}
 
 // cloneOf gives this host the disk of another, which is frozen or off.
 func (h *host) cloneOf(original *host) {

@@ -13,19 +13,19 @@ import (
 	"time"
 )
 
-// ordinaryUID is an ordinary user's number.
+// ordinaryUID is the id of an unprivileged user.
 const ordinaryUID = 4711
 
-// program is a shell script, in a directory, of an ordinary user. The shell goes there, and not the
-// process that is to become it, during whose first steps all of this one may stand still: a mount
-// on a bad line needs this one.
+// program returns a command that runs a shell script in dir as an ordinary user. The shell changes
+// the directory itself. A chdir between fork and exec could stall this whole process, which a mount
+// on a lossyLink needs in order to answer.
 func program(dir, script string) *exec.Cmd {
 	cmd := exec.Command("sh", "-euc", `cd "$0"; `+script, dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: ordinaryUID, Gid: ordinaryUID}, Setpgid: true}
 	return cmd
 }
 
-// runs has an ordinary user run a script to its end.
+// runs runs a script to completion as an ordinary user.
 func runs(t *testing.T, dir, script string) string {
 	t.Helper()
 	out, err := output(script, program(dir, script))
@@ -35,23 +35,23 @@ func runs(t *testing.T, dir, script string) string {
 	return out
 }
 
-// workload is what an ordinary user's programs do on a mount while something happens to the cluster:
-// they make files, add lines to one, and write a few large ones anew and anew. No error may reach
-// them, and what they were told is done may not be lost.
+// workload is a set of unprivileged programs that use a mount during faults. They create files,
+// append lines to one, and repeatedly rewrite a few large ones. They must see no error, and no
+// acknowledged write may be lost.
 type workload struct {
 	mount *hostMount
 	local string // a directory that is not on the mount
-	block []byte // what is in the large files
+	block []byte // the contents of the large files
 	all   map[string]*worker
 }
 
-// worker is one of the programs. It prints a number when a piece of its work is done.
+// worker is one of the programs. It prints a number after each completed step.
 type worker struct {
-	cmd  *exec.Cmd
-	outputFile string // a file with the numbers
+	cmd        *exec.Cmd
+	outputFile string // receives the numbers
 }
 
-// largeFiles is how many there are.
+// largeFiles is the number of large files in a workload.
 const largeFiles = 4
 
 func newLabour(m *hostMount) *workload {
@@ -63,7 +63,7 @@ func (l *workload) start(what, script string) {
 	t := l.mount.host.t
 	t.Helper()
 	w := &worker{
-		cmd:  program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
+		cmd:        program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
 		outputFile: filepath.Join(l.local, what),
 	}
 	out, err := os.Create(w.outputFile)
@@ -74,7 +74,7 @@ func (l *workload) start(what, script string) {
 	if err := w.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	out.Close() //nolint:errcheck // the program has it
+	out.Close() // the program has its own descriptor
 	l.all[what] = w
 	t.Cleanup(func() {
 		if w.cmd.ProcessState == nil { // the test has failed before stop
@@ -102,7 +102,7 @@ func beginWorkload(m *hostMount) *workload {
 	return l
 }
 
-// done returns what a program has said.
+// done returns the program's output so far.
 func (w *worker) done() []string {
 	text, err := os.ReadFile(w.outputFile)
 	if err != nil {
@@ -111,20 +111,20 @@ func (w *worker) done() []string {
 	return strings.Fields(string(text))
 }
 
-// lastOutput returns the end of that: where something is wrong, what.
+// lastOutput returns the end of that output, which includes any error message.
 func (w *worker) lastOutput() string {
 	specified := w.done()
 	return strings.Join(specified[max(0, len(specified)-20):], " ")
 }
 
-// awaitProgress waits until every program has got further.
+// awaitProgress waits until every program has made progress.
 func (l *workload) awaitProgress() {
 	t := l.mount.host.t
 	t.Helper()
 	for what, w := range l.all {
 		before := len(w.done())
 		eventually(t, func() error {
-			if now := w.done(); len(now) < before+2 { // one may have been nearly done
+			if now := w.done(); len(now) < before+2 { // one step may have been nearly complete
 				return fmt.Errorf("%s stand still after %d: %s", what, len(now), w.lastOutput())
 			}
 			return nil
@@ -132,7 +132,7 @@ func (l *workload) awaitProgress() {
 	}
 }
 
-// stop has the programs end; none may have failed.
+// stop ends the programs, and checks that none has failed.
 func (l *workload) stop() {
 	t := l.mount.host.t
 	t.Helper()
@@ -140,7 +140,7 @@ func (l *workload) stop() {
 		t.Fatal(err)
 	}
 	for what, w := range l.all {
-		late := time.AfterFunc(eventuallyTimeout, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait says so
+		late := time.AfterFunc(eventuallyTimeout, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait reports the kill
 		if err := w.cmd.Wait(); err != nil {
 			t.Errorf("%s: %v after %d: %s", what, err, len(w.done()), w.lastOutput())
 		}
@@ -148,8 +148,8 @@ func (l *workload) stop() {
 	}
 }
 
-// end stops the programs of beginLabour, and looks at what they have left behind with a new mount,
-// which remembers nothing.
+// end stops the programs of beginWorkload, and verifies their files through a new mount with empty
+// caches.
 func (l *workload) end() {
 	t := l.mount.host.t
 	t.Helper()

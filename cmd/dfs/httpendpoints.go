@@ -14,15 +14,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// httpEndpoint is an HTTP server beside a daemon.
+// httpEndpoint is an auxiliary HTTP server of a daemon.
 type httpEndpoint struct {
-	key     string // that has its address
-	address string // "": there is none
+	key     string // the configuration key of the address
+	address string // "" disables the endpoint
 	server  *http.Server
 }
 
-// pprofEndpoint has Go's profiles. They expose the daemon's memory and can load it heavily, so they are
-// served on loopback only.
+// pprofEndpoint serves Go's profiles. They expose the daemon's memory and can load it heavily, so
+// they are served on loopback only.
 func pprofEndpoint(address string) httpEndpoint {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
@@ -31,8 +31,8 @@ func pprofEndpoint(address string) httpEndpoint {
 	return httpEndpoint{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
 }
 
-// metricsEndpoint has what Prometheus asks for, and /healthz, which answers 503 while the server does not
-// serve. Its address may face the network without authentication: add no other route here.
+// metricsEndpoint serves /metrics for Prometheus, and /healthz, which answers 503 while the server
+// is not serving. Its address may face the network without authentication: add no other route here.
 func metricsEndpoint(address, prefix string, of metricsSource) httpEndpoint {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{of, prefix}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -48,8 +48,8 @@ func metricsEndpoint(address, prefix string, of metricsSource) httpEndpoint {
 	return httpEndpoint{"http_listen", address, limitedServer(mux)}
 }
 
-// announcingServer is a server that says where its pages are, once it has started: what keeps it from that
-// is said first.
+// announcingServer logs the addresses of its HTTP endpoints only after it has started, so that a
+// startup error is the first thing in the log.
 type announcingServer struct {
 	server
 	announcements []func()
@@ -65,7 +65,7 @@ func (a *announcingServer) Start(ctx context.Context) error {
 	return err
 }
 
-// start serves a page until stop is called, and returns the address on which it listens.
+// start serves the endpoint until the caller calls stop, and returns the listen address.
 func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
 	if err := listenRule(p.key, false)(p.address); err != nil {
 		return "", nil, fmt.Errorf("%s: %w", p.key, err)
@@ -87,7 +87,7 @@ func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address stri
 	}, nil
 }
 
-// serveWith is serve with pages beside it.
+// serveWith is like serve, and also runs the given HTTP endpoints.
 func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...httpEndpoint) error {
 	told := &announcingServer{server: s}
 	for _, p := range pages {

@@ -29,8 +29,8 @@ const (
 	// firstTokenLife and firstTokenJoins bound the token that init prints.
 	firstTokenLife  = 24 * time.Hour
 	firstTokenJoins = 100
-	// mastersTokenLife bounds the one for the second and third master: it brings the key of the
-	// cluster.
+	// mastersTokenLife bounds the token for the second and third master. It is short because the
+	// token grants the CA's private key.
 	mastersTokenLife = time.Hour
 )
 
@@ -63,7 +63,7 @@ It writes the configuration of both, makes the cluster's own certificate authori
 	return c
 }
 
-// initializer makes a cluster.
+// initializer creates a cluster for `dfs init`.
 type initializer struct {
 	installDirs
 	env        *environ
@@ -71,16 +71,16 @@ type initializer struct {
 	masterOnly bool
 }
 
-// initResult is what there is then.
+// initResult describes the new cluster.
 type initResult struct {
-	Cluster  string   `json:"cluster_id"`
-	Address  string   `json:"address"`
-	Commands []string `json:"commands"`    // that start what this machine is
-	Join     string   `json:"join"`        // for the other machines
-	Masters  string   `json:"join_master"` // for two of them
-	Backups  string   `json:"backup_dir"`  // of the master
-	oneDisk  bool     // they are on the disk of the master's data
-	existingDir      string   // the directory with the master's data, if there were any; "": the cluster is new
+	Cluster     string   `json:"cluster_id"`
+	Address     string   `json:"address"`
+	Commands    []string `json:"commands"`    // start this machine's daemons
+	Join        string   `json:"join"`        // the command for other machines
+	Masters     string   `json:"join_master"` // the command for the second and third master
+	Backups     string   `json:"backup_dir"`  // of the master
+	oneDisk     bool     // the backups share a disk with the master's data
+	existingDir string   // the directory of the master's existing data; "" for a new cluster
 }
 
 func (f *initializer) createCluster(ctx context.Context) (*initResult, error) {
@@ -118,7 +118,7 @@ func (f *initializer) createCluster(ctx context.Context) (*initResult, error) {
 		return nil, err
 	}
 	err = f.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
-	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(f.file("master"), [][2]any{
 			{"dir", settings.Dir}, {"cluster", made.Cluster}, {"listen", settings.Listen}, {"tls_dir", settings.TLSDir}, {"backup_dir", settings.BackupDir}, {"http_listen", "127.0.0.1:7480"},
 		})
@@ -126,7 +126,8 @@ func (f *initializer) createCluster(ctx context.Context) (*initResult, error) {
 	return made, err
 }
 
-// checkNoCluster returns an error, before anything is made, where there is a cluster, or a part of one.
+// checkNoCluster returns an error if this machine already has a cluster or a part of one. It runs
+// before anything is created.
 func (f *initializer) checkNoCluster() error {
 	if _, err := os.Stat(f.file("master")); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s exists: this machine is a master already, or was to be one. To begin anew, without any data that is there, remove %s and %s, and empty %s",
@@ -141,8 +142,8 @@ func (f *initializer) checkNoCluster() error {
 	return checkNoOrphanedData(filepath.Join(f.data, "master"), filepath.Join(f.data, "backups"), []string{filepath.Join(f.data, "chunks")})
 }
 
-// admit makes this machine's administrator and its chunkserver members, and a token for the
-// machines to come.
+// admit makes this machine's administrator and chunkserver members of the cluster, and creates the
+// tokens for other machines.
 func (f *initializer) admit(ctx context.Context, m masterServer, made *initResult) error {
 	masters := []string{made.Address}
 	token, err := m.MakeToken(ctx, master.TokenOptions{Role: auth.Admin, Name: "init", Life: time.Hour, Joins: 1})
@@ -161,7 +162,7 @@ func (f *initializer) admit(ctx context.Context, m masterServer, made *initResul
 	if err != nil {
 		return err
 	}
-	err = fsys.Chmod(ctx, "/", fs.ModeSticky|0o777) // as of /tmp: everybody can begin
+	err = fsys.Chmod(ctx, "/", fs.ModeSticky|0o777) // like /tmp, so that every user can create files
 	if err = errors.Join(err, fsys.Close()); err != nil {
 		return err
 	}
@@ -209,7 +210,7 @@ func (m *initResult) print(env *environ) {
 	}
 }
 
-// host returns by what the other machines reach this one.
+// host returns the host name or address by which other machines reach this one.
 func (f *initializer) host() (string, error) {
 	if f.advertise != "" {
 		if _, _, err := net.SplitHostPort(f.advertise); err == nil {
@@ -236,8 +237,8 @@ func (f *initializer) host() (string, error) {
 	return "", fmt.Errorf("this machine has several addresses: choose that by which the others reach it with --advertise (%s)", strings.Join(found, ", "))
 }
 
-// anyAddress returns what to listen on when others dial host: all addresses of its kind, or of
-// every kind when it is a name.
+// anyAddress returns the wildcard listen address for peers that dial host. It covers host's address
+// family, or all families if host is a name.
 func anyAddress(host, port string) string {
 	switch ip := net.ParseIP(host); {
 	case ip == nil:
@@ -250,11 +251,11 @@ func anyAddress(host, port string) string {
 
 // hostOf returns the host of an address that parseMasters has returned.
 func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address) // it has been checked
+	host, _, _ := net.SplitHostPort(address) // parseMasters has validated it
 	return host
 }
 
-// shortAddress leaves out the port that is meant without one.
+// shortAddress omits the default port.
 func shortAddress(address string) string {
 	if host, port, err := net.SplitHostPort(address); err == nil && port == defaultMasterPort && !strings.Contains(host, ":") {
 		return host

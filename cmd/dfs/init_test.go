@@ -17,7 +17,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestInitOutput: what is printed is true of the address and of the disks.
+// TestInitOutput checks that the output matches the address and the disks.
 func TestInitOutput(t *testing.T) {
 	for _, c := range []struct {
 		made initResult
@@ -37,8 +37,8 @@ func TestInitOutput(t *testing.T) {
 	}
 }
 
-// TestInitRefusesExistingData: no cluster is founded on a machine that has a part of one, and nothing
-// is made or removed before that is said.
+// TestInitRefusesExistingData: init refuses a machine that has a part of a cluster, before it
+// creates or removes anything.
 func TestInitRefusesExistingData(t *testing.T) {
 	for name, c := range map[string]struct {
 		there func(s installDirs) error
@@ -62,7 +62,7 @@ func TestInitRefusesExistingData(t *testing.T) {
 		if err := c.there(s); err != nil {
 			t.Fatal(err)
 		}
-		f := initializer{installDirs: s, advertise: "127.0.0.1:1"} // which is refused next, so that nothing is listened on if the check is missing
+		f := initializer{installDirs: s, advertise: "127.0.0.1:1"} // init refuses this address next, so it opens no port even if the check is missing
 		if _, err := f.createCluster(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -72,8 +72,8 @@ func TestInitRefusesExistingData(t *testing.T) {
 	}
 }
 
-// TestStrictUmask: with root's umask as on hardened machines the packages' daemons, which run as
-// users of their own, get at their configuration and certificates.
+// TestStrictUmask: with the strict umask of a hardened machine, the daemons' own users can still
+// read their configuration and certificates.
 func TestStrictUmask(t *testing.T) {
 	dir := t.TempDir()
 	s := installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "lib")}
@@ -95,8 +95,8 @@ func TestStrictUmask(t *testing.T) {
 	}
 }
 
-// TestRelativeSite: the configuration names directories in full. Else a master that is started in
-// another directory says that its disk is not mounted, and a chunkserver finds no certificate.
+// TestRelativeSite: the configuration must hold absolute paths. Otherwise a master that starts in
+// another directory reports an unmounted disk, and a chunkserver finds no certificate.
 func TestRelativeSite(t *testing.T) {
 	var s installDirs
 	c := &cobra.Command{Run: func(*cobra.Command, []string) {}}
@@ -115,8 +115,8 @@ func TestSiteOfRoot(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread()            // for good: the thread ends with the goroutine
-		_, _ = unix.SetfsuidRetUid(65534) // who is not root is refused as it is
+		runtime.LockOSThread()            // never unlocked: the thread exits with the goroutine
+		_, _ = unix.SetfsuidRetUid(65534) // a user other than root is refused anyway
 		done <- (&installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "var")}).prepare()
 	}()
 	if err := <-done; err == nil || !strings.Contains(err.Error(), "--data-dir") || strings.Contains(err.Error(), "\n") {

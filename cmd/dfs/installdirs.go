@@ -17,7 +17,7 @@ import (
 	"dfs/internal/quote"
 )
 
-// installDirs is where a machine keeps what is dfs's.
+// installDirs are the directories of dfs on a machine.
 type installDirs struct {
 	config string // the daemons' TOML files
 	data   string // everything else
@@ -32,7 +32,7 @@ const (
 func (s *installDirs) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.config, "config-dir", defaultConfigDir, "where the configuration files go")
 	c.Flags().StringVar(&s.data, "data-dir", "/var/lib/dfs", "where data and certificates go")
-	c.PreRunE = func(*cobra.Command, []string) (err error) { // daemons are started in any directory
+	c.PreRunE = func(*cobra.Command, []string) (err error) { // absolute, because a daemon may start in any directory
 		if s.config, err = filepath.Abs(s.config); err == nil {
 			s.data, err = filepath.Abs(s.data)
 		}
@@ -43,8 +43,8 @@ func (s *installDirs) addFlags(c *cobra.Command) {
 func (s *installDirs) file(section string) string   { return filepath.Join(s.config, section+".toml") }
 func (s *installDirs) tlsDir(section string) string { return filepath.Join(s.data, "tls", section) }
 
-// prepare makes what the users of all daemons go through, and sees that the configuration can be
-// written: before a cluster is founded, or a token is used.
+// prepare creates the directories that every daemon's user must traverse, and checks that the
+// configuration is writable. Callers run it before they create a cluster or consume a token.
 func (s *installDirs) prepare() error {
 	err := join.MakePublicDir(s.config)
 	if err == nil {
@@ -59,7 +59,8 @@ func (s *installDirs) prepare() error {
 	return err
 }
 
-// command returns what starts a daemon: its unit, where the package has put one.
+// command returns the command that starts a daemon. It uses the systemd unit if the package has
+// installed one.
 func (s *installDirs) command(section string) string {
 	unit := "dfs-" + section
 	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.config == defaultConfigDir {
@@ -68,8 +69,8 @@ func (s *installDirs) command(section string) string {
 	return "dfs " + section + " --config " + quote.Shell(s.file(section))
 }
 
-// chownTo hands directories, and what is in them, over to the user that a unit runs as, if there is
-// one.
+// chownTo recursively gives directories to the user that a systemd unit runs as. It does nothing
+// unless that user exists and the caller is root.
 func (s *installDirs) chownTo(name string, dirs ...string) error {
 	u, err := user.Lookup(name)
 	if err != nil || os.Geteuid() != 0 {
@@ -97,7 +98,7 @@ func (s *installDirs) chownTo(name string, dirs ...string) error {
 	return nil
 }
 
-// checkWritableDir makes a directory if need be, and returns an error unless files can be made in it.
+// checkWritableDir creates dir if necessary, and returns an error unless it can create files there.
 func checkWritableDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -109,7 +110,7 @@ func checkWritableDir(dir string) error {
 	return os.Remove(name)
 }
 
-// writeConfig makes a TOML file of some keys.
+// writeConfig writes a TOML file with the given keys.
 func writeConfig(name string, keys [][2]any) error {
 	text := generatedMark + " 'dfs config show' prints every key.\n"
 	for _, k := range keys {

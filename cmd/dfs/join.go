@@ -66,11 +66,11 @@ type joiner struct {
 	installDirs
 	env       *environ
 	advertise string
-	replace   string // chunkserver whose place this machine takes; "": nobody's
+	replace   string // the chunkserver that this machine replaces; "" if none
 	id        dfs.ServerID
 
-	masterID   string // of the master that it becomes
-	masterOnly bool   // it becomes a master, and no chunkserver
+	masterID   string // the id of the new master
+	masterOnly bool   // join as a master without a chunkserver
 }
 
 // chunkserver gets a certificate, writes the configuration, and returns the command that starts the
@@ -107,14 +107,14 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	}
 	keys := [][2]any{{"dirs", []string{data}}, {"listen", listen}, {"masters", member.Masters}, {"tls_dir", j.tlsDir("chunkserver")}, {"http_listen", "127.0.0.1:7490"}}
 	keys = append(keys, deploymentKey(member)...)
-	if j.advertise != "" { // otherwise each start looks for the address anew: the machine may get another
+	if j.advertise != "" { // otherwise each start detects the address, which may change
 		keys = append(keys, [2]any{"advertise", advertise})
 	}
 	if rack != "" {
 		keys = append(keys, [2]any{"rack", rack})
 	}
 	err = j.chownTo("dfs", data, j.tlsDir("chunkserver"))
-	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(name, keys)
 	}
 	if err == nil {
@@ -123,13 +123,13 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	return j.installDirs.command("chunkserver"), err
 }
 
-// keyFile has the key of a machine that joins, until it has.
+// keyFile returns the file that holds this machine's private key until the join completes.
 func (j *joiner) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
 
-// member gets a certificate for the chunkserver whose data a directory has, or for a new one. rack
-// is that of the one that is replaced.
+// member gets a certificate for the chunkserver whose data is in the data directory, or for a new
+// one. With --replace, rack is the rack of the replaced chunkserver.
 func (j *joiner) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
-	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user passes it
+	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user must be able to traverse it
 	if err == nil {
 		err = os.MkdirAll(data, 0o700)
 	}
@@ -157,8 +157,8 @@ func (j *joiner) member(ctx context.Context, masters []string, token auth.Token,
 	return m, rack, noMaster(masters, err)
 }
 
-// checkSameCluster refuses a chunkserver whose data are of another cluster than the one that answers: it
-// could not start there.
+// checkSameCluster refuses a chunkserver whose data belongs to a cluster other than the master's,
+// because it could not start there.
 func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 	if had == answers {
 		return nil
@@ -167,7 +167,7 @@ func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 		data, had, answers)
 }
 
-// identityIn returns whose data a directory has: a chunkserver's, or nobody's.
+// identityIn returns the identity of the chunkserver whose data is in dir, or zero if dir has none.
 func identityIn(dir string) (store.Identity, error) {
 	disk, err := vfs.OS(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -224,7 +224,7 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 	return c
 }
 
-// login becomes a member by a token or, with a file that has the CA's key, by that.
+// login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
 func (env *environ) login(ctx context.Context, args []string, keyFile string) (*join.Membership, error) {
 	if keyFile == "" {
 		masters, token, err := env.tokenArgs(ctx, args, auth.Client, auth.Admin, auth.Monitor)
@@ -257,8 +257,8 @@ func (env *environ) login(ctx context.Context, args []string, keyFile string) (*
 	return m, noMaster(masters, err)
 }
 
-// noMaster says in a few words that nothing runs where a newcomer has asked. Other errors are
-// returned as they are.
+// noMaster shortens the error for a refused connection during a join or login. It returns other
+// errors unchanged.
 func noMaster(masters []string, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
@@ -266,7 +266,7 @@ func noMaster(masters []string, err error) error {
 	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
 }
 
-// tokenArgs reads a master's address and a token for one of the roles.
+// tokenArgs parses the master addresses and a token, which must be for one of the roles.
 func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
 	masters, err := parseMasters(args[0])
 	if err != nil {
@@ -293,7 +293,7 @@ func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.
 	return nil, token, errors.New("this token is for who uses files: use it with 'dfs login'")
 }
 
-// maxClockSkew is how far clocks may be apart before a person should know.
+// maxClockSkew is the largest offset from the master's clock that causes no warning.
 const maxClockSkew = time.Minute
 
 func (env *environ) warnOfClockSkew(m *join.Membership) {

@@ -18,7 +18,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// fakeJoinServer is a master that only counts who shows it a token.
+// fakeJoinServer is a master that only counts the tokens presented to it.
 type fakeJoinServer struct {
 	dfsv1.UnimplementedMembersServer
 	asked int
@@ -29,7 +29,7 @@ func (g *fakeJoinServer) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinR
 	return nil, errors.New("nobody gets in")
 }
 
-// startFakeJoinServer serves a greeter of a cluster, and returns a token for chunkservers.
+// startFakeJoinServer serves a fakeJoinServer for a cluster, and returns a chunkserver token.
 func startFakeJoinServer(t *testing.T, cluster dfs.ClusterID) (g *fakeJoinServer, address, token string) {
 	t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
@@ -59,8 +59,8 @@ func hasChunks(t *testing.T, dir string, cluster dfs.ClusterID) {
 	}
 }
 
-// TestJoinWithDisksOfAnother: a chunkserver with data of a cluster that is gone could not start in
-// another one. The token is not used up for it, and what is said leads out.
+// TestJoinWithDisksOfAnother: a chunkserver with data of a former cluster could not start in a new
+// one. The join must not consume the token, and the error must tell how to proceed.
 func TestJoinWithDisksOfAnother(t *testing.T) {
 	r := newRig(t)
 	g, address, token := startFakeJoinServer(t, 2)
@@ -78,7 +78,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 		if code, _, errOut := r.run(join...); code != exitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)
 		}
-		_ = os.Remove(config) // as the first says
+		_ = os.Remove(config) // as the first error advises
 	}
 	if err := errors.Join(os.RemoveAll(chunks), os.Mkdir(chunks, 0o700)); err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	}
 }
 
-// TestInterruptedAtToken: who is asked for a token can leave with Ctrl-C.
+// TestInterruptedAtToken: Ctrl-C ends the prompt for a token.
 func TestInterruptedAtToken(t *testing.T) {
 	for _, line := range []string{"login 127.0.0.1:1 -", "join 127.0.0.1:1 -"} {
 		r := newRig(t)
@@ -107,7 +107,7 @@ func TestInterruptedAtToken(t *testing.T) {
 	}
 }
 
-// TestNoMasterYet: newcomers often come before the master has been started, and are told so.
+// TestNoMasterYet: machines often join before the master has started, and the error must say so.
 func TestNoMasterYet(t *testing.T) {
 	r := newRig(t)
 	ca := must(auth.NewCA(1, time.Now()))

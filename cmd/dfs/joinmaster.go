@@ -15,9 +15,10 @@ import (
 	"dfs/master"
 )
 
-// The second and third master of a cluster on several machines.
+// This file adds the second and third master of a multi-machine cluster.
 
-// asMaster makes this machine a master and, unless it is one or shall not be one, a chunkserver.
+// asMaster makes this machine a master. It also makes it a chunkserver, unless it already is one or
+// masterOnly is set.
 func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
 		return &usageError{text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
@@ -45,14 +46,14 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 	return nil
 }
 
-// master gets the key of the cluster's authority, lays out the data directory, writes the
-// configuration, and returns the command that starts the master.
+// master fetches the CA's key, initializes the data directory, writes the configuration, and
+// returns the command that starts the master.
 func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
 	name, data, tls := j.file("master"), filepath.Join(j.data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {
 		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
 	}
-	kept := filepath.Join(tls, "joining.key") // as long as this command has not come to its end
+	kept := filepath.Join(tls, "joining.key") // exists until the join completes
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
 			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory", data, cluster), err)
@@ -61,7 +62,7 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	if err := j.prepare(); err != nil {
 		return nil, "", err
 	}
-	if err := checkWritableDir(tls); err != nil { // before the token is used
+	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
 		return nil, "", fmt.Errorf("configuration: %w", err)
 	}
 	key, err := join.KeptKey(kept)
@@ -82,7 +83,7 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	if err == nil {
 		err = j.chownTo("dfs-master", data, tls, backups)
 	}
-	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(name, append([][2]any{
 			{"dir", data}, {"cluster", cluster.String()}, {"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)}, {"masters", member.Masters}, {"tls_dir", tls}, {"backup_dir", backups}, {"http_listen", "127.0.0.1:7480"},
 		}, deploymentKey(member)...))

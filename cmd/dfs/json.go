@@ -20,8 +20,8 @@ func (sh *shell) printJSON(v any) {
 	encodeJSON(sh.out, v, "")
 }
 
-// encodeJSON writes v without HTML escapes, and an empty list always as []. The types printed here
-// always encode.
+// encodeJSON writes v without HTML escapes, and always writes an empty list as []. Encoding cannot
+// fail for the types that the commands print.
 func encodeJSON(w io.Writer, v any, indent string) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -33,17 +33,17 @@ func encodeJSON(w io.Writer, v any, indent string) {
 		return
 	}
 	text := b.String()
-	late := func(r rune) bool { return r >= 0x7f && unicode.IsControl(r) } // the encoder has escaped those below
+	late := func(r rune) bool { return r >= 0x7f && unicode.IsControl(r) } // the encoder escapes the lower control characters
 	for i := strings.IndexFunc(text, late); i >= 0; i = strings.IndexFunc(text, late) {
 		r, n := utf8.DecodeRuneInString(text[i:])
 		fmt.Fprintf(w, `%s\u%04x`, text[:i], r)
 		text = text[i+n:]
 	}
-	io.WriteString(w, text) //nolint:errcheck // w says so at its end
+	io.WriteString(w, text) // w reports write errors when it is flushed
 }
 
 // fillLists replaces each nil slice in v, which encoding/json would print as null, by an empty one.
-// v is a variable; what it refers to is copied, since the caller's value may share it.
+// v must be settable. fillLists copies whatever v refers to, since the caller's value may share it.
 func fillLists(v reflect.Value) {
 	filled := func(part reflect.Value) reflect.Value {
 		own := reflect.New(part.Type()).Elem()

@@ -29,7 +29,7 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	}
 }
 
-// TestOnlyOneJSONEncoder keeps every command, also a new one, to encodeJSON.
+// TestOnlyOneJSONEncoder checks that every command, including new ones, prints through encodeJSON.
 func TestOnlyOneJSONEncoder(t *testing.T) {
 	allowed := map[string]int{"json.go": 1, "local.go": 1 /* cluster.json */, "mount.go": 1 /* a message to the parent process */}
 	files, err := filepath.Glob("*.go")
@@ -99,7 +99,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 	add("", append(shellVerbs(), webVerb())...)
 	add("admin ", verbsOfAdmin()...)
 	add("key ", keyVerbs()...)
-	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while there is nothing to say
+	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {
 		code, out, specified := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)
 		if code != 0 && line != "admin forget" { // it refuses a live chunkserver

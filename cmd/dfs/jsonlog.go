@@ -9,8 +9,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// hexIDs is a JSON log with ids as everything else prints them, so that they can be looked for. By
-// themselves they are numbers in JSON, and programs that use package client may have some in files.
+// hexIDs wraps a JSON logger so that ids appear in hexadecimal, as in all other output, and can be
+// searched for. The id types themselves encode as JSON numbers, which programs that use package
+// client may have stored in files.
 type hexIDs struct{ hclog.Logger }
 
 // withHex returns the arguments of a log line with ids as text.
@@ -34,7 +35,7 @@ func withHex(args []any) []any {
 	return args
 }
 
-// These are for hclog.Logger.
+// The following methods implement hclog.Logger.
 
 func (l hexIDs) Log(at hclog.Level, msg string, args ...any) { l.Logger.Log(at, msg, withHex(args)...) }
 

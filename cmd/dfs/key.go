@@ -14,7 +14,7 @@ import (
 	"dfs/internal/quote"
 )
 
-// `dfs key` and `dfs web`: how programs and browsers get in at a gateway.
+// `dfs key` and `dfs web` create the credentials of programs and browsers for a gateway.
 
 const day = 24 * time.Hour
 
@@ -63,7 +63,7 @@ func webVerb() *verb {
 	}
 }
 
-// keyLife reads for how long a key or token is to be good.
+// keyLife parses the lifetime of a key or token from --days or --until.
 func (sh *shell) keyLife(standard time.Duration) (time.Duration, error) {
 	days, inDays := sh.opts["days"]
 	until, byDay := sh.opts["until"]
@@ -130,8 +130,8 @@ func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
 	return nil
 }
 
-// keyPath returns the directory that --path names. A mistake there would show only when the key is
-// used.
+// keyPath validates the directory that --path names. Otherwise a mistake would show only when a
+// program uses the key.
 func (sh *shell) keyPath(ctx context.Context, arg string) (string, error) {
 	if !strings.HasPrefix(arg, "/") {
 		return "", usagef("--path %s: want a directory, by its path from the root", quote.Shell(arg))
@@ -218,7 +218,7 @@ func runKeyList(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// noSuchKey says where to look for a key that the master does not know.
+// noSuchKey adds a hint to the error for a key that the master does not know.
 func noSuchKey(id string, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -231,7 +231,7 @@ func noSuchKey(id string, err error) error {
 
 func runKeyRemove(ctx context.Context, sh *shell, args []string) error {
 	for _, arg := range args {
-		id := client.TokenProof(arg).ID // a whole token will do
+		id := client.TokenProof(arg).ID // the argument may be a whole token
 		k, err := sh.fs.RemoveKey(ctx, id)
 		switch {
 		case err != nil:
@@ -268,14 +268,14 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// gatewayRegisterTimeout is within what time a gateway that runs calls a master that has just begun to lead.
+// gatewayRegisterTimeout is the time within which a running gateway contacts a new leader.
 const gatewayRegisterTimeout = 8 * time.Second
 
 func noGateway(whom string) error {
 	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
 }
 
-// gateway returns the address of one.
+// gateway returns the address of a gateway, and waits for one to register if necessary.
 func (sh *shell) gateway(ctx context.Context) (string, error) {
 	tick := time.NewTicker(readyPoll * 5)
 	defer tick.Stop()
@@ -309,7 +309,7 @@ func runWeb(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	link := address + "/in#" + code // what is behind # stays in the browser
+	link := address + "/in#" + code // browsers do not send the fragment to the server
 	if sh.json {
 		sh.printJSON(map[string]any{"url": link, "gateway": address})
 		return nil

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestKeysAtALocalGateway types what docs/gateway.md says of keys.
+// TestKeysAtALocalGateway runs the key commands of docs/gateway.md.
 func TestKeysAtALocalGateway(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -71,7 +71,7 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	}
 	out := ""
 	for try := 0; try < 3 && !strings.Contains(out, specified.Gateway); try++ {
-		w.dfs("web") // waits until a master that has just begun to lead knows the gateway
+		w.dfs("web") // waits until the new leader knows the gateway
 		out = w.ok("key", "new", "--uids", "1000-1999")
 	}
 	if !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, specified.Gateway) {

@@ -10,9 +10,9 @@ import (
 	"dfs/internal/wording"
 )
 
-// What `dfs admin report` says of load, moves and growth.
+// This file prints the load, pending copies and growth for `dfs admin report`.
 
-// shownClients is how many of the busiest the text names.
+// shownClients is the number of busiest clients that the text report lists.
 const shownClients = 3
 
 func (sh *shell) reportLoad(r *client.ClusterReport) {
@@ -58,7 +58,7 @@ func loadText(l *client.Load) string {
 
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// loadJSON is the documented form of a chunkserver's load; nil: it is not known.
+// loadJSON returns the documented JSON form of a chunkserver's load, or nil if it is unknown.
 func loadJSON(l *client.Load) map[string]any {
 	if l == nil {
 		return nil

@@ -28,15 +28,15 @@ import (
 	"dfs/master"
 )
 
-// A local cluster is real processes on this machine under one directory:
+// A local cluster is a set of processes on this machine, with all their files in one directory D:
 //
-//	D/cluster.json        what runs where; replaced atomically
-//	D/lock                held while a command changes the cluster
+//	D/cluster.json              the nodes and their processes; replaced atomically
+//	D/lock                      held while a command changes the cluster
 //	D/master1, D/chunkserverN   data
-//	D/gateway1            its login, and its certificate for HTTPS
-//	D/backups             of the master, one an hour
-//	D/tls/NAME            certificates, of an encrypted cluster
-//	D/logs/NAME.log       what the process printed
+//	D/gateway1                  the gateway's login and HTTPS certificate
+//	D/backups                   hourly backups of the master
+//	D/tls/NAME                  certificates, if the cluster is encrypted
+//	D/logs/NAME.log             the output of each process
 //
 // A mount of the cluster (--mount) is a node like the others, with a directory in place of an
 // address.
@@ -61,7 +61,7 @@ const (
 const (
 	readyTimeout = 60 * time.Second // until a started cluster serves
 	readyPoll    = 50 * time.Millisecond
-	stopTimeout = 10 * time.Second // between SIGTERM and SIGKILL
+	stopTimeout  = 10 * time.Second // between SIGTERM and SIGKILL
 )
 
 // localNode is one process of a local cluster. A stopped node keeps its last process.
@@ -70,7 +70,7 @@ type localNode struct {
 	Name    string `json:"name"`
 	Address string `json:"address"` // "" for a mount
 	processID
-	DataDir string `json:"data_dir"` // for a mount, where it is
+	DataDir string `json:"data_dir"` // for a mount, the mount point
 	LogFile string `json:"log_file"`
 }
 
@@ -78,18 +78,18 @@ type localNode struct {
 type localCluster struct {
 	Masters   []string    `json:"masters"`
 	Nodes     []localNode `json:"nodes"`
-	Encrypted bool        `json:"encrypted,omitempty"` // and nobody gets in without a certificate
+	Encrypted bool        `json:"encrypted,omitempty"` // if set, access also needs a certificate
 	// Deployment changes when several masters have to move to other ports.
 	Deployment dfs.Deployment `json:"deployment,omitempty"`
 
 	dir string
 	env *environ
-	// children are the processes started by this command, with a channel that is closed when they
-	// end.
+	// children maps the pid of each process that this command started to a channel that is closed
+	// when the process exits.
 	children map[int]<-chan struct{}
 	// extra is added to the environment of started processes.
 	extra []string
-	// logf prints a line of talk.
+	// logf prints a progress message.
 	logf func(format string, args ...any)
 }
 
@@ -135,8 +135,8 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 	return c, release, nil
 }
 
-// fixMovedPaths corrects what the file says when the directory has been moved or copied since. The
-// processes and mounts of the original are not the copy's.
+// fixMovedPaths corrects the recorded paths after the directory was moved or copied. A copy forgets
+// the processes and mounts, which belong to the original.
 func (c *localCluster) fixMovedPaths() {
 	copied := false
 	for i := range c.Nodes {
@@ -171,7 +171,7 @@ func (c *localCluster) lock(ctx context.Context) (release func(), err error) {
 		l, err = disk.Lock(lockName)
 		return err
 	}, func() { c.logf("waiting for another dfs local that works on %s", c.dir) })
-	return func() { l.Close() }, err //nolint:errcheck // closing gives the lock back
+	return func() { l.Close() }, err // closing releases the lock
 }
 
 func (c *localCluster) path(name string) string { return filepath.Join(c.dir, name) }
@@ -195,8 +195,8 @@ func (c *localCluster) node(name string) (*localNode, error) {
 	return nil, fmt.Errorf("no node %q; there are %s", name, strings.Join(names, ", "))
 }
 
-// plan adds the nodes that a cluster of so many masters and chunkservers, mounted on mountDir
-// unless that is "", lacks.
+// plan adds nodes until the cluster has the given numbers of masters and chunkservers, a gateway if
+// requested, and a mount on mountDir unless that is "".
 func (c *localCluster) plan(masters, chunkservers int, gateway bool, mountDir string) {
 	add := func(role, name, dir string) {
 		if _, err := c.node(name); err == nil {
@@ -231,8 +231,8 @@ func (c *localCluster) nodesOf(role string) []*localNode {
 	return nodes
 }
 
-// up starts what does not run and returns when the cluster serves, with every chunkserver
-// registered and every mount there.
+// up starts the stopped nodes. It returns when the cluster serves, every chunkserver has registered
+// and every mount is ready.
 func (c *localCluster) up(ctx context.Context) error {
 	start := func(role string) error {
 		for _, n := range c.nodesOf(role) {
@@ -278,7 +278,7 @@ func (c *localCluster) up(ctx context.Context) error {
 	return c.waitMounted(ctx)
 }
 
-// exitedError is the error when a node's process has ended that nobody has stopped.
+// exitedError returns the error for a node whose process exited unexpectedly.
 func (n *localNode) exitedError() error {
 	return fmt.Errorf("%s ended by itself; the end of %s:\n%s", n.Name, n.LogFile, tailOf(n.LogFile, 10))
 }
@@ -339,9 +339,9 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 	return c.save()
 }
 
-// reservedAddrs returns the addresses that a node must leave to the others.
+// reservedAddrs returns the addresses that n must leave to other nodes.
 func (c *localCluster) reservedAddrs(n *localNode) map[string]bool {
-	// The first master of an encrypted cluster takes that port for the others to reach it.
+	// The first master of an encrypted cluster listens on this port for its Raft peers.
 	raft := "127.0.0.1:" + master.RaftPort
 	reserved := map[string]bool{raft: c.Encrypted && n.Address != raft}
 	for _, other := range c.Nodes {
@@ -352,7 +352,7 @@ func (c *localCluster) reservedAddrs(n *localNode) map[string]bool {
 	return reserved
 }
 
-// defaultAddress is from where on a free port is looked for.
+// defaultAddress returns the address at which the search for a free port starts.
 func (c *localCluster) defaultAddress(role string) string {
 	switch {
 	case role == roleMaster:
@@ -369,7 +369,7 @@ func (c *localCluster) anyAlive(role string) bool {
 	return slices.ContainsFunc(c.Nodes, func(n localNode) bool { return n.Role == role && n.alive() })
 }
 
-// arguments are the command line of a node.
+// arguments returns the command line of a node.
 func (c *localCluster) arguments(n *localNode) []string {
 	switch n.Role {
 	case roleMaster:
@@ -400,8 +400,8 @@ func (c *localCluster) asServer(n *localNode, args []string) []string {
 	return append(args, "--tls-dir", c.tlsDir(n.Name))
 }
 
-// processors shares the machine's processors out among the chunkservers, unless GOMAXPROCS is set:
-// if each ran threads for all of them, most of what these do would be to wake one another.
+// processors divides the machine's CPUs among the chunkservers, unless GOMAXPROCS is set. If each
+// ran a thread per CPU, the threads would spend most of their time waking one another.
 func (c *localCluster) processors(n *localNode) []string {
 	if n.Role != roleChunkserver || os.Getenv("GOMAXPROCS") != "" {
 		return nil
@@ -409,19 +409,18 @@ func (c *localCluster) processors(n *localNode) []string {
 	return []string{fmt.Sprintf("GOMAXPROCS=%d", max(1, runtime.GOMAXPROCS(0)/len(c.nodesOf(roleChunkserver))))}
 }
 
-// warnOfTooFewServers warns when there are too few chunkservers to write to.
+// warnOfTooFewServers warns if there are fewer chunkservers than a write needs.
 func (c *localCluster) warnOfTooFewServers() {
 	s := defaultMaster()
 	if err := newLayeredConfig("master", s).loadEnv(c.env.lookup); err != nil {
-		return // the master has said it
+		return // the master has reported the error
 	}
 	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
 		c.logf("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), s.MinReplicas, n)
 	}
 }
 
-// launch runs this binary as a process of its own, in its own session, with its output in the
-// node's log.
+// launch runs this binary as a new process in its own session, with its output in the node's log.
 func (c *localCluster) launch(n *localNode) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -441,7 +440,7 @@ func (c *localCluster) launch(n *localNode) error {
 			c.env.debugf("noting that %s does not encrypt: %v", n.Address, err)
 		} else {
 			defer open.Close()
-			cmd.ExtraFiles = []*os.File{open} // the note counts as long as the process lives
+			cmd.ExtraFiles = []*os.File{open} // the marker is valid while the process holds it open
 		}
 	}
 	if err := cmd.Start(); err != nil {
@@ -454,15 +453,15 @@ func (c *localCluster) launch(n *localNode) error {
 	n.processID = id
 	ended := make(chan struct{})
 	go func() {
-		cmd.Wait() //nolint:errcheck // how it ended is in its log
+		cmd.Wait() // the process's log tells how it ended
 		close(ended)
 	}()
 	c.children[id.Pid] = ended
 	return nil
 }
 
-// waitReady returns when a master answers, every chunkserver is registered and alive, and the user
-// has a directory, or says who is missing.
+// waitReady waits until a master answers and every chunkserver is registered and live, and then
+// creates the user's home directory. After a timeout its error names the missing nodes.
 func (c *localCluster) waitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -473,7 +472,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	var fsys remote
 	defer func() {
 		if fsys != nil {
-			fsys.Close() //nolint:errcheck // only asked questions
+			fsys.Close() // nothing is open
 		}
 	}()
 	waiting := "the master"
@@ -514,12 +513,13 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	}
 }
 
-// waitMounted returns when every mount is there, or says which one ended instead.
+// waitMounted waits until every mount is ready, and fails if a mount's process exits.
 func (c *localCluster) waitMounted(ctx context.Context) error {
 	return c.waitFor(ctx, roleMount, "nothing is mounted", func(n *localNode) bool { return n.mounted(c.Masters) })
 }
 
-// waitFor returns when every node of a role is ready. notYet says what that is until then.
+// waitFor waits until every node of a role is ready. notYet describes an unready node in the
+// timeout error.
 func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready func(*localNode) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -540,8 +540,8 @@ func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready f
 	return nil
 }
 
-// mounted reports whether the cluster is mounted where the node says. A dead mount left there does
-// not count: asking it fails.
+// mounted reports whether the cluster is mounted on the node's directory. A dead mount does not
+// count, because stat fails on it.
 func (n *localNode) mounted(masters []string) bool {
 	source, _, ok := fusefs.MountedOn(n.DataDir)
 	if !ok || source != mountSource(masters, "") {
@@ -551,7 +551,8 @@ func (n *localNode) mounted(masters []string) bool {
 	return err == nil
 }
 
-// missing names the chunkservers that have not registered, or says that the master is in safe mode.
+// missing describes what the cluster still waits for: unregistered chunkservers, the end of safe
+// mode, or a master that does not vote yet. It returns "" when the cluster is ready.
 func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error) {
 	r, err := fsys.ClusterReport(ctx)
 	if err != nil {
@@ -579,7 +580,7 @@ func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error)
 // disks.
 func usable(s client.ServerReport) bool { return s.State == "live" && s.Capacity > 0 }
 
-// stopNode ends a node cleanly and says if it had to be forced.
+// stopNode stops a node gracefully, and prints a message if it had to kill it.
 func (c *localCluster) stopNode(ctx context.Context, n *localNode) error {
 	forced, err := n.stop(ctx, stopTimeout)
 	if forced {
@@ -592,7 +593,7 @@ func (c *localCluster) stopNode(ctx context.Context, n *localNode) error {
 	return n.unmountDead()
 }
 
-// unmountDead takes away what a mount that was killed has left on its directory.
+// unmountDead removes the dead mount that a killed mount process leaves behind.
 func (n *localNode) unmountDead() error {
 	if n.Role != roleMount {
 		return nil
@@ -611,8 +612,8 @@ func (c *localCluster) reap(n *localNode) {
 	}
 }
 
-// down stops every node: gateways and mounts while they can still flush, then chunkservers, then
-// the master; those of a kind all at once.
+// down stops every node. Gateways and mounts stop first, while they can still flush, then the
+// chunkservers, then the masters. Nodes of one role stop concurrently.
 func (c *localCluster) down(ctx context.Context) error {
 	for _, role := range []string{roleGateway, roleMount, roleChunkserver, roleMaster} {
 		results := make(chan error)
@@ -688,7 +689,7 @@ func localCommand(env *environ) *cobra.Command {
 	local.PersistentFlags().StringVar(&dir, "dir", "dfs-local", "the cluster's directory")
 	local.PersistentFlags().BoolVar(&asJSON, "json", false, "print JSON")
 
-	// within opens the cluster, runs do on it and notes what has changed.
+	// within opens and locks the cluster, and runs do on it.
 	within := func(create bool, do func(ctx context.Context, c *localCluster, args []string) error) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, args []string) error {
 			c, release, err := openLocalCluster(cmd.Context(), env, dir, create)
@@ -805,7 +806,7 @@ func localCommand(env *environ) *cobra.Command {
 	return local
 }
 
-// waitServing is waitReady for some nodes: the others may be stopped.
+// waitServing waits until the named nodes are ready. The other nodes may be stopped.
 func (c *localCluster) waitServing(ctx context.Context, names []string) error {
 	some := *c
 	some.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n localNode) bool { return !slices.Contains(names, n.Name) })

@@ -17,12 +17,13 @@ import (
 	"dfs/internal/join"
 )
 
-// An encrypted local cluster has the certificates of its processes in D/tls/NAME. Who starts it
-// becomes its administrator.
+// An encrypted local cluster keeps the certificates of its processes in D/tls/NAME. The user who
+// starts it becomes its administrator.
 
 func (c *localCluster) tlsDir(name string) string { return c.path(filepath.Join("tls", name)) }
 
-// admit makes members of the user and of the chunkservers that are none, once the master answers.
+// admit waits for the master, and gets certificates for the user and for the chunkservers that have
+// none.
 func (c *localCluster) admit(ctx context.Context) error {
 	if !c.Encrypted {
 		return nil
@@ -64,8 +65,7 @@ func (c *localCluster) admit(ctx context.Context) error {
 	return nil
 }
 
-// loginHere logs the user in unless he is. That takes the key of the cluster's authority, which is
-// his.
+// loginHere logs the user in if necessary. It uses the CA's key, which that user owns.
 func (c *localCluster) loginHere(ctx context.Context) error {
 	master, err := c.node("master1")
 	if err != nil {
@@ -88,15 +88,15 @@ func (c *localCluster) loginHere(ctx context.Context) error {
 			return master.exitedError()
 		}
 		select {
-		case <-tick.C: // it has just been started
+		case <-tick.C: // the master may still be starting
 		case <-ctx.Done():
 			return err
 		}
 	}
 }
 
-// ownLogin returns the user's login for this very cluster, nil when there is none that counts:
-// others may have had its address.
+// ownLogin returns the user's valid login for this cluster, or nil. It compares the CA and the
+// deployment, because other clusters may have had the same address.
 func (c *localCluster) ownLogin(authority string) *join.Membership {
 	text, err := os.ReadFile(authority)
 	if err != nil {
@@ -104,7 +104,7 @@ func (c *localCluster) ownLogin(authority string) *join.Membership {
 	}
 	ca, err := auth.ParseCA(text)
 	if err != nil {
-		return nil // which dfs login says
+		return nil // login reports this error
 	}
 	kept, err := join.Kept(c.env.loginDir(), c.Masters)
 	i := slices.IndexFunc(kept, func(m *join.Membership) bool {

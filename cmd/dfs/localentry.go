@@ -14,10 +14,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// localEntry is a name of this machine that a copy writes to. What was named on the command line is a
-// path like any other. Below that, it is a name in a directory that is held open: no symbolic link
-// leads the copy elsewhere, also when names change meanwhile. (An os.Root follows links that stay
-// inside, and cannot hold a directory that may be written and not read.)
+// localEntry is a local destination of a copy. One from the command line is an ordinary path. Below
+// that, it is a name in an open directory, so that no symbolic link can redirect the copy, even if
+// names change concurrently. (An os.Root follows links that stay inside it, and cannot open a
+// directory that is writable but not readable.)
 type localEntry struct {
 	dir   *localDir // nil: name is a path
 	name  string
@@ -31,15 +31,16 @@ type localDir struct {
 	file  *os.File // with O_PATH
 	shown string
 	users atomic.Int64
-	end   func() error // what is to be done when everything is in it; nil: nothing
+	end   func() error // runs when the directory is complete; may be nil
 }
 
-// within is the place of a name in the directory.
+// within returns the entry for a name in the directory.
 func (d *localDir) within(name string) localEntry {
 	return localEntry{dir: d, name: name, shown: filepath.Join(d.shown, name)}
 }
 
-// use has the directory stay open until done is called as often, and once more.
+// use takes a reference to the directory. It closes after one call of done for each use, plus one
+// for the initial reference.
 func (d *localDir) use() {
 	if d != nil {
 		d.users.Add(1)
@@ -62,7 +63,7 @@ func (d *localDir) chmod(mode fs.FileMode) error {
 	return unix.Fchmodat(int(d.file.Fd()), ".", modeBits(mode), 0)
 }
 
-// at is the directory as system calls have it.
+// at returns the directory descriptor for the *at system calls.
 func (p localEntry) at() int {
 	if p.dir == nil {
 		return unix.AT_FDCWD
@@ -82,7 +83,7 @@ func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), p.shown), nil
 }
 
-// stat describes what has the name. A link is followed only where it was named.
+// stat describes the entry. It follows a symbolic link only for a path from the command line.
 func (p localEntry) stat() (fs.FileInfo, error) {
 	if p.dir == nil {
 		return os.Stat(p.name)
@@ -99,7 +100,7 @@ func (p localEntry) lstat() (fs.FileInfo, error) {
 	return f.Stat()
 }
 
-// openDir opens a directory that is there.
+// openDir opens an existing directory.
 func (p localEntry) openDir() (*localDir, error) {
 	flags := unix.O_PATH | unix.O_DIRECTORY
 	if p.dir != nil {
@@ -115,8 +116,8 @@ func (p localEntry) openDir() (*localDir, error) {
 	return &localDir{file: f, shown: p.shown}, nil
 }
 
-// makeDir makes a directory, or opens the one that is there. Below what was named, a link that has
-// the name is replaced, or without replace an error.
+// makeDir creates a directory or opens the existing one. A symbolic link in its place, below the
+// path from the command line, is removed if replace is set and is an error otherwise.
 func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
 	err := vfs.Again(mkdir)
@@ -144,8 +145,8 @@ func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	return p.openDir()
 }
 
-// mayReplace returns an error if a file or link must not take the place of what is there. Whoever
-// has a device there means it, and not its name.
+// mayReplace returns an error if a file or link must not replace an existing entry of the given
+// mode. A device is never replaced: a user who has one there means the device, not its name.
 func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	switch {
 	case there.IsDir():
@@ -160,7 +161,7 @@ func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	return nil
 }
 
-// remove takes away a name that is not a directory's.
+// remove unlinks an entry that is not a directory.
 func (p localEntry) remove() error {
 	return vfs.Again(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
 }
@@ -169,14 +170,14 @@ func (p localEntry) symlink(target string) error {
 	return vfs.Again(func() error { return unix.Symlinkat(target, p.at(), p.name) })
 }
 
-// tempSibling is a temporary name in the same directory.
+// tempSibling returns an entry with a temporary name in the same directory.
 func (p localEntry) tempSibling() localEntry {
 	name := temporaryName(filepath.Base(p.name))
 	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
 }
 
-// rename gives what is at p, a temporary name, the name of to; without replace it fails if that has
-// come into being meanwhile. A file system that has no such rename gets a look before the move.
+// rename moves the temporary entry p to to. Without replace it fails if to has appeared in the
+// meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
 func (p localEntry) rename(to localEntry, replace bool) error {
 	move := func(flags uint) error {
 		return vfs.Again(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
@@ -193,12 +194,12 @@ func (p localEntry) rename(to localEntry, replace bool) error {
 	return move(0)
 }
 
-// chown changes the owner, of a link that of the link itself.
+// chown changes the owner without following a symbolic link.
 func (p localEntry) chown(uid, gid int) error {
 	return vfs.Again(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
-// setTimes sets the times, of a link those of the link itself.
+// setTimes sets the times without following a symbolic link.
 func (p localEntry) setTimes(atime, mtime time.Time) error {
 	times := make([]unix.Timespec, 2)
 	for i, t := range []time.Time{atime, mtime} {

@@ -16,10 +16,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// These tests are about where copies go when others have names in the directories that are copied
-// to.
+// These tests check that other users' entries in a destination directory cannot redirect a copy.
 
-// newPipe makes a named pipe, and returns what tells what has been written to it.
+// newPipe creates a named pipe, and returns a function that returns what was written to it.
 func newPipe(t *testing.T, path string) (written func() string) {
 	t.Helper()
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -40,9 +39,9 @@ func newPipe(t *testing.T, path string) (written func() string) {
 	}
 }
 
-// TestGetStaysInItsDirectory: who copies others' files to a local directory again and again writes
-// nothing outside of that, though a link of theirs was copied there before, and is a directory or a
-// file now.
+// TestGetStaysInItsDirectory: repeated gets of another user's files write nothing outside the local
+// directory, even if an earlier get copied a symbolic link whose source is now a directory or a
+// file.
 func TestGetStaysInItsDirectory(t *testing.T) {
 	r := newRig(t)
 	ctx := t.Context()
@@ -88,8 +87,8 @@ func TestGetStaysInItsDirectory(t *testing.T) {
 	r.noLeftovers()
 }
 
-// TestGetMeetsDevices: a device or pipe in the directory that is copied to is neither written to
-// nor replaced; one that is named is written to.
+// TestGetMeetsDevices: get neither writes to nor replaces a device or pipe inside the destination.
+// It does write to one that the command line names.
 func TestGetMeetsDevices(t *testing.T) {
 	r := newRig(t)
 	r.place("/d/", "", recordedAt)
@@ -139,8 +138,8 @@ func TestGetStaysWhileNamesChange(t *testing.T) {
 	}
 }
 
-// hostileFS is a cluster whose directories say that they have such names, too, and in which
-// somebody is at work between a copy's calls.
+// hostileFS is a cluster that adds arbitrary names to its listings, and runs a hook between a
+// copy's calls to simulate another user.
 type hostileFS struct {
 	remote
 	names []string
@@ -168,8 +167,8 @@ func (s hostileFS) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fi
 	return info, err
 }
 
-// TestNamesLeadNowhere: a name is one name in the directory that is copied to, whatever a master
-// says, and ".." is none.
+// TestNamesLeadNowhere: whatever a master returns, a name must be a single entry of the destination
+// directory, and ".." is refused.
 func TestNamesLeadNowhere(t *testing.T) {
 	r := newRig(t)
 	r.place("/d/sub/", "", recordedAt)
@@ -195,8 +194,8 @@ func TestNamesLeadNowhere(t *testing.T) {
 	}
 }
 
-// TestCopiesStayBelow copies into a directory of the cluster in which others have links, to a
-// directory and to files, also as a middle name.
+// TestCopiesStayBelow copies into a cluster directory in which other users have placed symbolic
+// links to a directory and to files, also in the middle of a path.
 func TestCopiesStayBelow(t *testing.T) {
 	fake := newRig(t)
 	real, _ := newClusterRig(t)
@@ -236,8 +235,8 @@ func TestCopiesStayBelow(t *testing.T) {
 	}
 }
 
-// TestMoveRemovesItsOwn puts a link in the place of a directory that moveFromLocal has stored: what
-// has the same names elsewhere stays.
+// TestMoveRemovesItsOwn replaces a directory that moveFromLocal has stored with a symbolic link.
+// Files of the same names in the link's target must remain.
 func TestMoveRemovesItsOwn(t *testing.T) {
 	r := newRig(t)
 	r.local("tree/sub/f", "f")

@@ -14,10 +14,10 @@ import (
 	"dfs/internal/join"
 )
 
-// The gateway of a local cluster. That of an encrypted one may ask for everybody, as may the user
-// who has started it.
+// This file runs the gateway of a local cluster. In an encrypted cluster the gateway may act for
+// every user, as may the user who started the cluster.
 
-// gatewayURL returns where people reach a gateway node.
+// gatewayURL returns the URL of a gateway node.
 func (c *localCluster) gatewayURL(n *localNode) string {
 	if c.Encrypted {
 		return "https://" + n.Address
@@ -25,7 +25,8 @@ func (c *localCluster) gatewayURL(n *localNode) string {
 	return "http://" + n.Address
 }
 
-// describeGateway adds to the fields of --json where the gateway is, and returns the same as text.
+// describeGateway adds the gateway's URL and certificate to the --json fields, and returns the same
+// information as text.
 func (c *localCluster) describeGateway(fields map[string]any) (text string) {
 	for _, n := range c.nodesOf(roleGateway) {
 		if !n.alive() {
@@ -71,7 +72,7 @@ func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
 	return member.Save(join.FileIn(n.DataDir, member))
 }
 
-// waitListening returns when every gateway takes connections, or says which one has ended instead.
+// waitListening waits until every gateway accepts connections, and fails if one exits.
 func (c *localCluster) waitListening(ctx context.Context) error {
 	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *localNode) bool {
 		var d net.Dialer

@@ -15,13 +15,13 @@ import (
 	"dfs/master"
 )
 
-// The second and third master of a local cluster.
+// This file adds the second and third master of a local cluster.
 
-// authorityFile has the certificate and the key of the cluster's authority, in a master's tls_dir.
+// authorityFile is the file in a master's tls_dir that holds the CA's certificate and key.
 const authorityFile = "ca.pem"
 
-// joinMaster lays out a master's directory, unless it has data, for the cluster of the first one,
-// and gives it the key of the cluster's authority.
+// joinMaster initializes a master's directory for the first master's cluster, and copies the CA's
+// key to it. It does nothing if the directory already has data.
 func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 	first, err := c.node("master1")
 	if err != nil {
@@ -31,7 +31,7 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 		return err
 	}
 	cluster, key, err := c.readIdentity(first)
-	for errors.Is(err, fs.ErrNotExist) && first.alive() { // it has just been started
+	for errors.Is(err, fs.ErrNotExist) && first.alive() { // the first master is still starting
 		select {
 		case <-time.After(readyPoll):
 		case <-ctx.Done():
@@ -50,11 +50,11 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 			return err
 		}
 	}
-	return master.Join(n.DataDir, cluster, 0) // last: then nothing of this is done again
+	return master.Join(n.DataDir, cluster, 0) // last, because it marks these steps as done
 }
 
-// relocate does what 'dfs relocate' does for a stopped cluster of several masters whose ports are
-// taken, as they are when it is a copy of one that runs.
+// relocate does the work of 'dfs relocate' for a stopped multi-master cluster whose ports are
+// taken. That happens when it is a copy of a running cluster.
 func (c *localCluster) relocate(ctx context.Context) error {
 	masters := c.nodesOf(roleMaster)
 	if len(masters) < 2 || c.anyAlive(roleMaster) || c.anyAlive(roleChunkserver) || slices.ContainsFunc(masters, func(n *localNode) bool { return n.Address == "" }) {
@@ -80,8 +80,8 @@ func (c *localCluster) relocate(ctx context.Context) error {
 	return c.save()
 }
 
-// readIdentity returns the cluster that the first master has made, and the key of its authority, if
-// there is to be one.
+// readIdentity returns the id of the cluster that the first master has created and, if the cluster
+// is encrypted, the CA's key.
 func (c *localCluster) readIdentity(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {
 	if cluster, err = master.ClusterIn(first.DataDir); err == nil && c.Encrypted {
 		key, err = os.ReadFile(filepath.Join(c.tlsDir(first.Name), authorityFile))
@@ -89,7 +89,8 @@ func (c *localCluster) readIdentity(first *localNode) (cluster dfs.ClusterID, ke
 	return cluster, key, err
 }
 
-// masterWithoutVote names a master that has not copied yet what the others have, "" for none.
+// masterWithoutVote describes a master that is still catching up and cannot vote yet. It returns ""
+// if all masters vote.
 func (c *localCluster) masterWithoutVote(ctx context.Context, fsys remote) (string, error) {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {

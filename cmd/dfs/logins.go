@@ -17,14 +17,14 @@ import (
 	"dfs/internal/join"
 )
 
-// loginDir is where certificates for this user's programs are kept.
+// loginDir returns the directory that holds this user's certificates.
 func (env *environ) loginDir() string { return filepath.Join(env.configDir, "login") }
 
-// pendingKeyFile has the key of a login that has not come to its end.
+// pendingKeyFile returns the file that holds the private key of an unfinished login.
 func (env *environ) pendingKeyFile() string { return filepath.Join(env.loginDir(), "newcomer.key") }
 
-// saveLogin notes a certificate, and its cluster as the current one. The key goes last: until then
-// whoever repeats a login that was cut short is the same newcomer.
+// saveLogin stores a certificate and makes its cluster the current one. It removes the pending key
+// last, so that the retry of an interrupted login presents the same key.
 func (env *environ) saveLogin(m *join.Membership) error {
 	if err := m.Save(join.FileIn(env.loginDir(), m)); err != nil {
 		return fmt.Errorf("certificate: %w", err)
@@ -38,16 +38,16 @@ func (env *environ) saveLogin(m *join.Membership) error {
 	return nil
 }
 
-// loggedIn reports whether the user has a login for a cluster at the address of one of the masters,
-// host:port,host:port.
+// loggedIn reports whether the user has a login for a cluster at one of the comma-separated master
+// addresses.
 func (env *environ) loggedIn(masters string) bool {
 	kept, err := join.Kept(env.loginDir(), strings.Split(masters, ","))
 	return err == nil && len(kept) > 0
 }
 
-// announceCluster says in a line on standard error which cluster a command goes to, where that may not be
-// the one that is expected: rm -r must not empty another without a word. A user who has read it in
-// a terminal is not told again.
+// announceCluster names a command's cluster on standard error if it may not be the one that the
+// user expects: rm -r must not silently empty the wrong cluster. A notice of a changed cluster
+// stops once it has appeared on a terminal.
 func (env *environ) announceCluster(ctx context.Context, t target) {
 	at := strings.Join(t.masters, ",")
 	if t.emptySource != "" {
@@ -61,7 +61,7 @@ func (env *environ) announceCluster(ctx context.Context, t target) {
 		}
 		printWrapped(env.err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
 		if env.errIsTerminal {
-			_ = os.Remove(env.endedFile()) // else it is said again
+			_ = os.Remove(env.endedFile()) // on failure the notice only repeats
 		}
 		return
 	}
@@ -83,7 +83,7 @@ func (env *environ) announceCluster(ctx context.Context, t target) {
 	}
 	printWrapped(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at, m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
 	if env.errIsTerminal {
-		_ = m.Prefer() // else it is said again
+		_ = m.Prefer() // on failure the notice only repeats
 	}
 }
 
@@ -106,7 +106,7 @@ Mounts and programs that run go on until they end. To end the access itself, als
 				who, at := m.Holder.Identity(), strings.Join(m.Masters, ",")
 				if !env.loggedIn(at) && !join.StartedOpen(env.loginDir(), m.Masters) {
 					env.dropCurrent(cmd.Context(), m.Masters)
-					_ = os.Remove(env.endedFile()) // the last line says which one is current now
+					_ = os.Remove(env.endedFile()) // the last line of output names the new current cluster
 				}
 				if asJSON {
 					encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "removed": m.Path()}, "")
@@ -124,8 +124,8 @@ Mounts and programs that run go on until they end. To end the access itself, als
 	return c
 }
 
-// loginsFor returns the login for a cluster that is named by its id, all for an address, or without
-// either that for the current cluster.
+// loginsFor returns the login for a cluster id, all logins for an address, or, without arguments,
+// the login for the current cluster.
 func (env *environ) loginsFor(ctx context.Context, args []string) ([]*join.Membership, error) {
 	if len(args) == 0 {
 		current, err := findCluster(env, options{}, nil)
@@ -155,7 +155,7 @@ func (env *environ) loginsFor(ctx context.Context, args []string) ([]*join.Membe
 	return all, err
 }
 
-// runCurrent says which cluster is meant, and why.
+// runCurrent prints which cluster commands use, and why.
 func runCurrent(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// loginTo keeps a login for a cluster, as dfs login does.
+// loginTo stores a login for a cluster, as dfs login does.
 func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership {
 	r.t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
@@ -29,8 +29,8 @@ func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership
 	return m
 }
 
-// TestEndOfCurrentCluster: commands that go to another cluster than the last one say so, until
-// somebody has read it.
+// TestEndOfCurrentCluster: after the current cluster changes, commands print a notice until it has
+// appeared on a terminal.
 func TestEndOfCurrentCluster(t *testing.T) {
 	r := newRig(t)
 	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"})
@@ -57,7 +57,8 @@ func TestEndOfCurrentCluster(t *testing.T) {
 	says("")
 }
 
-// TestEarlierLogin: where another cluster answers than that of the last login, commands say so.
+// TestEarlierLogin: commands print a notice if the cluster that answers is not that of the last
+// login.
 func TestEarlierLogin(t *testing.T) {
 	r := newRig(t)
 	ca := must(auth.NewCA(1, time.Now()))
@@ -84,7 +85,8 @@ func TestEarlierLogin(t *testing.T) {
 	}
 }
 
-// TestEmptyMasters: as programs take empty variables, and as the first release did.
+// TestEmptyMasters: an empty value counts as not given, as in other programs and in the first
+// release.
 func TestEmptyMasters(t *testing.T) {
 	r := newRig(t)
 	current := "127.0.0.1:7400 (from " + r.env.currentFile() + ")\n"
@@ -101,10 +103,10 @@ func TestEmptyMasters(t *testing.T) {
 	}
 }
 
-// TestLogout ends one login, and says which cluster is current then.
+// TestLogout checks that logout ends one login and names the new current cluster.
 func TestLogout(t *testing.T) {
 	r := newRig(t)
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // somebody may listen there
+	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	first, second, third := r.loginTo(1, "192.0.2.1:7400"), r.loginTo(2, "192.0.2.2:7400"), r.loginTo(3, "192.0.2.2:7400")
 	fourth := r.loginTo(4, "192.0.2.4:7400")
 	for _, c := range []struct {
@@ -131,7 +133,7 @@ func TestLogout(t *testing.T) {
 	}
 }
 
-// TestCurrent says which cluster is meant, and by whom.
+// TestCurrent checks that dfs current names the selected cluster and the reason.
 func TestCurrent(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct{ args, says string }{
@@ -152,8 +154,8 @@ func TestCurrent(t *testing.T) {
 	}
 }
 
-// TestTokenNotUsedUp: what would have nowhere to be kept is not asked for. Nobody listens at the
-// address, which would be said next.
+// TestTokenNotUsedUp: login requests no certificate that it could not store. Nothing listens at the
+// address, so a request would produce a different error.
 func TestTokenNotUsedUp(t *testing.T) {
 	r := newRig(t)
 	file := r.local("file", "")
@@ -171,8 +173,8 @@ func TestTokenNotUsedUp(t *testing.T) {
 	}
 }
 
-// TestInterruptedLogin: until a login is wholly kept, the newcomer has its key: the same token lets it
-// in again.
+// TestInterruptedLogin: the pending key remains until the login is fully stored, so the same token
+// works for a retry.
 func TestInterruptedLogin(t *testing.T) {
 	r := newRig(t)
 	if _, err := join.KeptKey(r.env.pendingKeyFile()); err != nil {
@@ -191,7 +193,7 @@ func TestInterruptedLogin(t *testing.T) {
 	}
 }
 
-// TestSecondClusterAtOneAddress: trials come and go, and nobody has to clean up behind them.
+// TestSecondClusterAtOneAddress: successive trial clusters at one address need no manual cleanup.
 func TestSecondClusterAtOneAddress(t *testing.T) {
 	w := newWorld(t)
 	for _, name := range []string{"first", "second"} {

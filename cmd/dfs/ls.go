@@ -71,7 +71,7 @@ func runLs(ctx context.Context, sh *shell, args []string) error {
 	})
 }
 
-// lsOrder is the order of entries that the options ask for; nil keeps byte order.
+// lsOrder returns the sort order that the options select, or nil for byte order.
 func lsOrder(opts options) func(a, b operand) int {
 	var order func(a, b operand) int
 	byName := func(a, b operand) int { return strings.Compare(a.path, b.path) }
@@ -96,7 +96,7 @@ func lsOrder(opts options) func(a, b operand) int {
 	return order
 }
 
-// directory lists what is in dir, and with -R what is below.
+// directory lists the entries of dir, recursively with -R.
 func (l *lister) directory(ctx context.Context, dir operand) error {
 	items, err := l.sh.list(ctx, dir)
 	if err != nil {
@@ -206,7 +206,7 @@ type infoRow struct {
 	Inline      bool   `json:"inline"`
 	Modified    string `json:"modified"`
 	Accessed    string `json:"accessed"`
-	ACL         bool   `json:"acl,omitempty"` // getfacl says more than the mode
+	ACL         bool   `json:"acl,omitempty"` // the inode has an access or default ACL
 	Target      string `json:"target,omitempty"`
 }
 

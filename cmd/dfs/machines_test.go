@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestFirstDay is what a person types who makes a cluster of three machines and uses it from a
-// fourth: each command that is printed is typed as it stands.
+// TestFirstDay sets up a cluster of three machines and uses it from a fourth. It runs each printed
+// command verbatim.
 func TestFirstDay(t *testing.T) {
 	for name, network := range map[string]string{"IPv4": ipv4, "IPv6": ipv6} {
 		t.Run(name, func(t *testing.T) { firstDay(t, newHosts(t, 5, network)) })
@@ -78,7 +78,7 @@ func firstDay(t *testing.T, hosts []*host) {
 			t.Errorf("%s: %v", c.line, err)
 		}
 	}
-	// A chunkserver that others do not reach is told so, and gets no data.
+	// A chunkserver that its peers cannot reach gets a warning, and no data.
 	nobody := netip.MustParseAddr(stranger.addr).Next().String()
 	stranger.must(join, append(stranger.dirs(), "--advertise", nobody)...)
 	unreachable := stranger.daemon("dfs chunkserver --config " + filepath.Join(stranger.dir, "etc", "chunkserver.toml"))
@@ -96,7 +96,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		t.Errorf("after it was expelled: %v", err)
 	}
 
-	// The administrator's files are gone, and the master's are there.
+	// The administrator's login is lost, but the master's files remain.
 	stranger.must("dfs login --ca-key " + filepath.Join(first.dir, "var/tls/master/ca.pem") + " " + first.addr + " ann")
 	if out := stranger.must("dfs admin members"); !regexp.MustCompile(`admin +ann +since`).MatchString(out) {
 		t.Errorf("members:\n%s", out)

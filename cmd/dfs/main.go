@@ -1,25 +1,26 @@
-// Package main is the dfs command, the project's only binary: the shell that HDFS users know (ls,
-// put, get …), administration, the daemons (master, chunkserver), whole clusters on one machine
-// (mini, local) and the demo.
+// Package main is the dfs command, the project's only binary. It contains the HDFS-style shell (ls,
+// put, get …), administration, the daemons (master, chunkserver, gateway), the mount,
+// single-machine clusters (mini, local) and the demo.
 //
-// It holds no file-system logic. Its shape is flags → configuration → construct → run → stop:
+// It holds no file-system logic. A command parses flags, loads its configuration, and then
+// constructs, runs and stops what it needs:
 //
-//   - cli.go turns any accepted spelling of a command line (dfs ls, dfs -ls, dfs fs -ls, dfs dfs
-//     -ls) into one.
-//   - verb.go has the Hadoop-like option parser of the shell, fileverbs.go and adminverbs.go list
-//     its commands, and each of these has a file of its name.
-//   - remote.go states, as small interfaces, what the shell asks of a cluster; sdk.go answers them
-//     with package client, and the tests with a working file system in memory.
-//   - config.go layers defaults < TOML < DFS_* < flags, and remembers where each value came from.
-//   - man.go makes the manual out of what help prints.
+//   - cli.go normalizes the accepted spellings of a command line (dfs ls, dfs -ls, dfs fs -ls, dfs
+//     dfs -ls).
+//   - verb.go has the shell's Hadoop-style option parser. fileverbs.go and adminverbs.go declare
+//     the commands, and each command is implemented in the file of its name.
+//   - remote.go declares the small interfaces through which the shell uses a cluster. sdk.go
+//     implements them with package client, and the tests with an in-memory file system.
+//   - config.go layers defaults < TOML < DFS_* < flags, and records the origin of each value.
+//   - man.go generates the manual pages from the help texts.
 //   - local.go and process.go run clusters of real processes; mini.go runs one inside this process.
 //
-// Goroutines: a verb joins all that it started before it returns. Failure model: an interrupt
-// cancels the context once, clean-up runs under a short context of its own, and a third interrupt
-// ends the process at once.
+// Goroutines: a verb joins the goroutines that it starts, except for one that is blocked reading a
+// stream (see interruptibleReader). The first interrupt cancels the context, and cleanup then runs
+// under its own short timeout. The third interrupt exits immediately.
 //
-// Exit status: 0 done; 1 an operand failed; 2 wrong usage of a native command; 255 wrong usage of a
-// shell verb; 130 interrupted; fsck as HDFS has it.
+// Exit status: 0 success; 1 an operand failed; 2 wrong usage of a native command; 255 wrong usage
+// of a shell verb; 130 interrupted. fsck uses the statuses of HDFS.
 package main
 
 import (
@@ -53,8 +54,8 @@ func main() {
 }
 
 // interruptible returns a context that the first SIGINT, SIGTERM or SIGHUP cancels with
-// errInterrupted; the third ends the process with status 130 there and then. The second does not:
-// timeout(1) sends two in a row, and mounts must be taken away.
+// errInterrupted. The third signal exits immediately with status 130. The second does not, because
+// timeout(1) sends two in a row, and a mount must still be able to unmount.
 func interruptible(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	ch := make(chan os.Signal, 3)

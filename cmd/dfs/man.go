@@ -15,13 +15,13 @@ import (
 	"dfs/master/settings"
 )
 
-// manPages are the pages of the manual by the names of their files. All that they say of commands,
-// options and keys is what help says.
+// manPages returns the generators of the manual pages, by file name. They take all text about
+// commands, options and keys from the help texts.
 func manPages() map[string]func(p *roff, root *cobra.Command) {
 	return map[string]func(*roff, *cobra.Command){"dfs.1": manOfCommands, "dfs.toml.5": manOfKeys, "mount.dfs.8": manOfMount}
 }
 
-// manCommand prints the manual, as completion prints its scripts.
+// manCommand prints a manual page, much as the completion command prints its scripts.
 func manCommand(env *environ) *cobra.Command {
 	pages := slices.Sorted(maps.Keys(manPages()))
 	return &cobra.Command{
@@ -35,7 +35,7 @@ func manCommand(env *environ) *cobra.Command {
 				date = day
 			}
 			p.macro("TH", strings.ToUpper(strings.TrimSuffix(args[0], section)), section[1:], date, "dfs "+version, "dfs manual")
-			p.macro("nh") // commands stay in one piece, to be copied
+			p.macro("nh") // no hyphenation, so that users can copy commands
 			p.macro("ad l")
 			manPages()[args[0]](&p, cmd.Root())
 			_, err := fmt.Fprint(env.out, p.b.String())
@@ -44,7 +44,7 @@ func manCommand(env *environ) *cobra.Command {
 	}
 }
 
-// manOfCommands has every command.
+// manOfCommands writes dfs(1), which covers every command.
 func manOfCommands(p *roff, root *cobra.Command) {
 	p.heading("SH", "NAME")
 	p.fill("dfs - " + root.Short)
@@ -81,7 +81,7 @@ func manOfCommands(p *roff, root *cobra.Command) {
 	p.fill("mount.dfs(8), dfs.toml(5)")
 }
 
-// manOfCommand has a command, and those below it.
+// manOfCommand writes the entries of a command and its subcommands.
 func manOfCommand(p *roff, c *cobra.Command) {
 	if c.Hidden {
 		return
@@ -99,7 +99,7 @@ func manOfCommand(p *roff, c *cobra.Command) {
 	case v != nil:
 		text = v.description()
 	case c.Parent().Name() == "completion":
-		text = c.Short // what follows is cobra's, in Markdown, and about installing what packages install
+		text = c.Short // cobra's long text is Markdown, and explains a setup that the packages already do
 	}
 	p.text(text)
 	if len(c.Aliases) > 0 {
@@ -121,8 +121,8 @@ func manOfCommand(p *roff, c *cobra.Command) {
 	}
 }
 
-// ownOptions returns the options of a command without those that are a daemon's settings, and whose
-// settings these are.
+// ownOptions returns a command's options without the daemon settings, and the name of the daemon
+// whose settings it left out.
 func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	settings := map[string]bool{}
 	for _, l := range daemonSettings() {
@@ -144,7 +144,7 @@ func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	return own, section
 }
 
-// manOfMount is for who writes /etc/fstab.
+// manOfMount writes mount.dfs(8), the reference for /etc/fstab.
 func manOfMount(p *roff, root *cobra.Command) {
 	mount := childNamed(root, "mount")
 	p.heading("SH", "NAME")
@@ -163,7 +163,7 @@ func manOfMount(p *roff, root *cobra.Command) {
 	p.fill("dfs(1), mount(8), fstab(5)")
 }
 
-// manOfKeys has every key of the daemons' configuration.
+// manOfKeys writes dfs.toml(5), which covers every configuration key of the daemons.
 func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "NAME")
 	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")

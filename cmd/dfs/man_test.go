@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// readRoff returns the words of a page as man(1) shows them. It knows only what pages may have, so
-// that anything else is an error.
+// readRoff returns the words of a page as man(1) shows them. It accepts only the markup that our
+// pages may use.
 func readRoff(t *testing.T, page string) string {
 	t.Helper()
 	signs := strings.NewReplacer(`\-`, "-", `\(aq`, "'", `\(dq`, `"`, `\(ga`, "`", `\(ha`, "^", `\(ti`, "~", `\(rs`, `\`, `\&.`, ".")
@@ -34,8 +34,7 @@ func readRoff(t *testing.T, page string) string {
 	return strings.Join(words, " ")
 }
 
-// TestManual holds the pages against what help prints: each line of each command has to be there,
-// and each key.
+// TestManual checks that the pages contain every line of every command's help, and every key.
 func TestManual(t *testing.T) {
 	r := newRig(t)
 	pages := map[string]string{}
@@ -56,8 +55,8 @@ func TestManual(t *testing.T) {
 			t.Errorf("%s lacks %q", page, text)
 		}
 	}
-	// What else help prints is titles, lists of commands that have an entry of their own, and the
-	// options that every command has.
+	// Skip the other lines of help: headings, lists of commands that have their own entries, and
+	// the options that every command has.
 	passed := regexp.MustCompile(`^(Usage:.*|[A-Z][A-Za-z ]*:|Use "dfs .*|  (dfs|-help,|-h, --help|--masters|-fs,|--log-level level) ?.*)$`)
 	lines := 0
 	eachCommand(newRoot(r.env), func(c *cobra.Command, words []string) {
@@ -91,7 +90,7 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// TestRoff has man(1) show what it could take for its own.
+// TestRoff checks the escaping of text that man(1) could mistake for markup.
 func TestRoff(t *testing.T) {
 	const text = `.PP 'dfs ls' "a\nb" --fs x^y~z ` + "`id`" + ` \fB …`
 	var p roff

@@ -16,9 +16,10 @@ import (
 	"dfs/master"
 )
 
-// A user who can read a master's key of the cluster's CA, as root on each master's machine can, may
-// administer the cluster without logging in. The shell gets a certificate with that key on first
-// use. It keeps it apart from the user's logins, so that mounts and programs gain no rights by it.
+// A user who can read a master's CA key, as root on each master's machine can, may administer the
+// cluster without logging in. The shell gets a certificate with that key on first use. It stores
+// the certificate apart from the user's logins, so that mounts and programs gain no privileges from
+// it.
 
 // machineMaster is the master on this machine.
 type machineMaster struct {
@@ -47,7 +48,7 @@ func (env *environ) machineMaster() *machineMaster {
 	}
 	m.deployment, _ = dfs.ParseDeployment(settings.Deployment)
 	m.masters = master.Addresses(settings.Dir, m.deployment)
-	// Without this machine the list is of a single master, or of the original of a clone.
+	// A list without this machine comes from a single master, or from the original of a clone.
 	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(hostOf(addr)) != nil && isLocalAddr(addr) }) {
 		m.masters = []string{settings.Listen}
 		if host, port, _ := net.SplitHostPort(settings.Listen); host == "" || net.ParseIP(host).IsUnspecified() {
@@ -57,8 +58,9 @@ func (env *environ) machineMaster() *machineMaster {
 	return m
 }
 
-// asMachineAdmin changes a target so that the command runs as this machine's administrator, if the
-// user needs and may have that. found is the error of findCluster, and is returned otherwise.
+// asMachineAdmin changes t so that the command runs as this machine's administrator, if the command
+// needs that and the user can read the CA's key. Otherwise it returns found, the error of
+// findCluster.
 func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, admin bool) error {
 	unknown := errors.Is(found, errNoCluster)
 	if !unknown && (found != nil || !admin) {
@@ -90,8 +92,8 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 	return nil
 }
 
-// appliesTo reports whether a target is this master's cluster, for which the user has no
-// administrator's login.
+// appliesTo reports whether t is this master's cluster and the user has no administrator's login
+// for it.
 func (m *machineMaster) appliesTo(ctx context.Context, env *environ, t *target) bool {
 	login, err := join.Find(ctx, nil, env.loginDir(), t.masters)
 	if err != nil || join.StartedOpen(env.loginDir(), t.masters) {

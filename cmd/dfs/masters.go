@@ -10,7 +10,7 @@ import (
 	"dfs/internal/health"
 )
 
-// `dfs admin masters`.
+// This file implements `dfs admin masters`.
 
 func mastersVerb() *verb {
 	return &verb{
@@ -60,10 +60,10 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// warnOfOldBuilds says who is left without a master after the lead has moved, and how to undo
-// that.
+// warnOfOldBuilds lists the programs that cannot find the new leader after a leadership transfer,
+// and tells how to undo the transfer.
 func (sh *shell) warnOfOldBuilds(ctx context.Context, before []client.MasterInfo) {
-	now, _ := sh.fs.ListMasters(ctx) // without it the warning is given anyway
+	now, _ := sh.fs.ListMasters(ctx) // on failure, warn anyway
 	for _, m := range before {
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
 			sh.notify("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
@@ -97,7 +97,7 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 	}
 }
 
-// printSingleMasterPrograms says who knows one master alone.
+// printSingleMasterPrograms lists the programs that know only one master.
 func (sh *shell) printSingleMasterPrograms(all []client.MasterInfo) {
 	for _, m := range all {
 		if text := health.OnlyKnown(m); text != "" && !sh.json {

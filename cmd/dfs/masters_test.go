@@ -39,7 +39,7 @@ func TestMasters(t *testing.T) {
 	}
 }
 
-// Handing the lead away from the only master that old programs know works, with a warning.
+// A leadership transfer from the only master that old programs know succeeds, with a warning.
 func TestLeadWarnsOfOldPrograms(t *testing.T) {
 	r := newRig(t)
 	old := []string{"client/a at 10.0.0.7", "client/b at 10.0.0.8", "client/c at 10.0.0.9", "client/d at 10.0.0.10"}
@@ -59,7 +59,7 @@ func TestLeadWarnsOfOldPrograms(t *testing.T) {
 	}
 }
 
-// A leader that has not counted the replicas does not say that none is missing.
+// A leader that has not counted the replicas must not report that none is missing.
 func TestHealthInSafeMode(t *testing.T) {
 	r := newRig(t)
 	r.fs.report = healthy(r.now, 3)

@@ -60,7 +60,7 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// lastContact returns when the master has heard a chunkserver last.
+// lastContact returns the time of a chunkserver's last heartbeat.
 func (sh *shell) lastContact(s *client.ServerReport) time.Time {
 	return sh.env.now().Add(-s.LastHeartbeat)
 }

@@ -8,8 +8,8 @@ import (
 	"dfs/client"
 )
 
-// TestExpelNames: whoever expels somebody reads who has come by that one's tokens, and what ends
-// that.
+// TestExpelNames: expel lists the members that joined with the expelled member's tokens, and the
+// commands to expel them.
 func TestExpelNames(t *testing.T) {
 	r := newRig(t)
 	since := r.now.Add(-time.Hour)
@@ -34,7 +34,8 @@ Of 1 other member it is not known whose token let them in: 'dfs admin members' l
 	}
 }
 
-// TestTokenInUse: a token for a name that somebody has says what a login with it ends.
+// TestTokenInUse: a token for an existing member's name comes with a warning that a login with it
+// ends that member's access.
 func TestTokenInUse(t *testing.T) {
 	r := newRig(t)
 	r.fs.members = []client.Member{{Role: "client", Name: "ws1"}, {Role: "client", Name: "ws2", Expelled: true}, {Role: "admin", Name: "ws3"}}
@@ -54,7 +55,8 @@ func TestTokenInUse(t *testing.T) {
 	}
 }
 
-// TestMembersNamesServers: a chunkserver is known by its address; its id says nothing to people.
+// TestMembersNamesServers: the list shows each chunkserver's address, since an id means little to
+// an operator.
 func TestMembersNamesServers(t *testing.T) {
 	r := newRig(t)
 	r.fs.report = healthy(r.now, 1)
@@ -69,7 +71,7 @@ func TestMembersNamesServers(t *testing.T) {
 	}
 }
 
-// TestTokensOfClients: a token says for whom a client may ask, and for what, as it was typed.
+// TestTokensOfClients: a token carries the user and access limits that the command line gave.
 func TestTokensOfClients(t *testing.T) {
 	r := newRig(t)
 	for flags, want := range map[string]string{

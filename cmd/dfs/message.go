@@ -21,8 +21,8 @@ type operandError struct {
 	path string
 	to   string // the other operand, if any
 	text string
-	full string // fully qualified form, if it says more
-	err  error  // what it wraps, if anything
+	full string // the fully qualified path, if it adds information
+	err  error  // the wrapped error, if any
 }
 
 func (e *operandError) Error() string {
@@ -40,7 +40,7 @@ func (e *operandError) Error() string {
 
 func (e *operandError) Unwrap() error { return e.err }
 
-// withPath attaches the operand to err; an error that already names its operand passes unchanged.
+// withPath attaches an operand's path to err, unless err already names an operand.
 func withPath(path string, err error) error {
 	if err == nil {
 		return nil
@@ -52,17 +52,18 @@ func withPath(path string, err error) error {
 	return &operandError{path: path, text: describe(err), err: err}
 }
 
-// failure makes an operandError of a sentinel.
+// failure returns an operandError that wraps a sentinel.
 func failure(path string, sentinel error) error {
 	return &operandError{path: path, text: describe(sentinel), err: sentinel}
 }
 
-// failuref makes an operandError with words of its own.
+// failuref returns an operandError with a formatted message.
 func failuref(path, format string, args ...any) error {
 	return &operandError{path: path, text: fmt.Sprintf(format, args...)}
 }
 
-// usageError is a command line that cannot be understood: status 255, with the verb's usage.
+// usageError reports an invalid command line. A shell verb prints its usage and exits with status
+// 255; a native command exits with status 2.
 type usageError struct{ text string }
 
 func (e *usageError) Error() string { return e.text }
@@ -71,12 +72,12 @@ func usagef(format string, args ...any) error {
 	return &usageError{text: fmt.Sprintf(format, args...)}
 }
 
-// exitError ends a command with a status and nothing more to say.
+// exitError ends a command with an exit status and no further message.
 type exitError struct{ code int }
 
 func (e *exitError) Error() string { return fmt.Sprintf("exit status %d", e.code) }
 
-// describe puts an error into the words HDFS uses, without the path.
+// describe returns the message that HDFS prints for an error, without the path.
 func describe(err error) string {
 	var refused *refusal
 	switch {
@@ -117,7 +118,8 @@ func describe(err error) string {
 	return wording.Capital(sentence(cause(err)))
 }
 
-// sentence returns the text of an error without what says nothing new at its end.
+// sentence returns an error's text without the redundant suffix that ErrNoAccess and ErrInvalid
+// add.
 func sentence(err error) string {
 	if words := dfserr.Words(err); words != "" && (errors.Is(err, dfserr.ErrNoAccess) || errors.Is(err, dfserr.ErrInvalid)) {
 		return words
@@ -125,12 +127,12 @@ func sentence(err error) string {
 	return err.Error()
 }
 
-// isGone reports whether err says that something is not there, or not there any more.
+// isGone reports whether err means that a file does not exist, or no longer exists.
 func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
 }
 
-// cause takes off the wrappers that only name an operation and a path.
+// cause removes the wrappers that only name an operation and a path.
 func cause(err error) error {
 	for {
 		var path *fs.PathError

@@ -11,21 +11,21 @@ import (
 	"dfs/internal/meter"
 )
 
-// metricsSource is a server with figures for Prometheus.
+// metricsSource is a server that exports Prometheus metrics.
 type metricsSource interface {
-	// collectMetrics puts each figure of now on a sheet, and returns an error when the server does not
-	// serve. Unauthenticated callers see the labels, and /healthz shows the error's text, so
-	// neither may name files, users or clients, unless a setting asks for it.
+	// collectMetrics sends the current value of each metric to a sink, and returns an error if the
+	// server is not serving. Unauthenticated callers see the labels, and /healthz shows the error's
+	// text, so neither may name files, users or clients, unless a setting asks for it.
 	collectMetrics(to metricSink) error
 }
 
-// collector gives Prometheus the figures of a server. The names of its own begin with prefix.
+// collector adapts a metricsSource to Prometheus. The server's own metrics begin with prefix.
 type collector struct {
-	source     metricsSource
+	source metricsSource
 	prefix string
 }
 
-// Describe tells nothing: the figures depend on what there is.
+// Describe sends no descriptors, because the set of metrics depends on the server's state.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect is called for each scrape.
@@ -35,13 +35,13 @@ func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	to.common().gauge("build_info", "1, with the version of the software", 1, "version", version)
 }
 
-// metricSink takes figures whose names begin with prefix. Labels come in pairs of name and value.
+// metricSink receives metrics and adds prefix to their names. Labels are name-value pairs.
 type metricSink struct {
 	prefix string
 	put    func(prometheus.Metric)
 }
 
-// common is for figures that have the same name in all kinds of servers.
+// common returns a sink for the metrics that have the same name in every kind of server.
 func (s metricSink) common() metricSink { return metricSink{"dfs_", s.put} }
 
 func (s metricSink) describe(name, help string, labels []string) (*prometheus.Desc, []string) {
@@ -67,7 +67,7 @@ func (s metricSink) histogram(name, help string, t meter.Times, labels ...string
 	s.put(prometheus.MustNewConstHistogram(desc, uint64(t.Count()), t.Sum.Seconds(), t.UpTo(), values...))
 }
 
-// calls puts what every server counts of its calls.
+// calls emits the RPC metrics that every server has.
 func (s metricSink) calls(t *meter.Totals) {
 	for _, c := range t.Calls {
 		s.common().histogram("rpc_duration_seconds", "Calls, until they are answered", c.Times, "method", c.Method, "code", c.Code)
@@ -126,7 +126,7 @@ func (m masterServer) collectMetrics(to metricSink) error {
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Live), "state", "live")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Away), "state", "away")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Dead), "state", "dead")
-	if f.Counted { // zero would end an alert
+	if f.Counted { // before the first count, a zero would clear an alert
 		to.gauge("chunks_under_replicated", "Chunks with fewer replicas than they should have", float64(f.UnderReplicated))
 		to.gauge("chunks_missing", "Chunks without a good replica", float64(f.Missing))
 		to.gauge("chunks_corrupt", "Chunks with a damaged replica", float64(f.Corrupt))

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/meter"
 )
 
-// gauges is a server whose figures are given.
+// gauges is a metricsSource with fixed metrics.
 type gauges struct{ err error }
 
 func (g gauges) collectMetrics(to metricSink) error {

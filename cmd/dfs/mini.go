@@ -20,11 +20,10 @@ import (
 	"dfs/internal/wording"
 )
 
-// miniServers is how many chunkservers `dfs mini` runs: as many as a file has replicas.
+// miniServers is the number of chunkservers that `dfs mini` runs: one per replica.
 const miniServers = dfs.DefaultReplication
 
-// miniMark is a file that says that a directory was made by mini, so that --reset wipes nothing
-// else.
+// miniMark is the file that marks a directory as mini's, so that --reset wipes no other directory.
 const miniMark = "dfs-mini.lock"
 
 // miniBanner is what `dfs mini --json` prints.
@@ -66,15 +65,15 @@ func miniCommand(env *environ) *cobra.Command {
 
 // mini is a cluster in this process.
 type mini struct {
-	env      *environ
-	dir      string
-	mountDir string // "": not mounted
-	log      hclog.Logger
-	master   server
-	servers  []server
-	gateway  *gatewayServer
+	env         *environ
+	dir         string
+	mountDir    string // "": not mounted
+	log         hclog.Logger
+	master      server
+	servers     []server
+	gateway     *gatewayServer
 	activeMount *activeMount
-	open     *os.File // says that the master takes connections without encryption; see join.NoteOpen
+	open        *os.File // marks the master's address as unencrypted; see join.NoteOpen
 }
 
 func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
@@ -126,9 +125,9 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 	return m.wait(ctx)
 }
 
-// muteWarnings keeps warnings off the terminal until the returned function is called, unless somebody wants
-// to see more than warnings: while all parts start or stop at once, they miss one another, and that
-// is nothing to warn of.
+// muteWarnings suppresses warnings until the caller calls unmute, unless the user chose a more
+// verbose log level. While all servers start or stop together they briefly fail to reach one
+// another, which is harmless.
 func (m *mini) muteWarnings() (unmute func()) {
 	level := m.log.GetLevel()
 	if level == hclog.Warn {
@@ -137,7 +136,7 @@ func (m *mini) muteWarnings() (unmute func()) {
 	return func() { m.log.SetLevel(level) }
 }
 
-// wait returns nil when ctx ends, or the failure of the first server that cannot go on.
+// wait returns nil when ctx ends, or the error of the first server that fails.
 func (m *mini) wait(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, s := range append([]server{m.master, m.gateway}, m.servers...) {
@@ -166,7 +165,7 @@ func (m *mini) startGateway(ctx context.Context, masters []string) error {
 
 func (m *mini) logf(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) }
 
-// mount serves the mount that was asked for, in this process.
+// mount serves the mount of --mount, if any, in this process.
 func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 	if m.mountDir == "" {
 		return nil
@@ -183,7 +182,8 @@ func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 	return err
 }
 
-// prepareMini makes and locks the data directory; with reset it is emptied, if it is one.
+// prepareMini creates and locks the data directory, and empties it if reset is set. It refuses a
+// directory with other contents.
 func prepareMini(dir string, reset bool) (unlock func(), err error) {
 	ours, err := emptyOrMarked(dir, miniMark)
 	if err != nil {
@@ -213,7 +213,7 @@ func prepareMini(dir string, reset bool) (unlock func(), err error) {
 			return nil, errors.Join(err, lock.Close())
 		}
 	}
-	return func() { lock.Close() }, nil //nolint:errcheck // closing gives the lock back
+	return func() { lock.Close() }, nil // closing releases the lock
 }
 
 func (m *mini) start(ctx context.Context) error {
@@ -250,16 +250,15 @@ func (m *mini) start(ctx context.Context) error {
 	if m.master, err = newMaster(m.env, settings, m.log.Named("master")); err != nil {
 		return err
 	}
-	// A master that is being restored waits for the chunkservers.
+	// Start the master concurrently: after a restore, Start waits for the chunkservers.
 	started := make(chan error, 1)
 	go func() { started <- m.master.Start(ctx) }()
 	return errors.Join(m.startServers(ctx, settings.Listen, pick), <-started)
 }
 
-// chunkDir is where the data of a chunkserver are, from 0.
+// chunkDir returns the data directory of chunkserver i, counted from 0.
 func (m *mini) chunkDir(i int) string { return filepath.Join(m.dir, fmt.Sprintf("chunks%d", i+1)) }
 
-// startServers starts the chunkservers.
 func (m *mini) startServers(ctx context.Context, master string, pick func(string) (string, error)) error {
 	for i := range miniServers {
 		s := defaultChunkserver()
@@ -281,7 +280,7 @@ func (m *mini) startServers(ctx context.Context, master string, pick func(string
 	return nil
 }
 
-// waitReady returns when every chunkserver is registered and the user has a directory.
+// waitReady waits until every chunkserver has registered, and creates the user's home directory.
 func (m *mini) waitReady(ctx context.Context, masters []string) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -349,8 +348,8 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	return nil
 }
 
-// close stops everything: gateway and mount while they can still flush, then the chunkservers, all
-// at once, then the master.
+// close stops the gateway and the mount while they can still flush, then all chunkservers
+// concurrently, then the master.
 func (m *mini) close() error {
 	var errs []error
 	if m.gateway != nil {

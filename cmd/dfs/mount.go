@@ -31,7 +31,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// mountOptionHelp is what -o accepts, and what each means.
+// mountOptionHelp lists the options of -o with their help texts.
 var mountOptionHelp = []struct{ name, usage string }{
 	{"ro", "read-only"},
 	{"allow_other", "other users may use the mount (the default for root)"},
@@ -59,34 +59,34 @@ var mountOptionHelp = []struct{ name, usage string }{
 	{"log_file=FILE", "where a background mount logs instead of the system's log; log_level=info and so on says how much"},
 }
 
-// mountArgs is a command line of `dfs mount`, taken apart.
+// mountArgs is a parsed command line of `dfs mount`.
 type mountArgs struct {
-	masters    string // "" means the current cluster
-	subdir     string
-	dir        string
-	background bool
-	retryInBackground    bool // bg
-	sloppy     bool // unknown options are passed over
-	opts       fusefs.Options
-	allSockets bool // no local reads
-	syncNames  bool // dirsync
-	rack       string
-	httpListen string
-	logLevel   string
-	logFile    string
+	masters           string // "" means the current cluster
+	subdir            string
+	dir               string
+	background        bool
+	retryInBackground bool // bg
+	sloppy            bool // ignore unknown options
+	opts              fusefs.Options
+	allSockets        bool // no local reads
+	syncNames         bool // dirsync
+	rack              string
+	httpListen        string
+	logLevel          string
+	logFile           string
 }
 
 func newMountArgs() *mountArgs {
 	return &mountArgs{logLevel: "warn", opts: fusefs.Options{AllowOther: os.Geteuid() == 0, ACL: true}}
 }
 
-// makeMountPoint makes dir, unless a killed mount is on it, and returns its absolute name.
+// makeMountPoint creates dir, unless it exists or has a dead mount, and returns its absolute path.
 func makeMountPoint(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
 	}
-	if os.Geteuid() == 0 { // users are to reach what root mounts for them
+	if os.Geteuid() == 0 { // other users must be able to reach what root mounts
 		if err := join.MakePublicDir(filepath.Dir(dir)); err != nil {
 			return "", err
 		}
@@ -97,7 +97,7 @@ func makeMountPoint(dir string) (string, error) {
 	return dir, nil
 }
 
-// ignoredMountOptions are those of fstab that mean nothing here.
+// ignoredMountOptions are the fstab options that have no effect on dfs.
 var ignoredMountOptions = []string{
 	"rw", "defaults", "_netdev", "auto", "noauto", "user", "users", "nouser", "owner", "group", "exec", "suid", "dev",
 	"atime", "diratime", "nodiratime", "relatime", "norelatime", "strictatime", "nostrictatime", "lazytime", "nolazytime", "nofail",
@@ -107,7 +107,7 @@ var ignoredMountOptions = []string{
 // minInodes is the lowest max_inodes.
 const minInodes = 1000
 
-// errUnknownOption marks an option that nobody knows, which mount -s lets pass.
+// errUnknownOption marks an unknown option, which mount -s ignores.
 var errUnknownOption = errors.New("unknown option")
 
 // setOptions reads the value of one -o.
@@ -215,7 +215,7 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 	return err
 }
 
-// nearestMountOption says which option was perhaps meant.
+// nearestMountOption suggests a correction for an unknown option.
 func nearestMountOption(name string) string {
 	var known []string
 	for _, o := range mountOptionHelp {
@@ -312,11 +312,11 @@ With -f, as with umount(8), it does not wait: the mount's process stays until th
 	return c
 }
 
-// mountStatus is what a mount says of itself (fusefs.Status). Mounts and commands of different
-// releases talk to one another: fields are only added.
+// mountStatus is the status that a mount reports through fusefs.Status. Mounts and commands of
+// different releases exchange it, so fields may only be added.
 type mountStatus struct {
-	Pending string `json:"pending"` // what the cluster does not have yet of what programs were told is done; empty: nothing
-	Lost    int    `json:"lost"`    // directories in which some of that came to nothing
+	Pending string `json:"pending"` // write-back that the cluster does not have yet; empty if none
+	Lost    int    `json:"lost"`    // the number of directories in which write-back changes were lost
 }
 
 // status implements fusefs.Options.Status.
@@ -337,14 +337,14 @@ func (a *activeMount) status() []byte {
 }
 
 const (
-	pendingPollInterval = 20 * time.Millisecond // how often a mount is asked
-	pendingReportDelay = time.Second           // after how long it is said what is waited for
-	pendingReportInterval  = 10 * time.Second      // and how often again
+	pendingPollInterval   = 20 * time.Millisecond // between two status queries
+	pendingReportDelay    = time.Second           // before the first message about the wait
+	pendingReportInterval = 10 * time.Second      // between later messages
 )
 
-// awaitWriteBack waits until the cluster has everything that programs have done on the mount on dir.
-// It returns at once for a mount that does not answer: it is dead, no dfs mount, or of a release
-// that did not know the question, and waited before it said so.
+// awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster. It
+// returns at once if the status query fails. Such a mount is dead, is not a dfs mount, or is of an
+// earlier release, which waits before it rejects the query.
 func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 	type answer struct {
 		mountStatus
@@ -352,7 +352,7 @@ func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 	}
 	ask := func() (a answer, err error) {
 		got := make(chan answer, 1)
-		go func() { // the call may wait for a master, in a mount of an earlier release
+		go func() { // a mount of an earlier release may block on a master
 			var a answer
 			b, err := fusefs.Status(dir)
 			if a.err = err; err == nil {
@@ -387,7 +387,7 @@ func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 		}
 		select {
 		case <-tick.C:
-		case <-ctx.Done(): // ask says so
+		case <-ctx.Done(): // ask returns the error
 		}
 		if now, err = ask(); err != nil {
 			return err
@@ -396,8 +396,8 @@ func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 	return nil
 }
 
-// readyVariable names, in the environment of a background mount, the descriptor on which it tells
-// how mounting went.
+// readyVariable is the environment variable that gives a background mount the descriptor on which
+// it reports whether mounting succeeded.
 const readyVariable = "DFS_MOUNT_READY"
 
 func (m *mountArgs) run(ctx context.Context, env *environ) error {
@@ -416,7 +416,7 @@ func (m *mountArgs) run(ctx context.Context, env *environ) error {
 	return m.serve(ctx, env, env.err, func(notice string) { fmt.Fprintf(env.err, "%s%s is mounted; Ctrl-C unmounts it\n", notice, m.dir) })
 }
 
-// cluster returns which one is to be mounted.
+// cluster returns the cluster to mount.
 func (m *mountArgs) cluster(env *environ) (target, error) {
 	if m.masters == "" {
 		return findCluster(env, options{}, nil)
@@ -425,12 +425,12 @@ func (m *mountArgs) cluster(env *environ) (target, error) {
 		return target{}, &usageError{text: "mount: " + err.Error()}
 	}
 	where, err := findCluster(env, options{"masters": m.masters}, nil)
-	where.source = "the mount's source" // as fstab calls it
+	where.source = "the mount's source" // fstab's term
 	return where, err
 }
 
-// serve mounts, calls ready with a line to be told, if any, and returns when the mount has gone, or
-// ctx has ended and it was taken away.
+// serve mounts the cluster and calls ready with a notice for the user, which may be empty. It
+// returns after an external unmount, or unmounts and returns when ctx ends.
 func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, ready func(notice string)) (err error) {
 	level, err := logLevel(m.logLevel)
 	if err != nil {
@@ -467,12 +467,12 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 	return a.detach(context.WithoutCancel(ctx))
 }
 
-// activeMount is a mount that serves, with its own connection to the cluster.
+// activeMount is a running mount with its own connection to the cluster.
 type activeMount struct {
 	mount   *fusefs.Mount
-	dialErr error                         // why the cluster was not there at first; nil: it was
-	c       atomic.Pointer[client.Client] // nil while the cluster is looked for
-	close   func()                        // lets no more users in; set with c
+	dialErr error                         // the error of the first attempt to connect; nil if it succeeded
+	c       atomic.Pointer[client.Client] // nil until connected
+	close   func()                        // stops issuing certificates to local users; set with c
 
 	stopRetrying context.CancelFunc
 	retrying     sync.WaitGroup
@@ -491,7 +491,7 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, err
 	if err != nil && !(m.retryInBackground && dfserr.ClassOf(err) == dfserr.Backoff) {
 		return nil, err
 	}
-	m.opts.ReadOnly = m.opts.ReadOnly || c != nil && c.ReadOnly() // else the master refuses each change
+	m.opts.ReadOnly = m.opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
 	a := &activeMount{dialErr: err, close: func() {}}
 	m.opts.Source, m.opts.Status = mountSource(where.masters, m.subdir), a.status
 	if a.mount, err = fusefs.Hold(ctx, m.dir, m.opts); err != nil {
@@ -514,7 +514,7 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, err
 	return a, nil
 }
 
-// connect finds the cluster, and in it the directory to mount.
+// connect dials the cluster and resolves the directory to mount.
 func (m *mountArgs) connect(ctx context.Context, where target, timeout time.Duration) (*client.Client, dfs.InodeID, error) {
 	c, err := client.Dial(ctx, client.Config{
 		CacheNames: true,
@@ -540,9 +540,9 @@ func (m *mountArgs) connect(ctx context.Context, where target, timeout time.Dura
 	return c, info.Attr.Inode, nil
 }
 
-// retryConnect tries until the cluster answers, for as long as it takes. Programs that use the mount wait
-// meanwhile; while whoever answers does not let the machine in, as another cluster at that address,
-// they get an error. nil: ctx has ended.
+// retryConnect retries until it connects, or returns a nil client when ctx ends. Meanwhile programs
+// that use the mount block. They get an error instead while a master denies this machine access, as
+// another cluster at the same address does.
 func (m *mountArgs) retryConnect(ctx context.Context, where target, a *activeMount) (*client.Client, dfs.InodeID) {
 	pause, why := rpc.Backoff{First: time.Second, Last: 10 * time.Second}, a.dialErr
 	for told := error(nil); ctx.Err() == nil; {
@@ -568,14 +568,14 @@ func (m *mountArgs) retryConnect(ctx context.Context, where target, a *activeMou
 	return nil, 0
 }
 
-// begin has a mount serve what was found.
+// begin starts serving the mount with a connected client.
 func (m *mountArgs) begin(ctx context.Context, a *activeMount, c *client.Client, root dfs.InodeID, where target) {
 	a.c.Store(c)
 	a.mount.Begin(ctx, fusefs.SDK(c), root)
 	if os.Geteuid() != 0 {
 		return
 	}
-	// Others use the mount, too.
+	// Other users share root's mount, so issue certificates to them.
 	failed := func(err error) { m.opts.Logger.Warn("a user of this machine has got no certificate", "error", err) }
 	var err error
 	if a.close, err = join.LetUsersIn(ctx, nil, where.runDir, filepath.Join(join.ConfigDir(), "login"), where.masters, failed); err != nil {
@@ -583,13 +583,13 @@ func (m *mountArgs) begin(ctx context.Context, a *activeMount, c *client.Client,
 	}
 }
 
-// mountSource is what the list of mounts shows for a directory of a cluster.
+// mountSource returns the source that the mount table shows for a directory of a cluster.
 func mountSource(masters []string, subdir string) string {
 	return strings.Join(masters, ",") + ":/" + strings.Trim(subdir, "/")
 }
 
-// detach unmounts unless somebody else has, and ends the connection when the cluster has everything
-// that programs were told is done, or when the mount's patience is over.
+// detach unmounts, unless another process already has. It closes the client once the cluster has
+// all write-back, or when the mount's timeout expires.
 func (a *activeMount) detach(ctx context.Context) error {
 	a.stopRetrying()
 	a.retrying.Wait()
@@ -607,17 +607,18 @@ func (a *activeMount) detach(ctx context.Context) error {
 	return err
 }
 
-// A mount waits longer than a command for a cluster that is away: programs on it know no retry.
-// Mounting itself does not wait: who asked is told within five seconds that no master answers.
+// A mount waits longer for an unavailable cluster than a command does, because programs on it do
+// not retry. Mounting itself fails fast: the user learns within five seconds that no master
+// answers.
 const (
 	mountDialTimeout = 4 * time.Second
-	bgDialTimeout    = time.Second // then it goes on in the background
-	mountOpTimeout    = 10 * time.Minute
+	bgDialTimeout    = time.Second // after this, bg retries in the background
+	mountOpTimeout   = 10 * time.Minute
 	mountAckTimeout  = 5 * time.Second
 )
 
-// spawn starts this command line again as a process of its own and returns when that says that it
-// serves.
+// spawn reruns this command line in a background process, and returns when that process reports
+// that it serves.
 func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -641,7 +642,7 @@ func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 	}
 	told := make(chan string, 1)
 	go func() {
-		b, _ := io.ReadAll(r) // what did not come is missing from the text
+		b, _ := io.ReadAll(r) // a read error only shortens the text
 		told <- string(b)
 	}()
 	select {
@@ -654,14 +655,14 @@ func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 		case text == "":
 			return fmt.Errorf("the background process ended without mounting: %w", cmd.Wait())
 		}
-		_ = cmd.Wait() // its text says why
+		_ = cmd.Wait() // text holds the reason
 		return errors.New(text)
 	case <-ctx.Done():
 		return errors.Join(context.Cause(ctx), cmd.Process.Signal(syscall.SIGTERM))
 	}
 }
 
-// readyText is what a background mount that serves says first. What follows is for people.
+// readyText begins the report of a background mount that serves. The rest is a notice for the user.
 const readyText = "ready\n"
 
 // serveDaemon is the background process.
@@ -686,7 +687,7 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 	err = m.serve(ctx, env, logTo, func(notice string) {
 		serving = true
 		fmt.Fprint(tell, readyText, notice)
-		tell.Close() //nolint:errcheck // nothing more to tell
+		tell.Close() // the report is complete
 	})
 	if !serving && err != nil {
 		fmt.Fprint(tell, sentence(err))
@@ -694,8 +695,9 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 	return err
 }
 
-// systemLog is where a background mount logs that was given no file: nobody else hears what it has
-// to say after umount(8) has returned. On a machine without one it says nothing.
+// systemLog returns syslog, where a background mount logs if it has no log file: after umount(8)
+// has returned, the mount has no other way to report anything. Without syslog the messages are
+// discarded.
 func systemLog() io.Writer {
 	w, err := syslog.New(syslog.LOG_DAEMON|syslog.LOG_WARNING, "dfs-mount")
 	if err != nil {
@@ -704,8 +706,8 @@ func systemLog() io.Writer {
 	return w
 }
 
-// asMountHelper runs this binary under one of the names by which others start it: mount(8)'s helper
-// for fstab, and a mount's guard.
+// asMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
+// mount's guard, and if so runs that program.
 func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
@@ -729,8 +731,8 @@ func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	return 0, false
 }
 
-// parseMountHelper reads what mount(8) gives: SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o
-// OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
+// parseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
+// [-o OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
 func parseMountHelper(args []string) (*mountArgs, error) {
 	m := newMountArgs()
 	m.background = true

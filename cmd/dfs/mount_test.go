@@ -88,7 +88,7 @@ func needMount(t *testing.T) {
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil || os.Geteuid() != 0 {
 		t.Skipf("needs root and /dev/fuse (%v)", err)
 	} else {
-		f.Close() //nolint:errcheck // only looked
+		f.Close() // opened only as a probe
 	}
 }
 
@@ -98,7 +98,7 @@ func mounted(dir string) bool {
 	return ok
 }
 
-// unmountAfter takes away at the end of the test what it has left on dir.
+// unmountAfter unmounts whatever is still mounted on dir at the end of the test.
 func unmountAfter(t *testing.T, dir string) {
 	t.Cleanup(func() {
 		if mounted(dir) {
@@ -120,7 +120,7 @@ func (w *world) mountPoint() string {
 	return dir
 }
 
-// TestMiniMount has a cluster and a mount of it by one command.
+// TestMiniMount starts a cluster and mounts it with one command.
 func TestMiniMount(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -148,7 +148,7 @@ func TestMiniMount(t *testing.T) {
 	if mounted(dir) {
 		t.Error("still mounted after the end")
 	}
-	// A mount point that cannot be: nothing is left running.
+	// With an invalid mount point, nothing is left running.
 	file := w.file("file", "x")
 	if code, _, errOut := w.dfs("mini", "--mount", file); code != 1 || !strings.Contains(errOut, "not a directory") {
 		t.Errorf("mini --mount on a file: exit %d %s", code, errOut)
@@ -200,7 +200,7 @@ func TestLocalMount(t *testing.T) {
 	}
 }
 
-// TestMountCommand mounts as people and fstab do, and gives what cannot be mounted.
+// TestMountCommand mounts from the command line and as fstab does, and tries invalid mounts.
 func TestMountCommand(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -273,11 +273,11 @@ func TestMountCommand(t *testing.T) {
 	}
 }
 
-// The promise is five seconds; what goes beyond mountDialTimeout is starting a process.
+// Mounting must fail within five seconds, which includes mountDialTimeout and starting a process.
 const _ = uint(5*time.Second - mountDialTimeout - time.Second/2)
 
-// TestMountWithoutMaster is told within five seconds that nobody answers: neither where connections
-// are refused nor where they are taken and nothing is said.
+// TestMountWithoutMaster checks that mounting fails within five seconds, both when connections are
+// refused and when the peer accepts them and stays silent.
 func TestMountWithoutMaster(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -338,8 +338,9 @@ func TestMountBeforeCluster(t *testing.T) {
 	}
 }
 
-// TestMountBeforeAnotherCluster mounts with bg while nobody answers, and then another cluster than
-// that of the login does: programs that use the mount get an error, until there is a login.
+// TestMountBeforeAnotherCluster mounts with bg while no master answers. Then a cluster other than
+// that of the login appears, and programs that use the mount get an error until there is a login
+// for it.
 func TestMountBeforeAnotherCluster(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -366,7 +367,7 @@ func TestMountBeforeAnotherCluster(t *testing.T) {
 		t.Errorf("while nobody answers: %v", err)
 	case <-time.After(100 * time.Millisecond):
 	}
-	another := *w // whose login does not let the mount in
+	another := *w // its login does not authorize the mount
 	another.env = append(slices.Clone(w.env), "XDG_CONFIG_HOME="+filepath.Join(w.dir, "another"))
 	another.ok("local", "up", "--dir", dir)
 	if err := <-listed; !errors.Is(err, syscall.EACCES) {
@@ -390,9 +391,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TestMountAsUser mounts through fusermount3 as an ordinary user, who needs a /dev/fuse that
-// everybody may open: the test has one in a mount namespace of its own. In another there is none at
-// all.
+// TestMountAsUser mounts through fusermount3 as an ordinary user, who needs a world-accessible
+// /dev/fuse. The test provides one in a private mount namespace, and also tries a namespace without
+// /dev/fuse.
 func TestMountAsUser(t *testing.T) {
 	needMount(t)
 	if _, err := exec.LookPath(fusefs.HelperName); err != nil {
@@ -401,7 +402,7 @@ func TestMountAsUser(t *testing.T) {
 	w := newWorld(t)
 	w.startMini()
 	masters := strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.dir, "config", "dfs", "current")))))
-	dir := must(os.MkdirTemp("", "dfs-user-")) // that others can reach
+	dir := must(os.MkdirTemp("", "dfs-user-")) // other users can reach it
 	t.Cleanup(func() { os.RemoveAll(dir) })    //nolint:errcheck // nothing is mounted there outside of the namespace
 	for name, perm := range map[string]os.FileMode{"": 0o755, "own": 0o777, "roots": 0o755} {
 		if err := errors.Join(os.MkdirAll(filepath.Join(dir, name), perm), os.Chmod(filepath.Join(dir, name), perm)); err != nil {

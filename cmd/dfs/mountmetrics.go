@@ -12,8 +12,8 @@ import (
 // mountPrefix begins the names of a mount's metrics.
 const mountPrefix = "dfs_fuse_"
 
-// mountMetrics is a mount for -o http_listen. The port is opened first, so that nothing gets
-// mounted if it is taken.
+// mountMetrics exports a mount's metrics for -o http_listen. The port is opened before mounting, so
+// that nothing gets mounted if it is taken.
 type mountMetrics struct {
 	mount atomic.Pointer[fusefs.Mount] // nil: not mounted yet
 }

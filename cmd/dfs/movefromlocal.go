@@ -15,7 +15,7 @@ func runMoveFromLocal(ctx context.Context, sh *shell, args []string) error {
 		sh.notify("%s: not everything was stored, so nothing was removed here", sh.as)
 		return nil
 	}
-	// What is in a directory comes before it.
+	// Sort a directory's entries before the directory itself.
 	slices.SortFunc(stored, func(a, b localSource) int { return strings.Compare(b.path, a.path) })
 	for _, src := range stored {
 		sh.fail(withPath(src.path, src.remove()))

@@ -13,17 +13,18 @@ import (
 	"dfs/internal/quote"
 )
 
-// operand is a path of the cluster as the user wrote it and as the cluster knows it.
+// operand is a path in the cluster, both as the user wrote it and in absolute form.
 type operand struct {
 	shown string    // how messages and listings print it
 	path  string    // absolute
 	info  *fileInfo // nil: it does not exist
 	asDir bool      // it was written with a trailing slash
-	in    *operand  // the directory in which it was found, or is to be; nil: it was named on the command line
+	in    *operand  // its parent directory; nil for a path from the command line
 }
 
-// pinnedContext returns the context in which to work on o. What was named may be a link, or behind one.
-// Below that nobody is led anywhere else, also when a name is another's by now.
+// pinnedContext returns the context for operations on o. A path from the command line may contain
+// symbolic links. Below it, the context pins directories by inode and follows no link, so that a
+// concurrent rename cannot redirect the operation.
 func (sh *shell) pinnedContext(ctx context.Context, o operand) context.Context {
 	if o.in != nil {
 		ctx = sh.fs.Below(ctx, o.in.path, o.in.info)
@@ -34,7 +35,7 @@ func (sh *shell) pinnedContext(ctx context.Context, o operand) context.Context {
 	return ctx
 }
 
-// within is the operand of a name in the directory o, which exists.
+// within returns the operand for a name in the existing directory o.
 func (o operand) within(name string) operand {
 	c := o.child(name)
 	c.in = &o
@@ -53,7 +54,7 @@ func (o operand) sizeKnown() error {
 	return failuref(o.shown, "Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s", o.info.Size, quote.Operand(o.shown))
 }
 
-// child is the operand of an entry of the directory o.
+// child returns the operand for an entry of the directory o, without pinning o.
 func (o operand) child(name string) operand {
 	c := operand{shown: name, path: strings.TrimRight(o.path, "/") + "/" + name}
 	switch {
@@ -66,12 +67,12 @@ func (o operand) child(name string) operand {
 	return c
 }
 
-// tempSibling is a temporary path in the same directory.
+// tempSibling returns a temporary path in o's directory.
 func (o operand) tempSibling() string {
 	return strings.TrimRight(parentOf(o.path), "/") + "/" + temporaryName(o.base())
 }
 
-// base is the last name of the path, empty for the root.
+// base returns the last component of the path, or "" for the root.
 func (o operand) base() string {
 	if b := path.Base(o.path); b != "/" {
 		return b
@@ -82,7 +83,7 @@ func (o operand) base() string {
 // scheme begins a fully qualified path.
 const scheme = "dfs://"
 
-// splitURI cuts a fully qualified path into its authority (which may be empty) and its path.
+// splitURI splits a fully qualified path into its authority (which may be empty) and its path.
 func splitURI(arg string) (authority, rest string, ok bool) {
 	rest, ok = strings.CutPrefix(arg, scheme)
 	if !ok {
@@ -95,8 +96,8 @@ func splitURI(arg string) (authority, rest string, ok bool) {
 	return rest[:i], rest[i:], true
 }
 
-// refuseScheme returns an error for a path with the scheme of another file system. file:// is left
-// alone.
+// refuseScheme returns an error for a path with the scheme of another file system. It accepts
+// file://.
 func refuseScheme(arg string) error {
 	name, _, ok := strings.Cut(arg, "://")
 	if !ok || name+"://" == scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
@@ -105,9 +106,9 @@ func refuseScheme(arg string) error {
 	return &operandError{path: arg, text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name), err: dfserr.ErrInvalid}
 }
 
-// locate makes an operand of an argument without looking at the cluster: it strips the scheme,
-// anchors a relative path at /user/NAME, and drops doubled slashes and "." (".." is left to the
-// server, which knows the parents).
+// locate converts an argument to an operand without contacting the cluster. It strips the scheme,
+// resolves a relative path against /user/NAME, and drops doubled slashes and ".". It leaves ".." to
+// the master, which knows the parents.
 func (env *environ) locate(arg string) operand {
 	_, p, isURI := splitURI(arg)
 	o := operand{shown: arg, asDir: strings.HasSuffix(arg, "/")}
@@ -145,8 +146,8 @@ func cleanPath(p string) string {
 	return b.String()
 }
 
-// expand turns one argument into the paths it stands for. A pattern that matches nothing is an
-// error; a plain path that does not exist is an operand without info. follow says whether a last
+// expand turns one argument into the paths that it matches. A pattern that matches nothing is an
+// error; a plain path that does not exist yields an operand without info. With follow, a final
 // symbolic link is followed.
 func (sh *shell) expand(ctx context.Context, arg string, follow bool) ([]operand, error) {
 	if arg == "" {
@@ -179,7 +180,7 @@ func (sh *shell) expand(ctx context.Context, arg string, follow bool) ([]operand
 	return slices.CompactFunc(found, func(a, b operand) bool { return a.path == b.path }), nil
 }
 
-// fill looks o up; that it does not exist is no error.
+// fill looks up o and sets o.info. A missing file is not an error.
 func (sh *shell) fill(ctx context.Context, o *operand, follow bool) error {
 	stat := sh.fs.Lstat
 	if follow {
@@ -230,7 +231,8 @@ func (sh *shell) glob(ctx context.Context, pattern string, follow bool) ([]opera
 	return sh.existing(ctx, level, follow)
 }
 
-// matches lists the entries of dir whose names match; a dir that is none has no entries.
+// matches lists the entries of dir whose names match. If dir is missing or not a directory, there
+// are none.
 func (sh *shell) matches(ctx context.Context, dir operand, pattern string) ([]operand, error) {
 	if _, err := matchName(pattern, ""); err != nil {
 		return nil, err
@@ -250,7 +252,7 @@ func (sh *shell) matches(ctx context.Context, dir operand, pattern string) ([]op
 	return found, withPath(dir.shown, err)
 }
 
-// existing keeps those candidates that are there, and follows last links where asked.
+// existing returns the candidates that exist. With follow it resolves final symbolic links.
 func (sh *shell) existing(ctx context.Context, candidates []operand, follow bool) ([]operand, error) {
 	var found []operand
 	for _, c := range candidates {
@@ -260,7 +262,7 @@ func (sh *shell) existing(ctx context.Context, candidates []operand, follow bool
 				return nil, err
 			}
 			if c.info == nil {
-				c.info = dangling // a link to nowhere still matches its name
+				c.info = dangling // a dangling link still matches by its name
 			}
 		}
 		if c.info != nil {
@@ -282,9 +284,9 @@ func (sh *shell) list(ctx context.Context, dir operand) ([]operand, error) {
 	return items, withPath(dir.shown, err)
 }
 
-// walk calls do for o and, in byte order, for everything below it, each in its own context; links
-// are not followed below o. A directory that cannot be listed is reported and left out; an error of
-// do about one path is reported and the walk goes on.
+// walk calls do for o and for everything below it, in byte order, each with its pinned context. It
+// follows no symbolic link below o. It reports a directory that it cannot list, and an error of do
+// about one path, and continues.
 func (sh *shell) walk(ctx context.Context, o operand, do func(context.Context, operand) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -315,7 +317,7 @@ func (sh *shell) walk(ctx context.Context, o operand, do func(context.Context, o
 	return nil
 }
 
-// qualified is the full address of a path of this cluster.
+// qualified returns the full URI of a path in this cluster.
 func (sh *shell) qualified(p string) string { return sh.fs.URI() + p }
 
 // parentOf is the directory that holds p, lexically.
@@ -327,7 +329,7 @@ func parentOf(p string) string {
 	return p[:i]
 }
 
-// exists reports whether something is at p; a failed look-up other than absence is an error.
+// exists reports whether p exists. Other lookup failures are errors.
 func (sh *shell) exists(ctx context.Context, p string) (bool, error) {
 	o := operand{shown: p, path: p}
 	err := sh.fill(ctx, &o, true)

@@ -18,8 +18,8 @@ func hasMaster(dir string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// checkNoOrphanedData refuses to start a master without data where chunkservers have some: it would found
-// another cluster, and nobody could find their files any more.
+// checkNoOrphanedData refuses to start an empty master beside chunkservers that have data. The
+// master would create a new cluster, and the files of the old one would become unreachable.
 func checkNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
 	if hasMaster(masterDir) {
 		return nil
@@ -27,7 +27,7 @@ func checkNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
 	for _, dir := range chunkDirs {
 		disk, err := vfs.OS(dir)
 		if err != nil {
-			continue // there is none yet
+			continue // the directory does not exist yet
 		}
 		id, err := store.ReadIdentity(store.Disk{Name: dir, FS: disk})
 		if err = errors.Join(err, disk.Close()); err == nil {

@@ -11,15 +11,16 @@ import (
 	"dfs/client"
 )
 
-// explainingRemote is a cluster that says of a refusal who may not do what to which inode, in the words of
-// HDFS. The master has decided; what it went by is looked up after that, for the message alone.
+// explainingRemote wraps a remote so that permission errors name the user, the access and the
+// inode, as in HDFS. The master alone decides. The wrapper looks up the attributes afterwards, only
+// for the message.
 type explainingRemote struct {
 	remote
 	env *environ
-	ids identity // as whom the user counts there
+	ids identity // the identity that the cluster maps the user to
 }
 
-// refusal is an error with such a message, which names the path and needs no other.
+// refusal is an error whose text is a complete message, so the shell adds no path to it.
 type refusal struct {
 	text string
 	err  error
@@ -28,10 +29,10 @@ type refusal struct {
 func (r *refusal) Error() string { return r.text }
 func (r *refusal) Unwrap() error { return r.err }
 
-// access is what an operation needs of an inode, by the name that HDFS has for it.
+// access is a permission that an operation needs on an inode, with its name in HDFS.
 type access struct {
 	name string
-	bits fs.FileMode // as identity.may has them
+	bits fs.FileMode // the argument for identity.may
 }
 
 // The kinds of access.
@@ -55,8 +56,8 @@ func (r explainingRemote) inode(path string, info fileInfo) string {
 	return fmt.Sprintf("\"%s\":%s:%s:%s", path, r.env.names.User(info.UID), r.env.names.Group(info.GID), modeText(info.Mode))
 }
 
-// explain returns err, or, when somebody was refused access to one of the paths, an error that says
-// to which inode.
+// explain replaces a permission error on one of the paths by an error that names the inode that
+// denied access. It returns other errors unchanged.
 func (r explainingRemote) explain(ctx context.Context, err error, need access, paths ...string) error {
 	var known *refusal
 	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.As(err, &known) {
@@ -73,8 +74,8 @@ func (r explainingRemote) explain(ctx context.Context, err error, need access, p
 	return &refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", r.user(), need.name, paths[len(paths)-1]), err}
 }
 
-// explainFlags returns an error that names the flag behind a refusal, if one of the paths, or its
-// directory, has one; else nil.
+// explainFlags returns an error that names the immutable or append-only flag on one of the paths or
+// on its parent. It returns nil if there is no such flag.
 func (r explainingRemote) explainFlags(ctx context.Context, err error, paths ...string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return nil
@@ -92,8 +93,8 @@ func (r explainingRemote) explainFlags(ctx context.Context, err error, paths ...
 	return nil
 }
 
-// denied looks for the first inode on the way to path that refuses the user. Of a path that does
-// not exist the last directory that does is asked for need.
+// denied describes the first inode along path that denies the user access, or returns "". If path
+// does not exist, it checks need on the deepest existing directory.
 func (r explainingRemote) denied(ctx context.Context, need access, path string) string {
 	last, lastPath := fileInfo{}, ""
 	for at := range prefixes(path) {
@@ -116,8 +117,8 @@ func (r explainingRemote) denied(ctx context.Context, need access, path string) 
 	return "access=" + need.name + ", inode=" + r.inode(lastPath, last)
 }
 
-// protectedSymlink says whose the symbolic link at path is, if it is not followed because others may have
-// left it for the user in a directory like /tmp.
+// protectedSymlink describes the symbolic link at path if the master refuses to follow it, because
+// another user may have planted it in a world-writable sticky directory such as /tmp.
 func (r explainingRemote) protectedSymlink(ctx context.Context, path string, parent *fileInfo) string {
 	link, err := r.remote.Lstat(ctx, path)
 	if err != nil || link.Mode&fs.ModeSymlink == 0 || parent.Mode&fs.ModeSticky == 0 || parent.Mode&0o002 == 0 || link.UID == r.ids.uid || link.UID == parent.UID {
@@ -140,7 +141,7 @@ func prefixes(path string) func(yield func(string) bool) {
 	}
 }
 
-// explainOwnerOnly is explain for what only an owner may do.
+// explainOwnerOnly is explain for operations that only the owner may do.
 func (r explainingRemote) explainOwnerOnly(ctx context.Context, err error, doing, path string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return r.explain(ctx, err, toWrite, path)
@@ -151,8 +152,8 @@ func (r explainingRemote) explainOwnerOnly(ctx context.Context, err error, doing
 	return &refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, r.user(), path), err}
 }
 
-// explainRename is explain for names that are taken away or given. In a directory with the sticky bit
-// only owners may do so.
+// explainRename is explain for removals and renames. In a sticky directory only the owner of the
+// entry or of the directory may do these.
 func (r explainingRemote) explainRename(ctx context.Context, err error, paths ...string) error {
 	var parents []string
 	for _, path := range paths {
@@ -163,7 +164,7 @@ func (r explainingRemote) explainRename(ctx context.Context, err error, paths ..
 	}
 	if !errors.Is(err, client.ErrNotPermitted) {
 		asked := parents
-		for _, path := range paths { // directories are written as well: emptied, or given another parent
+		for _, path := range paths { // emptying or moving a directory needs write access to it, too
 			if info, err := r.remote.Lstat(ctx, path); err == nil && info.Mode.IsDir() {
 				asked = append(asked, path)
 			}
@@ -180,8 +181,8 @@ func (r explainingRemote) explainRename(ctx context.Context, err error, paths ..
 	return cmp.Or(r.explainFlags(ctx, err, paths...), err)
 }
 
-// The operations of a cluster, each with the access that it needs. What makes a name needs to write
-// the directory, which is the last inode there is on the way to it.
+// The following methods wrap the remote's operations, each with the access that it needs. Creating
+// a name needs write access to the parent, which is the deepest existing inode on the path.
 
 func (r explainingRemote) Stat(ctx context.Context, path string) (fileInfo, error) {
 	info, err := r.remote.Stat(ctx, path)
@@ -239,7 +240,7 @@ func (r explainingRemote) RemoveAll(ctx context.Context, path string) error {
 		r.denied(ctx, toWrite, parentOf(path)) != "" || r.denied(ctx, toWrite, path) != "" {
 		return explained
 	}
-	if errors.Is(err, client.ErrNotPermitted) && r.ids.uid == 0 { // nothing else stops root
+	if errors.Is(err, client.ErrNotPermitted) && r.ids.uid == 0 { // only an inode flag can stop root
 		return &refusal{"Operation not permitted: something in \"" + path + "\" is immutable or append-only; lsattr -R on a mount shows what", err}
 	}
 	return &refusal{"Permission denied: user=" + r.user() + " may not remove all that is in \"" + path + "\"", err}

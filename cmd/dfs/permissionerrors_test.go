@@ -9,7 +9,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// TestPermissionDenied says who may not do what to which inode, as HDFS does.
+// TestPermissionDenied checks that errors name the user, the access and the inode, as in HDFS.
 func TestPermissionDenied(t *testing.T) {
 	r := newRig(t)
 	r.files()
@@ -43,7 +43,7 @@ func TestPermissionDenied(t *testing.T) {
 		{"chmod 777 /g/a.txt", "chmod", dfserr.ErrNotPermitted, `chmod: changing permissions of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`},
 		{"chown carol /g/a.txt", "chown", dfserr.ErrNotPermitted, `chown: changing ownership of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`},
 		{"rm /tmp/f", "remove", dfserr.ErrNotPermitted, `rm: Permission denied by sticky bit: user=carol, path="/tmp/f":root:supergroup:-rw-r--r--, parent="/tmp":root:supergroup:drwxrwxrwt`},
-		// What was looked up explains nothing: somebody has changed it since.
+		// The lookup explains nothing, because another user has changed the inode since.
 		{"rm /tmp/f", "remove", dfserr.ErrPermission, `rm: Permission denied: user=carol, access=WRITE, path="/tmp"`},
 	} {
 		r.fs.hook = func(op, path string) error {
@@ -58,7 +58,7 @@ func TestPermissionDenied(t *testing.T) {
 	}
 }
 
-// TestDeniedToNobody: who is refused what root could do reads why.
+// TestDeniedToNobody: the error tells root when it was refused because it counts as nobody.
 func TestDeniedToNobody(t *testing.T) {
 	r := newRig(t)
 	r.files()
@@ -78,7 +78,7 @@ func TestDeniedToNobody(t *testing.T) {
 	}
 }
 
-// TestLinksKeepTimes: what a cluster can do beyond the interface remote is not lost to the shell.
+// TestLinksKeepTimes: the shell can still use the optional methods beyond the remote interface.
 func TestLinksKeepTimes(t *testing.T) {
 	r := newRig(t)
 	r.place("/t/", "", recordedAt)
@@ -95,8 +95,8 @@ func TestLinksKeepTimes(t *testing.T) {
 	}
 }
 
-// TestRefusalNamesTheLimit: what lies beyond the machine's directory is not explained by
-// permissions, which would allow it.
+// TestRefusalNamesTheLimit: for a path outside the machine's subtree, the error names that limit
+// and not the permissions, which would allow the access.
 func TestRefusalNamesTheLimit(t *testing.T) {
 	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
 	if got := describe(explainingRemote{}.explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// processID names a process for ever: a pid alone is given to another process sooner or later, but
-// never with the same start time in the same boot of the machine.
+// processID identifies a process uniquely. The kernel reuses pids, but never with the same start
+// time in the same boot.
 type processID struct {
 	Pid   int    `json:"pid"`
 	Start uint64 `json:"start_ticks"` // since boot
@@ -43,16 +43,16 @@ func processStart(pid int) (start uint64, ended bool, err error) {
 	return parseStat(b)
 }
 
-// parseStat picks fields 3 (state), 20 (threads) and 22 (start time) out of a stat line. The second
-// field, the command in parentheses, may hold blanks and parentheses itself. A zombie has ended,
-// but only once its other threads have: until then its ports are taken.
+// parseStat extracts fields 3 (state), 20 (threads) and 22 (start time) from a stat line. The
+// second field, the command in parentheses, may itself contain spaces and parentheses. A zombie
+// counts as ended only after its other threads have exited, because it holds its ports until then.
 func parseStat(b []byte) (start uint64, ended bool, err error) {
 	end := bytes.LastIndexByte(b, ')')
 	if end < 0 {
 		return 0, false, fmt.Errorf("stat line %.40q has no command", b)
 	}
 	fields := strings.Fields(string(b[end+1:]))
-	const stateField, threadsField, startField = 0, 17, 19 // two are cut off, and these count from 0
+	const stateField, threadsField, startField = 0, 17, 19 // counted from 0, without the first two fields
 	if len(fields) <= startField {
 		return 0, false, fmt.Errorf("stat line %.40q is too short", b)
 	}
@@ -77,11 +77,11 @@ func (p processID) alive() bool {
 	return err == nil && !ended
 }
 
-// errNoProcess says that the process is gone; a process that has taken over its pid is not touched.
+// errNoProcess means that the process is gone. A process that has reused its pid gets no signal.
 var errNoProcess = errors.New("the process is not running")
 
-// signal sends a signal to exactly this process: the handle is taken first and the identity checked
-// after, so that the pid cannot change hands in between.
+// signal sends a signal to exactly this process. It takes the handle first and checks the identity
+// afterwards, so that a reused pid cannot receive the signal.
 func (p processID) signal(sig syscall.Signal) error {
 	if p.Pid <= 0 {
 		return errNoProcess
@@ -90,7 +90,7 @@ func (p processID) signal(sig syscall.Signal) error {
 	if err != nil {
 		return errNoProcess
 	}
-	defer handle.Release() //nolint:errcheck // only gives the handle back
+	defer handle.Release() // only releases the handle
 	if !p.alive() {
 		return errNoProcess
 	}
@@ -101,11 +101,11 @@ func (p processID) signal(sig syscall.Signal) error {
 	return err
 }
 
-// exitPoll is how often waitGone looks; the process is usually not our child, so there is nothing
-// to wait on.
+// exitPoll is waitGone's polling interval. The process is usually not a child of this one, so
+// wait(2) cannot be used.
 const exitPoll = 10 * time.Millisecond
 
-// waitGone returns when the process has ended; an error when ctx ends first.
+// waitGone waits until the process has exited, and returns an error if ctx ends first.
 func (p processID) waitGone(ctx context.Context) error {
 	tick := time.NewTicker(exitPoll)
 	defer tick.Stop()
@@ -119,8 +119,8 @@ func (p processID) waitGone(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the process with SIGTERM, and with SIGKILL if it is still there after patience. forced
-// says that it came to that.
+// stop sends SIGTERM, and SIGKILL if the process still runs after the timeout. forced reports that
+// SIGKILL was needed.
 func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool, err error) {
 	err = p.signal(syscall.SIGTERM)
 	if errors.Is(err, errNoProcess) {

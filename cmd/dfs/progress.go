@@ -17,19 +17,19 @@ import (
 	"dfs/internal/wording"
 )
 
-// progress is how far a copy is, and its bar where standard error is a terminal. Safe for
-// concurrent use.
+// progress tracks a copy, and holds its progress bar if standard error is a terminal. It is safe
+// for concurrent use.
 type progress struct {
-	bars    *mpb.Progress
-	bar     *mpb.Bar // nil: nobody looks
-	files   atomic.Int64
-	uncertain atomic.Int64 // files of which it is not known whether they were stored
-	steps   atomic.Int64 // grows with every file and piece of one
+	bars      *mpb.Progress
+	bar       *mpb.Bar // nil without a terminal
+	files     atomic.Int64
+	uncertain atomic.Int64 // files that may or may not have been stored
+	steps     atomic.Int64 // grows with every file and every write
 }
 
-// showProgress shows a bar on a terminal until the function that it returns is called; messages
-// appear above it. What there is to copy is added up while the copying goes on. The bar begins to
-// fill when that is known, so that it never goes back.
+// showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
+// above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
+// total is known, so that it never moves backwards.
 func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
 	sh, p := c.sh, &c.progress
 	if !sh.env.errIsTerminal {
@@ -52,13 +52,13 @@ func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func
 	return func() {
 		cancel()
 		survey.Wait()
-		p.bar.Abort(true) // a bar that is completed is full, whatever was copied
+		p.bar.Abort(true) // completing the bar would fill it, however little was copied
 		p.bars.Wait()
 		sh.setMessages(sh.env.err)
 	}
 }
 
-// text says how far a copy is; total is 0 until it is known.
+// text describes the progress of a copy. total is 0 until it is known.
 func (p *progress) text(verb string, current, total int64) string {
 	done := verb
 	if n := p.files.Load(); n > 0 {
@@ -71,7 +71,7 @@ func (p *progress) text(verb string, current, total int64) string {
 	return done + fmt.Sprintf("/ % .1f ", decor.SizeB1024(max(total, current)))
 }
 
-// stored says what there is of a copy that was interrupted.
+// stored describes what an interrupted copy has stored.
 func (p *progress) stored() string {
 	files, perhaps := p.files.Load(), p.uncertain.Load()
 	switch {
@@ -85,10 +85,10 @@ func (p *progress) stored() string {
 	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
 }
 
-// stallTimeout is how long a copy may stand still before somebody is told why.
+// stallTimeout is how long a copy may make no progress before the user gets an explanation.
 const stallTimeout = 3 * time.Second
 
-// reportStalls says what an upload waits for that does not get on, until ctx ends.
+// reportStalls prints why an upload is stalled, until ctx ends.
 func (c *copyJob) reportStalls(ctx context.Context) {
 	specified := ""
 	for pause := stallTimeout; ; {
@@ -102,7 +102,7 @@ func (c *copyJob) reportStalls(ctx context.Context) {
 			pause = stallTimeout
 			continue
 		}
-		pause = min(2*pause, time.Minute) // it may be the source that is slow
+		pause = min(2*pause, time.Minute) // back off, since the source may be the slow part
 		if why := c.sh.stallReason(ctx); why != "" && why != specified && ctx.Err() == nil {
 			specified = why
 			c.sh.notify("%s: waiting: %s", c.sh.as, why)
@@ -110,7 +110,7 @@ func (c *copyJob) reportStalls(ctx context.Context) {
 	}
 }
 
-// stallReason says what keeps the cluster from taking new data; empty: nothing that is known.
+// stallReason returns why the cluster accepts no new data, or "" if no reason is known.
 func (sh *shell) stallReason(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
@@ -128,8 +128,8 @@ func (sh *shell) stallReason(ctx context.Context) string {
 	return health.RefusesData(r)
 }
 
-// sizeOf adds up the bytes of files at and below sources. What cannot be looked at is for the
-// copying to tell.
+// sizeOf sums the sizes of the files at and below sources. It ignores errors, which the copy itself
+// reports.
 func sizeOf(ctx context.Context, sources []source) int64 {
 	total := int64(0)
 	for _, src := range sources {
@@ -145,7 +145,7 @@ func sizeOf(ctx context.Context, sources []source) int64 {
 	return total
 }
 
-// remoteSources are those of the operands that exist.
+// remoteSources returns a source for each operand that exists.
 func (c *copyJob) remoteSources(items []operand) []source {
 	var sources []source
 	for _, o := range items {
@@ -177,7 +177,7 @@ func (p *progress) finished() {
 	p.steps.Add(1)
 }
 
-// progressWriter counts what passes.
+// progressWriter counts written bytes as progress.
 type progressWriter struct {
 	ctx context.Context
 	w   io.Writer
@@ -190,7 +190,7 @@ func (w progressWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Skip makes a hole, or where that cannot be writes zeros.
+// Skip leaves a hole, or writes zeros if the writer cannot make holes.
 func (w progressWriter) Skip(n int64) error {
 	err := skip(w.ctx, w.w, n)
 	if err == nil {

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// TestWaitsAreExplained puts a file where too few chunkservers are for it: that is said long before
-// the client gives up.
+// TestWaitsAreExplained puts a file while there are too few chunkservers. The explanation must
+// appear long before the client times out.
 func TestWaitsAreExplained(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -47,7 +47,7 @@ func TestStoredText(t *testing.T) {
 	}
 }
 
-// TestWaitWithoutReport: an upload that stood still ended with a panic when no master answered.
+// TestWaitWithoutReport: a stalled upload used to panic when no master answered.
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
 	r.fs.noReport = dfserr.ErrUnavailable

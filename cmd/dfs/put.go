@@ -14,8 +14,8 @@ func runPut(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// put copies local arguments into the cluster. With moves it returns what it has stored, which is
-// to be removed.
+// put copies local arguments into the cluster. With moves it returns the stored sources, for the
+// caller to remove.
 func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSource, error) {
 	last := len(args) - 1
 	dstArg := "."
@@ -33,7 +33,7 @@ func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSou
 		}
 		for _, path := range localArgs(arg) {
 			if sh.opts.on("P") && strings.HasSuffix(arg, "/") && path != "/" {
-				path += "/." // a link written like that means the directory
+				path += "/." // with a trailing slash, a link means the directory that it points to
 			}
 			paths = append(paths, path)
 		}

@@ -7,7 +7,7 @@ import (
 	"dfs/client"
 )
 
-// `dfs admin rebalance`.
+// This file implements `dfs admin rebalance`.
 
 func rebalanceVerb() *verb {
 	return &verb{

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// changesAtOnce is how many files one recursive command changes at a time.
+// changesAtOnce is the number of files that a recursive command changes concurrently.
 const changesAtOnce = 16
 
-// each calls do for every operand, and with -R for everything below it, for several files at a
-// time. Links below are left alone.
+// each calls do for every operand. With -R it also calls do for everything below the operand except
+// symbolic links, for several files concurrently.
 func (sh *shell) each(ctx context.Context, args []string, do func(context.Context, operand) error) error {
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
 		if !sh.opts.on("R") {
@@ -23,7 +23,7 @@ func (sh *shell) each(ctx context.Context, args []string, do func(context.Contex
 			switch {
 			case item.info.Mode&fs.ModeSymlink != 0:
 				return nil
-			case item.isDir(): // before what is below it
+			case item.isDir(): // change a directory before its entries
 				return do(ctx, item)
 			}
 			files.Go(func() error {

@@ -106,7 +106,7 @@ func (r *relocation) checkMaster() (dfs.ClusterID, error) {
 	return cluster, nil
 }
 
-// parseDeployment reads the key of a server's configuration.
+// parseDeployment parses the deployment key of a server's configuration.
 func parseDeployment(text string) (dfs.Deployment, error) {
 	d, ok := dfs.ParseDeployment(text)
 	if !ok {
@@ -115,7 +115,7 @@ func parseDeployment(text string) (dfs.Deployment, error) {
 	return d, nil
 }
 
-// deploymentKey returns what a new server's configuration needs in a relocated cluster.
+// deploymentKey returns the configuration key that a new server needs in a relocated cluster.
 func deploymentKey(member *join.Membership) [][2]any {
 	if member.Deployment == "" {
 		return nil
@@ -137,7 +137,7 @@ func masterSettingsIn(path string) (*masterSettings, error) {
 	return settings, newLayeredConfig("master", settings).loadFile(path)
 }
 
-// rewrite sets the two keys in a configuration file, if that exists, and keeps everything else.
+// rewrite sets masters and deployment in a configuration file, if it exists, and keeps the rest.
 func (r *relocation) rewrite(path string) error {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

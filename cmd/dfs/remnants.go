@@ -10,9 +10,10 @@ import (
 	"dfs/internal/quote"
 )
 
-// What is left of chunks that cannot be read, or not wholly, and what to do about them.
+// This file prints the surviving replicas of unreadable or partly readable chunks, and advice.
 
-// remnant is a replica, or a chunkserver that may have one; see client.Remnant.
+// remnant is a surviving replica, or a chunkserver that may have one. Worth is the replica state;
+// see client.Remnant.
 type remnant struct {
 	Server  string    `json:"server"`
 	Addr    string    `json:"address"`
@@ -25,7 +26,7 @@ func remnantOf(r client.Remnant) remnant {
 	return remnant{Server: r.Server.String(), Addr: r.Addr, State: r.State, Worth: r.Worth, HeardAt: r.HeardAt}
 }
 
-// name is by what people know the chunkserver.
+// name returns the chunkserver's address, or its id if the address is unknown.
 func (r remnant) name() string {
 	if r.Addr == "" {
 		return "chunkserver " + r.Server
@@ -33,16 +34,20 @@ func (r remnant) name() string {
 	return r.Addr
 }
 
-// isAwaited reports whether the chunkserver is to be started again, for it may have something.
-func (r remnant) isAwaited() bool { return (r.State == "away" || r.State == "dead") && r.Worth != "lost" }
+// isAwaited reports whether the chunkserver is down and may have data, so that the operator should
+// restart it.
+func (r remnant) isAwaited() bool {
+	return (r.State == "away" || r.State == "dead") && r.Worth != "lost"
+}
 
-// replicaStateTexts say what replicas are worth.
+// replicaStateTexts describes the replica states. The keys are their names in the SDK: short means
+// unsynced, damaged corrupt, stuck read-only, old stale, and lost missing.
 var replicaStateTexts = map[string]string{
 	"whole": "has everything", "short": "may lack the last writes that were not synced", "damaged": "some bytes cannot be read",
 	"stuck": "on a failed disk", "old": "of an earlier day, or not known of which", "lost": "lost",
 }
 
-// stateText says what the replica is worth, as far as is known.
+// stateText describes the replica's state, as far as the master knows it.
 func (r remnant) stateText() string {
 	switch text, known := replicaStateTexts[r.Worth]; {
 	case !known:
@@ -54,7 +59,7 @@ func (r remnant) stateText() string {
 	}
 }
 
-// printRemnants prints a line for each replica that is left, or is waited for.
+// printRemnants prints a line for each surviving or awaited replica.
 func (sh *shell) printRemnants(left []remnant) {
 	for _, r := range left {
 		away := ""
@@ -70,8 +75,7 @@ func (sh *shell) printRemnants(left []remnant) {
 	}
 }
 
-// advise says what to do about the last file of those found, if it has chunks without a good
-// replica.
+// advise prints what to do about the last file in found, if it has chunks without a good replica.
 func (sh *shell) advise(found []finding) {
 	var waited []string
 	onFailedDisk := false

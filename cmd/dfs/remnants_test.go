@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestFsckListsSurvivingReplicas: who reads that a chunk cannot be read learns who may still have it, and
-// what to do.
+// TestFsckListsSurvivingReplicas: for an unreadable chunk, fsck names the chunkservers that may
+// still have it, and gives advice.
 func TestFsckListsSurvivingReplicas(t *testing.T) {
 	r := newRig(t)
 	r.files()

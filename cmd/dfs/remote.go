@@ -9,9 +9,9 @@ import (
 	"dfs/client"
 )
 
-// remote is everything the shell asks of a cluster. sdk.go implements it with package client;
-// fake_test.go with a file system in memory. Paths are absolute and may hold any bytes but NUL.
-// Failures wrap the sentinels of internal/dfserr. All methods are safe for concurrent use.
+// remote is the shell's interface to a cluster. sdk.go implements it with package client, and
+// fake_test.go with an in-memory file system. Paths are absolute and may contain any byte but NUL.
+// Errors wrap the sentinels of internal/dfserr. All methods are safe for concurrent use.
 type remote interface {
 	namespace
 	contents
@@ -19,9 +19,10 @@ type remote interface {
 	keyring
 	// URI is "dfs://host:port" of the cluster's first master, without a trailing slash.
 	URI() string
-	// Member is the role and name of the certificate that is shown; "": the cluster takes none.
+	// Member returns the role and name in the client's certificate, or "" if the cluster uses no
+	// certificates.
 	Member() string
-	// CountsAs returns as whom somebody counts who asks from here.
+	// CountsAs returns the identity to which the cluster maps a user of this machine.
 	CountsAs(who identity) identity
 	// Close ends the session.
 	Close() error
@@ -29,21 +30,21 @@ type remote interface {
 
 // namespace is the tree: names, attributes and links.
 type namespace interface {
-	// Below returns a context under which path is the directory that was described, whatever its
-	// names lead to by now, and no link in it is followed; see client.Below.
+	// Below returns a context in which path refers to dir's inode, even after renames, and in which
+	// no symbolic link in it is followed; see client.Below.
 	Below(ctx context.Context, path string, dir *fileInfo) context.Context
-	// Stat follows a last symbolic link, Lstat does not. Neither waits long for an exact size:
-	// fileInfo.SizeIsBound.
+	// Stat follows a final symbolic link, and Lstat does not. Neither waits long for an exact size;
+	// see fileInfo.SizeIsBound.
 	Stat(ctx context.Context, path string) (fileInfo, error)
 	Lstat(ctx context.Context, path string) (fileInfo, error)
-	// ReadDir calls each for every entry in byte order of name, with attributes; an error of each
-	// ends it.
+	// ReadDir calls each for every entry, with attributes, in byte order of name. It stops when
+	// each returns an error.
 	ReadDir(ctx context.Context, path string, each func(fileInfo) error) error
 	Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error)
-	// MkdirAll makes missing parents too and is content with an existing directory.
+	// MkdirAll also creates missing parents, and succeeds if the directory exists.
 	MkdirAll(ctx context.Context, path string, perm fs.FileMode) error
-	// Remove takes away one name: a file, a link or an empty directory. RemoveAll takes a whole
-	// tree, on the server.
+	// Remove removes one file, link or empty directory. RemoveAll removes a whole tree, on the
+	// master.
 	Remove(ctx context.Context, path string) error
 	RemoveAll(ctx context.Context, path string) error
 	// Rename moves old to new; without replace an existing new is ErrExist.
@@ -66,8 +67,8 @@ type contents interface {
 	Open(ctx context.Context, path string) (reader, error)
 	// Checksum returns the CRC-32C of the bytes.
 	Checksum(ctx context.Context, path string) (uint32, error)
-	// Create makes a regular file and opens it for writing; it fails with ErrExist if the name is
-	// taken. large says that more than dfs.InlineMax bytes are coming.
+	// Create creates a regular file and opens it for writing. It fails with ErrExist if the name is
+	// taken. large is a hint that the file will exceed dfs.InlineMax bytes.
 	Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error)
 	// OpenAppend opens an existing file so that every write goes to its end.
 	OpenAppend(ctx context.Context, path string) (writer, error)
@@ -76,7 +77,7 @@ type contents interface {
 	WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error
 }
 
-// reader is an open file. Read works through ctx of the Open call.
+// reader is an open file. Read uses the context of the Open call.
 type reader interface {
 	io.Reader
 	io.ReaderAt
@@ -84,20 +85,21 @@ type reader interface {
 	Close() error
 }
 
-// sparseReader is a reader that can tell where its file has no holes; see client.File.
+// sparseReader is a reader that can list its file's data extents; see client.File.
 type sparseReader interface {
 	reader
 	io.Seeker
 	EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error
 }
 
-// symlinkTimesSetter is a namespace that can date a symbolic link itself: Chtimes follows it.
+// symlinkTimesSetter is a namespace that can set the times of a symbolic link itself. Chtimes
+// follows the link.
 type symlinkTimesSetter interface {
 	Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error
 }
 
-// Lchtimes implements linkKeeper. Where the cluster does not, a link keeps the time at which it was
-// made.
+// Lchtimes implements symlinkTimesSetter. If the wrapped remote does not, the link keeps its
+// creation time.
 func (r explainingRemote) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
 	k, ok := r.remote.(symlinkTimesSetter)
 	if !ok {
@@ -106,9 +108,9 @@ func (r explainingRemote) Lchtimes(ctx context.Context, path string, atime, mtim
 	return r.explainOwnerOnly(ctx, k.Lchtimes(ctx, path, atime, mtime), "times", path)
 }
 
-// writer is a file open for writing. After a successful Close the data is where docs/durability.md
-// says; CloseAs gives the file another name in the same step, as Rename would; Abandon gives up
-// without caring for the content. One that is a skipper, too, makes holes.
+// writer is a file open for writing. docs/durability.md states what a successful Close guarantees.
+// CloseAs also renames the file, in the same step. Abandon closes it without regard to its
+// contents. A writer that also implements skipper can make holes.
 type writer interface {
 	io.Writer
 	Close() error
@@ -116,16 +118,16 @@ type writer interface {
 	Abandon()
 }
 
-// syncer is a writer that can put everything it took on stable storage, on every replica. A Close
-// does not.
+// syncer is a writer that can put its data on stable storage on every replica, which Close does not
+// do.
 type syncer interface{ Sync() error }
 
-// inspector is what administration looks at.
+// inspector has the administrative operations.
 type inspector interface {
 	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
-	// ForgetServer returns why the master does not forget a chunkserver; empty: it has.
+	// ForgetServer returns the master's reason for a refusal, or "" if it forgot the chunkserver.
 	ForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
 	MayForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
 	MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (string, error)
@@ -139,21 +141,21 @@ type inspector interface {
 	RemoveMaster(ctx context.Context, name string) (refusal string, err error)
 	ReplaceMaster(ctx context.Context, name string) (refusal string, err error)
 	HandOver(ctx context.Context, name string) (refusal string, err error)
-	// SetSettings changes settings of the cluster; refusal says what is wrong. An empty value means
-	// the default.
+	// SetSettings changes cluster settings, or returns the master's reason for a refusal. An empty
+	// value means the default.
 	SetSettings(ctx context.Context, values map[string]string) (refusal string, err error)
-	// DrainServer has a chunkserver emptied; refusal says why not.
+	// DrainServer starts, previews or cancels a drain, or returns the reason for a refusal.
 	DrainServer(ctx context.Context, id client.ServerID, action client.MoveAction) (plan client.MovePlan, refusal string, err error)
-	// Rebalance makes chunkservers equally full; fullest and emptiest are as of now, in percent.
+	// Rebalance evens out the chunkservers' usage. fullest and emptiest are current percentages.
 	Rebalance(ctx context.Context, action client.MoveAction) (plan client.MovePlan, fullest, emptiest int, err error)
-	// Revert has a file's chunks go on with the best that is left of them; those that need no such
-	// order are left out.
+	// Revert accepts data loss and continues a file's chunks from their best surviving replicas.
+	// The result omits chunks that need no revert.
 	Revert(ctx context.Context, path string, plan bool) ([]reverted, error)
 	// Fsck calls each for every problem under path and returns the totals.
 	Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error)
 }
 
-// keyring is how programs and browsers get in at gateways; package client has the words.
+// keyring manages the credentials for gateways. Package client defines the terms.
 type keyring interface {
 	MakeKey(ctx context.Context, o client.KeyOptions) (_ client.Key, secret string, _ error)
 	MakeKeyToken(ctx context.Context, id string, life time.Duration) (_ client.Key, token string, _ error)
@@ -167,7 +169,7 @@ type keyring interface {
 type fileInfo struct {
 	client.Attr
 	Name string
-	dir  client.Dir // the same, for Below
+	dir  client.Dir // the same inode, for Below
 }
 
 func (i *fileInfo) hasACL() bool { return i.ACL != "" || i.DefaultACL != "" }
@@ -182,6 +184,6 @@ type finding struct {
 	Want    int    `json:"want"`
 	Length  int64  `json:"length"`
 
-	Left       []remnant `json:"left,omitempty"`       // of a chunk without a good replica
+	Left       []remnant `json:"left,omitempty"`       // the surviving replicas of a chunk without a good one
 	Revertible bool      `json:"revertible,omitempty"` // by 'dfs admin revert'
 }

@@ -69,8 +69,8 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// reportBackup says how old the master's newest backup is, and warns when that is nothing to rely
-// on.
+// reportBackup prints the age of the master's newest backup, and warns if the backups are not
+// reliable.
 func (sh *shell) reportBackup(r *client.ClusterReport) {
 	b := r.Backup
 	if b == nil {
@@ -134,7 +134,7 @@ func bytesLine(w io.Writer, label string, n int64) {
 	fmt.Fprintf(w, "%s: %d (%s)\n", label, n, byteDesc(n))
 }
 
-// reportJSON is the documented form of `dfs admin report --json`.
+// reportJSON returns the documented output of `dfs admin report --json`.
 func reportJSON(r *client.ClusterReport) map[string]any {
 	servers, apart := []any{}, [][2]string{}
 	for _, s := range r.Servers {
@@ -153,11 +153,11 @@ func reportJSON(r *client.ClusterReport) map[string]any {
 	}
 }
 
-// serverJSON is the documented form of a chunkserver.
+// serverJSON returns the documented JSON form of a chunkserver.
 func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
 	type slowDisk struct {
 		Dir     string `json:"directory"`
-		TakesMS int64  `json:"takes_ms"` // for a small write that is made durable
+		TakesMS int64  `json:"takes_ms"` // latency of a small synced write
 	}
 	var slow []slowDisk
 	for _, d := range health.SlowDisks(r, s.Server) {

@@ -62,7 +62,7 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 	return c
 }
 
-// salvageCommand is for a master that does not start any more.
+// salvageCommand makes a backup from the directory of a master that no longer starts.
 func salvageCommand(env *environ) *cobra.Command {
 	settings := defaultMaster()
 	l := newLayeredConfig("master", settings)

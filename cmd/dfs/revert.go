@@ -7,7 +7,8 @@ import (
 	"dfs/internal/quote"
 )
 
-// `dfs admin revert`: for chunks of which nothing better will come back (remains.go).
+// `dfs admin revert` accepts data loss for chunks whose better replicas will not return. See also
+// remnants.go.
 
 func revertVerb() *verb {
 	return &verb{
@@ -20,8 +21,7 @@ Chunks that need no such order stay as they are. Exit status 1: a chunk is not r
 	}
 }
 
-// reverted is a chunk that could not go on by itself, and what was done about it; see
-// client.Reverted.
+// reverted is the outcome for a chunk that could not recover by itself; see client.Reverted.
 type reverted struct {
 	Path    string   `json:"path"`
 	Index   int64    `json:"index"`

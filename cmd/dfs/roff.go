@@ -8,13 +8,13 @@ import (
 	"unicode/utf8"
 )
 
-// roff builds a page for man(1) out of texts as help prints them.
+// roff builds a manual page from help texts.
 type roff struct {
 	b     strings.Builder
-	apart bool // the next paragraph has to be set off from what stands before it
+	apart bool // the next text starts a new paragraph
 }
 
-// roffLine is how long a line of the source becomes at most, where a word allows it.
+// roffLine is the maximum length of a source line, unless a single word is longer.
 const roffLine = 78
 
 // macro writes a line that begins with a dot.
@@ -26,14 +26,14 @@ func (p *roff) macro(name string, args ...string) {
 	p.b.WriteByte('\n')
 }
 
-// heading begins a section (SH) or a part of one (SS).
+// heading begins a section (SH) or a subsection (SS).
 func (p *roff) heading(kind, title string) {
 	p.macro(kind, title)
 	p.apart = false
 }
 
-// text writes paragraphs. A line that begins with a blank has a term and, behind two blanks at
-// least, what it means; an empty line ends a paragraph.
+// text writes paragraphs. An indented line holds a term and, after at least two spaces, its
+// description. An empty line ends a paragraph.
 func (p *roff) text(s string) {
 	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
 		switch m := termAndMeaning.FindStringSubmatch(line); {
@@ -49,7 +49,7 @@ func (p *roff) text(s string) {
 
 var termAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)
 
-// term writes a line of a list.
+// term writes an item of a definition list.
 func (p *roff) term(term, meaning string) {
 	p.macro("TP")
 	p.macro("B", term)
@@ -58,7 +58,7 @@ func (p *roff) term(term, meaning string) {
 	p.apart = true
 }
 
-// fill writes text that is filled to the width of the screen, each sentence on a line of its own.
+// fill writes running text, and starts each sentence on a new source line.
 func (p *roff) fill(s string) {
 	if p.apart {
 		p.macro("PP")
@@ -80,7 +80,7 @@ func (p *roff) fill(s string) {
 		switch {
 		case column > 0:
 			p.b.WriteByte(' ')
-		case escaped[0] == '.': // no macro
+		case escaped[0] == '.': // a leading dot would start a macro
 			escaped = `\&` + escaped
 		}
 		p.b.WriteString(escaped)
@@ -92,8 +92,8 @@ func (p *roff) fill(s string) {
 	end()
 }
 
-// escapeRoff writes text so that each character is printed as it is: bare, roff makes typographic
-// quotes and hyphens of some, which no shell understands.
+// escapeRoff escapes text so that every character prints literally. Otherwise roff turns some into
+// typographic quotes and hyphens, which a shell does not understand.
 func escapeRoff(s string) string {
 	var b strings.Builder
 	for _, r := range roffSigns.Replace(s) {
@@ -107,4 +107,4 @@ func escapeRoff(s string) string {
 }
 
 var roffSigns = strings.NewReplacer(`\`, `\(rs`, "-", `\-`, "'", `\(aq`, `"`, `\(dq`, "`", `\(ga`, "^", `\(ha`, "~", `\(ti`,
-	"…", "...") // which not every terminal has
+	"…", "...") // not every terminal can show an ellipsis

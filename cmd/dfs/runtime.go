@@ -11,11 +11,11 @@ import (
 	"dfs/internal/dfs"
 )
 
-// How the long-lived processes set Go's runtime up. Its own variables, GOMEMLIMIT, GOGC and
-// GOMAXPROCS, go before all of this.
+// This file tunes the Go runtime for long-lived processes. The variables GOMEMLIMIT, GOGC and
+// GOMAXPROCS take precedence.
 
-// limitMemory sets the heap size above which the collector works harder, until ctx ends. It is
-// soft: a process that needs more takes more.
+// limitMemory sets the heap size above which the collector works harder, and adjusts it until ctx
+// ends. The limit is soft: a process that needs more takes more.
 func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	if limit <= 0 || env.getenv("GOMEMLIMIT") != "" {
 		return
@@ -38,24 +38,24 @@ func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	}()
 }
 
-// heapLimit leaves room above what is in use, up to half as much as the limit again: close to it
-// the collector would run all the time, and take half of the processors.
+// heapLimit raises the limit to leave headroom above the live heap, up to 1.5 times limit. With a
+// live heap near the limit, the collector would run constantly and take half of the CPUs.
 func heapLimit(limit, live int64) int64 { return min(max(limit, live+live/2), limit+limit/2) }
 
-// raiseGCPercent lets the heap grow to four times what is in use, instead of twice, before garbage
-// is collected. What is in use is little, and collecting it for every few megabytes of messages was
-// a tenth of the work.
+// raiseGCPercent lets the heap grow to four times the live heap, instead of twice, between
+// collections. The live heap is small, and collecting after every few megabytes of messages took a
+// tenth of the CPU time.
 func raiseGCPercent(env *environ) {
 	if env.getenv("GOGC") == "" {
 		debug.SetGCPercent(300)
 	}
 }
 
-// idleMemory is the heap that a process may keep from the system while it has nothing to do.
+// idleMemory is the heap size that an idle process may keep.
 const idleMemory = 32 * dfs.MiB
 
-// releaseMemoryWhenIdle gives memory back while idle says so, until ctx ends. The runtime by itself takes
-// many minutes for that when nothing is allocated.
+// releaseMemoryWhenIdle returns memory to the operating system while idle reports true, until ctx
+// ends. Without allocations, the runtime takes many minutes to do so.
 func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 	tick := time.NewTicker(10 * time.Second)
 	defer tick.Stop()
@@ -68,7 +68,7 @@ func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 		}
 		isIdle := idle()
 		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > idleMemory {
-			runtime.GC() // pools let go at the second collection
+			runtime.GC() // a sync.Pool frees its items only at the second collection
 			debug.FreeOSMemory()
 		}
 		wasIdle = isIdle
@@ -78,9 +78,9 @@ func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
-// tuneMountRuntime makes a mount a light guest on the machine whose programs use it: half of the
-// processors are theirs. On few processors it also does more with less, because threads that have
-// nothing to do do not wake one another.
+// tuneMountRuntime limits a mount's memory, and leaves half of the CPUs to the programs that use
+// it. With few CPUs this also makes the mount more efficient, because idle threads do not wake one
+// another.
 func tuneMountRuntime(ctx context.Context, env *environ) {
 	limitMemory(ctx, env, mountMemory)
 	raiseGCPercent(env)
@@ -89,10 +89,9 @@ func tuneMountRuntime(ctx context.Context, env *environ) {
 	}
 }
 
-// raiseMaxProcs lets a master on a small machine run more of Go's threads than that has
-// processors. When Badger merges tables, several of them wait for the disk in msync and page
-// faults, where Go takes them for busy, and for up to 10 ms each nothing else would run: calls took
-// a second.
+// raiseMaxProcs gives a master on a small machine a GOMAXPROCS above its CPU count. During Badger's
+// compactions several threads block in msync and page faults, where the scheduler counts them as
+// running. Each then blocked other goroutines for up to 10 ms, and calls took a second.
 func raiseMaxProcs(env *environ) {
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))

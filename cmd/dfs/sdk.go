@@ -11,18 +11,17 @@ import (
 	"dfs/client"
 )
 
-// sdk answers the shell's questions with package client: as that does, where nothing else stands
-// here.
+// sdk implements remote with package client. The embedded Client provides the methods that this
+// file does not override.
 type sdk struct{ *client.Client }
 
 var _ remote = (*sdk)(nil)
 
-// opTimeout is for how long one operation is tried again while servers are away: longer than it
-// takes to go on without one of them or to start them again, shorter than a person waits without a
-// word.
+// opTimeout is how long the client retries an operation while servers are unavailable. It exceeds
+// the time of a failover or a restart, and is still short enough for a user to wait.
 const opTimeout = 30 * time.Second
 
-// dialSDK connects to a cluster; a failure names the addresses and who gave them.
+// dialSDK connects to a cluster. Its errors name the addresses and their source.
 func dialSDK(ctx context.Context, where target) (remote, error) {
 	cfg := client.Config{Masters: where.masters, LoginDir: where.loginDir, MachineDir: where.runDir, OpTimeout: opTimeout, Umask: uint32(where.umask)}
 	if where.logLevel != "" && where.logLevel != "off" {
@@ -135,8 +134,8 @@ type sdkWriter struct {
 	ctx  context.Context
 	f    *client.File
 	w    *client.BufferedWriter
-	at   int64 // where the next byte goes, of a new file
-	hole bool  // there is a hole before that
+	at   int64 // offset of the next byte, in a new file
+	hole bool  // a hole precedes that offset
 }
 
 func (w *sdkWriter) Write(p []byte) (int, error) {
@@ -152,7 +151,7 @@ func (w *sdkWriter) Skip(n int64) error {
 	return w.w.Skip(n)
 }
 
-// end gives the file its length where it ends with a hole.
+// end extends the file over a trailing hole.
 func (w *sdkWriter) end() error {
 	if !w.hole {
 		return nil
@@ -188,10 +187,10 @@ func (w *sdkWriter) CloseAs(path string, replace bool) error {
 func (w *sdkWriter) Abandon() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = w.f.WithContext(ctx).Close() // what was written is not wanted
+	_ = w.f.WithContext(ctx).Close() // the caller discards the data
 }
 
-// writing streams into an open file under ctx.
+// writing wraps an open file in a buffered writer that uses ctx.
 func writing(ctx context.Context, f *client.File, err error) (writer, error) {
 	if err != nil {
 		return nil, err

@@ -12,7 +12,8 @@ import (
 	"dfs/client"
 )
 
-// The chunkservers, as administrators see and name them.
+// This file implements `dfs admin servers`, and resolves the chunkserver names that administrators
+// type.
 
 func serversVerb() *verb {
 	return &verb{
@@ -29,7 +30,7 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	t := table{right: []bool{2: true, 3: true, 6: true}}
-	// An address that two chunkservers have had names neither of them.
+	// Add a column of ids if two chunkservers have had the same address.
 	addrs := map[string]bool{}
 	for _, s := range r.Servers {
 		addrs[s.Addr] = true
@@ -64,7 +65,7 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// agoText prints a time that has passed, in its largest unit.
+// agoText formats an elapsed time in its largest unit.
 func agoText(d time.Duration) string {
 	for _, unit := range []struct {
 		length time.Duration
@@ -77,7 +78,8 @@ func agoText(d time.Duration) string {
 	return fmt.Sprintf("%ds", max(0, d)/time.Second)
 }
 
-// reportByAddress asks for the state of the cluster, for a verb without operands.
+// reportByAddress returns the cluster report with its servers sorted by address. It refuses
+// operands.
 func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.ClusterReport, error) {
 	if err := noOperands(args); err != nil {
 		return nil, err
@@ -87,8 +89,8 @@ func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.Cl
 	return r, err
 }
 
-// matchServers returns the chunkservers that are meant by an id, with or without leading zeros, or
-// by an address, whose port may be left out.
+// matchServers returns the chunkservers that match an id, with or without leading zeros, or an
+// address, with or without its port.
 func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
 	arg = strings.TrimSpace(arg)
 	id := strings.TrimLeft(strings.TrimPrefix(strings.ToLower(arg), "0x"), "0")
@@ -110,8 +112,8 @@ func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
 	return onHost
 }
 
-// findServer finds the one chunkserver that is meant. Of several that had the same address, one
-// after the other, it is the dead one.
+// findServer returns the one chunkserver that arg names. If several have had the same address in
+// turn, it picks the dead one.
 func findServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
 	found := matchServers(all, arg)
 	oneAddress := !slices.ContainsFunc(found, func(s client.ServerReport) bool { return s.Addr != found[0].Addr })
@@ -127,7 +129,7 @@ func findServer(all []client.ServerReport, arg string) (client.ServerReport, err
 	return client.ServerReport{}, severalServers(found)
 }
 
-// severalServers asks for the id of one of several chunkservers.
+// severalServers returns the error for an ambiguous address, which asks the user for an id.
 func severalServers(found []client.ServerReport) error {
 	names := make([]string, len(found))
 	for i, s := range found {

@@ -7,7 +7,7 @@ import (
 	"dfs/client"
 )
 
-// Each step begins with what the one before has left.
+// Each step starts from the result of the previous one.
 func TestACLCommands(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "/d")

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// setrepPoll is how often setrep -w looks.
+// setrepPoll is the polling interval of setrep -w.
 const setrepPoll = 500 * time.Millisecond
 
 func runSetrep(ctx context.Context, sh *shell, args []string) error {
@@ -58,7 +58,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	}
 	if live < n {
-		return &exitError{exitFailed} // nobody knows how long that would take
+		return &exitError{exitFailed} // the wait could last indefinitely
 	}
 	for _, o := range changed {
 		if !sh.json {
@@ -74,7 +74,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// liveServers counts the chunkservers that answer.
+// liveServers counts the live chunkservers.
 func (sh *shell) liveServers(ctx context.Context) (int, error) {
 	report, err := sh.fs.ClusterReport(ctx)
 	if err != nil {

@@ -22,7 +22,7 @@ type logSettings struct {
 type masterSettings struct {
 	Dir             string       `toml:"dir" usage:"where the metadata lives"`
 	Cluster         string       `toml:"cluster" empty:"allowed" usage:"id of the cluster whose metadata dir has, as 'dfs init' writes it: where nothing is, a disk is not mounted; empty: any, and where nothing is a new cluster begins"`
-	existing        bool         // as if Cluster were given, for any cluster
+	existing        bool         // dir must already hold a cluster, as with Cluster, but of any id
 	Listen          string       `toml:"listen" address:"own" usage:"host:port to serve on; loopback only, unless there is a tls_dir"`
 	Masters         []string     `toml:"masters" address:"others" empty:"allowed" usage:"host:port of other masters, one of which this one finds when it joins them"`
 	Deployment      string       `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
@@ -30,8 +30,8 @@ type masterSettings struct {
 	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
 	BackupDir       string       `toml:"backup_dir" empty:"allowed" usage:"where a backup is made every hour, best on another disk; the last 24 stay, and one a day for four weeks; empty: none is made"`
 	AuditLog        string       `toml:"audit_log" empty:"allowed" usage:"file that gets a line for each call of a client about the tree: who, from where, what, allowed or not; empty: none"`
-	settings.Values              // of the cluster
-	configured      []conf.Given // those of them that are set here
+	settings.Values              // the cluster-wide settings
+	configured      []conf.Given // those that this configuration sets
 	CacheSize       conf.Size    `toml:"cache_size" range:"1MiB to 1TiB" usage:"memory for metadata caches"`
 	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
 	logSettings
@@ -55,7 +55,7 @@ type chunkserverSettings struct {
 	logSettings
 }
 
-// defaultMaster and defaultChunkserver are what applies when nothing is said.
+// defaultMaster and defaultChunkserver return the default configurations.
 func defaultMaster() *masterSettings {
 	return &masterSettings{
 		Dir: "dfs-master", Listen: "127.0.0.1:" + defaultMasterPort, Insecure: "off", Values: settings.Default(), CacheSize: 96 * dfs.MiB, MemoryLimit: 512 * dfs.MiB,
@@ -71,11 +71,14 @@ func defaultChunkserver() *chunkserverSettings {
 	}
 }
 
-// dirFromInit reports whether the master's directory is that of a configuration that 'dfs init' has
-// written, which had made a cluster there. Earlier ones do not say which.
-func (l *layeredConfig) dirFromInit() bool { return l.generatedFile != "" && l.origin["dir"] == l.generatedFile }
+// dirFromInit reports whether the master's directory comes from a file that 'dfs init' generated,
+// which means that the directory held a cluster. Files from earlier releases do not name the
+// cluster's id.
+func (l *layeredConfig) dirFromInit() bool {
+	return l.generatedFile != "" && l.origin["dir"] == l.generatedFile
+}
 
-// clusterSettings returns the settings of the cluster that a master's configuration has.
+// clusterSettings returns the cluster-wide settings that a master's configuration sets.
 func (l *layeredConfig) clusterSettings() (given []conf.Given) {
 	for _, k := range l.settings() {
 		if isOfCluster(k.Name) && l.origin[k.Name] != "default" {
@@ -85,12 +88,12 @@ func (l *layeredConfig) clusterSettings() (given []conf.Given) {
 	return given
 }
 
-// isOfCluster reports whether a key of a master is a setting of the cluster.
+// isOfCluster reports whether a master's key is a cluster-wide setting.
 func isOfCluster(key string) bool {
 	return slices.ContainsFunc(conf.Keys(&settings.Values{}), func(k conf.Key) bool { return k.Name == key })
 }
 
-// daemonSettings are the configurations of the daemons, with their defaults.
+// daemonSettings returns the default configuration of each daemon.
 func daemonSettings() []*layeredConfig {
 	return []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver()), newLayeredConfig("gateway", defaultGateway())}
 }

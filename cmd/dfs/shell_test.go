@@ -426,7 +426,7 @@ func TestRelativePathsAndOddNames(t *testing.T) {
 	}
 }
 
-// TestRefusedOperands names what must not be taken for a path of the cluster, or not be removed.
+// TestRefusedOperands tries operands that are not cluster paths, or that rm must not remove.
 func TestRefusedOperands(t *testing.T) {
 	r := newRig(t)
 	r.files()
@@ -451,7 +451,7 @@ func TestRefusedOperands(t *testing.T) {
 	}
 }
 
-// TestSetrepWait does not wait for replicas that no chunkserver can take.
+// TestSetrepWait checks that setrep -w does not wait for replicas that no chunkserver can take.
 func TestSetrepWait(t *testing.T) {
 	r := newRig(t)
 	r.files()
@@ -506,8 +506,8 @@ func TestTailAndHead(t *testing.T) {
 	}
 }
 
-// TestTextOfTruncatedFile prints what can be read of a compressed file that is cut, and then says that it
-// is.
+// TestTextOfTruncatedFile checks that text prints the readable part of a truncated compressed file,
+// and then the error.
 func TestTextOfTruncatedFile(t *testing.T) {
 	r := newRig(t)
 	var packed bytes.Buffer
@@ -522,7 +522,7 @@ func TestTextOfTruncatedFile(t *testing.T) {
 	}
 	r.place("/cut.gz", packed.String()[:packed.Len()-10], recordedAt)
 	r.place("/cut.bz2", "BZh91AY&SY", recordedAt)
-	var both bytes.Buffer // where output and messages are one terminal
+	var both bytes.Buffer // output and messages share one terminal
 	r.env.out, r.env.err = &both, &both
 	if code := run(t.Context(), r.env, []string{"text", "/cut.gz", "/cut.bz2"}); code != 1 {
 		t.Errorf("exit %d", code)
@@ -632,7 +632,7 @@ func TestForget(t *testing.T) {
 	for _, c := range []struct{ args, out, errOut string }{
 		{"1", "", "hunkserver 0000000000000001 at 127.0.0.1:7410 is not forgotten: it is live"},
 		{"--plan 127.0.0.1:7410", "Chunkserver 00000000000000ab at 127.0.0.1:7410 can be forgotten. To do so, leave out --plan\n", ""},
-		{"127.0.0.1:7410", "Forgot chunkserver 00000000000000ab at 127.0.0.1:7410\n", ""}, // the one before it
+		{"127.0.0.1:7410", "Forgot chunkserver 00000000000000ab at 127.0.0.1:7410\n", ""}, // the earlier chunkserver at this address
 		{"127.0.0.1:7411", "", "2 chunkservers have, or had, this address: name one by its id (0000000000000002 at 127.0.0.1:7411, 00000000000000ac at 127.0.0.1:7411)"},
 		{"nosuch 0XAC", "Forgot chunkserver 00000000000000ac at 127.0.0.1:7411\n", "nosuch': The master knows no such chunkserver: 'dfs admin report' lists them"},
 		{"--json 0000000000000002", `{"address":"127.0.0.1:7411","forgotten":true,"id":"0000000000000002"}` + "\n", ""},

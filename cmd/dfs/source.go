@@ -17,23 +17,23 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// source is something to copy from: a local file or one of the cluster.
+// source is something to copy from: a local file, standard input or a file in the cluster.
 type source interface {
-	// Shown is how messages name it.
+	// Shown returns the source's name for messages.
 	Shown() string
-	// Base is its last name.
+	// Base returns the last component of its path.
 	Base() string
 	Info() sourceInfo
 	// Open opens a regular file.
 	Open(ctx context.Context) (sourceFile, error)
-	// List gives the entries of a directory. What is wrong with one of them alone is told to
-	// failed, and the entry left out.
+	// List returns the entries of a directory. It passes an error that concerns only one entry to
+	// failed, and omits that entry.
 	List(ctx context.Context, failed func(error)) ([]source, error)
-	// Target is what a symbolic link says.
+	// Target returns the target of a symbolic link.
 	Target() (string, error)
 }
 
-// sourceInfo is what a copy keeps of a source.
+// sourceInfo holds the attributes of a source that a copy uses.
 type sourceInfo struct {
 	mode         fs.FileMode
 	size         int64
@@ -42,9 +42,8 @@ type sourceInfo struct {
 	uid, gid     int
 }
 
-// sourceFile is an open source: one with holes may be a sparseFile, too. Unchanged fails if the
-// file is not any more what it was when it was opened, but for what was appended to it since; n is
-// how many bytes were read.
+// sourceFile is an open source. One with holes may also implement sparseFile. Unchanged fails if
+// the file has changed since it was opened, other than by appends; n is the number of bytes read.
 type sourceFile interface {
 	io.Reader
 	Unchanged(n int64) error
@@ -55,14 +54,14 @@ type sourceFile interface {
 type localSource struct {
 	path string
 	info fs.FileInfo
-	link bool // path is a link, and info is of what it leads to
-	// keepLinks says that links below it are what is copied, and not what they lead to.
+	link bool // path is a symbolic link, and info describes its target
+	// keepLinks means that symbolic links below the source are copied as links, not followed.
 	keepLinks bool
-	// within is the directory in which it was found, nil for one that was named.
+	// within is the parent directory, or nil for a path from the command line.
 	within *localSource
 }
 
-// openLocal looks a local path up; follow says whether a last link is followed.
+// openLocal looks up a local path. With follow it follows a final symbolic link.
 func openLocal(path string, follow bool) (localSource, error) {
 	info, err := os.Lstat(path)
 	link := follow && err == nil && info.Mode()&fs.ModeSymlink != 0
@@ -100,7 +99,7 @@ func (s localSource) Info() sourceInfo {
 func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	flags := os.O_RDONLY
 	if s.keepLinks {
-		flags |= unix.O_NOFOLLOW // it was none when it was looked at
+		flags |= unix.O_NOFOLLOW // it was not a link at the time of the Lstat
 	}
 	f, err := os.OpenFile(s.path, flags, 0)
 	if err != nil {
@@ -117,8 +116,7 @@ func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	return &localFile{SectionReader: io.NewSectionReader(f, 0, info.Size()), file: f, path: s.path, was: info}, nil
 }
 
-// hidesLength reports whether a file has bytes although it says that it has none, as those of /proc
-// do.
+// hidesLength reports whether a file has contents although its size is 0, as in /proc.
 func hidesLength(f *os.File, info fs.FileInfo) bool {
 	if info.Size() > 0 {
 		return false
@@ -127,12 +125,12 @@ func hidesLength(f *os.File, info fs.FileInfo) bool {
 		return false
 	}
 	now, err := f.Stat()
-	return err == nil && now.Size() == 0 // else it has grown
+	return err == nil && now.Size() == 0 // otherwise the file has just grown
 }
 
-// interruptibleReader reads from a stream that may stay silent for ever, and gives up when ctx
-// ends. The read that was going on then is left behind: it holds one buffer until the stream or the
-// process ends.
+// interruptibleReader reads from a stream that may block forever, and gives up when ctx ends. It
+// then abandons the pending read, whose goroutine holds one buffer until the stream or the process
+// ends.
 type interruptibleReader struct {
 	ctx context.Context
 	r   io.Reader
@@ -178,8 +176,8 @@ func (s localSource) List(ctx context.Context, failed func(error)) ([]source, er
 	return items, ctx.Err()
 }
 
-// checkCycle returns an error for a directory that is one of those it was reached through, or a link
-// to one that the link itself is in.
+// checkCycle returns an error for a directory that the walk has already passed through, or for a
+// symbolic link to one of the link's own ancestors.
 func (s localSource) checkCycle() error {
 	back := false
 	for up := s.within; up != nil && !back; up = up.within {
@@ -204,7 +202,8 @@ func (s localSource) checkCycle() error {
 
 func (s localSource) Target() (string, error) { return os.Readlink(s.path) }
 
-// throughLink reports whether it was found behind a link, and so need not be below what was named.
+// throughLink reports whether the walk reached s through a symbolic link, so that s may lie outside
+// the path from the command line.
 func (s localSource) throughLink() bool {
 	for up := s.within; up != nil; up = up.within {
 		if up.link {
@@ -214,8 +213,8 @@ func (s localSource) throughLink() bool {
 	return false
 }
 
-// remove takes the name away if it still stands for what s describes. Of a directory only an empty
-// one goes.
+// remove deletes the source if its path still refers to the same, unmodified file. It removes a
+// directory only if it is empty.
 func (s localSource) remove() error {
 	look := os.Lstat
 	if s.link {
@@ -232,7 +231,7 @@ func (s localSource) remove() error {
 	return os.Remove(s.path)
 }
 
-// localFile is an open local file as long as it was when it was opened.
+// localFile is an open local file, limited to the length that it had when it was opened.
 type localFile struct {
 	*io.SectionReader
 	file *os.File
@@ -245,14 +244,14 @@ func (f *localFile) Close() error { return f.file.Close() }
 // Length implements sparseFile.
 func (f *localFile) Length(context.Context) (int64, error) { return f.was.Size(), nil }
 
-// EachData implements sparseFile with what the local file system says; one that knows no holes says
-// that there are none.
+// EachData implements sparseFile with SEEK_DATA and SEEK_HOLE. On a file system without hole
+// support, the whole file counts as data.
 func (f *localFile) EachData(_ context.Context, off, end int64, each func(from, to int64) error) error {
 	fd := int(f.file.Fd())
 	for off < end {
 		from, err := unix.Seek(fd, off, unix.SEEK_DATA)
 		if err != nil {
-			from = off // nothing follows, or it is not known
+			from = off // no data follows, or the file system cannot tell
 		}
 		to, holeErr := unix.Seek(fd, from, unix.SEEK_HOLE)
 		switch {
@@ -269,7 +268,7 @@ func (f *localFile) EachData(_ context.Context, off, end int64, each func(from, 
 	return nil
 }
 
-// Unchanged compares the open file with what it was, and its name with the open file.
+// Unchanged checks that the file has at most grown, and that its path still refers to it.
 func (f *localFile) Unchanged(n int64) error {
 	now, err := f.file.Stat()
 	if err != nil {
@@ -299,15 +298,15 @@ func (f *localFile) Unchanged(n int64) error {
 	return nil
 }
 
-// A write that appends sets a file's time a moment before its length. Where only the time is new,
-// so many more looks tell whether it was one.
+// An append updates a file's mtime shortly before its size. If only the mtime has changed,
+// Unchanged repeats the stat this often to tell an append from an overwrite.
 const (
 	appendRetries = 20
-	appendPause = 5 * time.Millisecond
+	appendPause   = 5 * time.Millisecond
 )
 
-// localArgs turns a local argument into paths: a pattern that is not itself a file's name is
-// expanded.
+// localArgs turns a local argument into paths. It expands a pattern unless a file has that literal
+// name.
 func localArgs(arg string) []string {
 	path := localPath(arg)
 	if _, err := os.Lstat(path); err == nil || !hasMeta(path) {
@@ -397,7 +396,7 @@ func (s remoteSource) Target() (string, error) { return s.o.info.Target, nil }
 
 type remoteFile struct{ reader }
 
-// Unchanged has nothing to compare: what the SDK returned was the file.
+// Unchanged has nothing to check: the bytes that the SDK returned were the file's contents.
 func (remoteFile) Unchanged(int64) error { return nil }
 
 // sparseRemote is a file of the cluster that has holes.
@@ -408,7 +407,7 @@ func (sparseRemote) Unchanged(int64) error { return nil }
 // Length implements sparseFile.
 func (f sparseRemote) Length(ctx context.Context) (int64, error) { return f.Size(ctx) }
 
-// kindError says that a source cannot be copied for what it is.
+// kindError returns the error for a source of a file type that cannot be copied.
 func kindError(s source) error {
 	return &operandError{
 		path: s.Shown(), err: dfserr.ErrUnsupported,

@@ -36,7 +36,7 @@ func runStat(ctx context.Context, sh *shell, args []string) error {
 	})
 }
 
-// statText fills a stat format; an unknown letter stands for itself.
+// statText expands a stat format. An unknown format letter prints as itself.
 func (sh *shell) statText(format string, o operand) string {
 	var b strings.Builder
 	info := o.info

@@ -2,8 +2,8 @@ package main
 
 import "slices"
 
-// nearest returns which of the known words was perhaps meant: those that take the fewest letters to
-// correct, in the order in which they are known. None is near when it takes half of the letters.
+// nearest returns the known words with the smallest edit distance from word, in their given order.
+// It returns none if the distance is about half of word's length or more.
 func nearest(word string, known []string) []string {
 	var best []string
 	least := max(1, len(word)/2-1)

@@ -7,13 +7,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// summary is what is below a path.
+// summary holds the totals of a subtree.
 type summary struct {
 	dirs, files  int64
 	length, disk int64 // bytes; bytes with all replicas
 }
 
-// summaryReaders is how many directories are listed at a time.
+// summaryReaders is the number of directories that summarize lists concurrently.
 const summaryReaders = 16
 
 // summarize adds up everything at and below o, each inode once; links are counted as files and not
@@ -70,7 +70,7 @@ func (c *counter) visit(ctx context.Context, o operand) error {
 		return nil
 	}
 	if !c.group.TryGo(list) {
-		return list() // every reader is busy: this one goes down itself
+		return list() // all workers are busy, so descend in this goroutine
 	}
 	return nil
 }

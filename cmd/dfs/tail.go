@@ -110,8 +110,7 @@ func lastLines(r io.ReaderAt, length, n int64) (int64, error) {
 	return 0, nil
 }
 
-// follow prints what is appended until interrupted. A file that got shorter is printed from its new
-// end on.
+// follow prints appended data until ctx ends. After a truncation it continues from the new end.
 func (sh *shell) follow(ctx context.Context, r reader, at int64, every time.Duration) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -7,10 +7,11 @@ import (
 	"unicode/utf8"
 )
 
-// Names, targets of links, racks, versions and messages are of users and of other machines: any
-// bytes. A terminal takes some for orders, and a line break makes one line two.
+// File names, link targets, racks, versions and messages come from users and other machines, and
+// may contain any bytes. A terminal interprets some as control sequences, and a newline would split
+// a line of output.
 
-// printable puts ? for what a terminal cannot show.
+// printable replaces unprintable characters with ?.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -20,7 +21,7 @@ func printable(s string) string {
 	}, s)
 }
 
-// printableLines is printable for text of several lines, with tabs.
+// printableLines is like printable, but keeps newlines and tabs.
 func printableLines(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) && r != '\n' && r != '\t' {
@@ -30,7 +31,7 @@ func printableLines(s string) string {
 	}, s)
 }
 
-// escaped writes each byte of what printable leaves out as in URLs.
+// escaped percent-encodes the bytes of unprintable characters, as in URLs.
 func escaped(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
@@ -47,8 +48,8 @@ func escaped(s string) string {
 	return b.String()
 }
 
-// text is how standard output shows what others have written. Programs get the bytes as they are,
-// except in reports.
+// text prepares an untrusted string for standard output. A pipe or file gets the raw bytes, except
+// in reports and with ls -q.
 func (sh *shell) text(s string) string {
 	switch {
 	case sh.verb.report:
@@ -59,12 +60,12 @@ func (sh *shell) text(s string) string {
 	return s
 }
 
-// printf prints on standard output, with the strings among args as text has them.
+// printf prints on standard output, and passes each string argument through sh.text.
 func (sh *shell) printf(format string, args ...any) {
 	fmt.Fprintf(sh.out, format, shown(args, sh.text)...)
 }
 
-// shown returns args with their strings as text has them.
+// shown returns a copy of args with each string passed through text.
 func shown(args []any, text func(string) string) []any {
 	all := make([]any, len(args))
 	for i, a := range args {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestNamesOnATerminal: what users call their files does not reach an administrator's terminal as
-// orders to it. Programs get the bytes as they are.
+// TestNamesOnATerminal: control sequences in file names must not reach an administrator's terminal.
+// Programs get the raw bytes.
 func TestNamesOnATerminal(t *testing.T) {
 	for _, screen := range []bool{true, false} {
 		r := newRig(t)
@@ -41,7 +41,7 @@ func TestNamesOnATerminal(t *testing.T) {
 				t.Errorf("screen %v: dfs %s prints %q", screen, args[0], out)
 			}
 		}
-		// What goes wrong is told to people in either case, in one line.
+		// In both cases an error message is one printable line.
 		if _, _, errOut := r.run("cat", "/none/"+name); strings.Count(errOut, "\n") != 1 || strings.Contains(errOut, "\x1b") {
 			t.Errorf("an error says %q", errOut)
 		}
@@ -57,8 +57,8 @@ func TestJSONOnATerminal(t *testing.T) {
 	}
 }
 
-// TestNamesInFsck: a name has one line in what fsck prints, and says nothing there that the master
-// has not said.
+// TestNamesInFsck: a file name stays on one line of fsck's output, so that it cannot forge
+// findings.
 func TestNamesInFsck(t *testing.T) {
 	r := newRig(t)
 	r.fs.found = []finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
@@ -73,7 +73,8 @@ func TestNamesInFsck(t *testing.T) {
 	}
 }
 
-// TestFsckNamesCertificate: on a cluster with certificates the report names that with which it was made.
+// TestFsckNamesCertificate: on a cluster with certificates, the report names the caller's
+// certificate.
 func TestFsckNamesCertificate(t *testing.T) {
 	r := newRig(t)
 	r.fs.member = "admin/ann"
@@ -82,8 +83,7 @@ func TestFsckNamesCertificate(t *testing.T) {
 	}
 }
 
-// TestProseOnATerminal: lines are broken between words where a terminal would break them anywhere.
-// Commands stay whole.
+// TestProseOnATerminal: long lines wrap between words, and commands stay on one line.
 func TestProseOnATerminal(t *testing.T) {
 	p := newTerminal(t)
 	command := "  dfs join 10.77.1.4 " + strings.Repeat("x", 150)

@@ -105,8 +105,8 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// joinAddresses returns the addresses for a newcomer's command line: all masters, the leader first.
-// For a single master it is the address by which this machine knows it.
+// joinAddresses returns the addresses for a join or login command: all masters, the leader first.
+// For a single master it returns the address by which this machine knows it.
 func (sh *shell) joinAddresses(ctx context.Context) string {
 	masters, err := sh.fs.ListMasters(ctx)
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.at.masters) == 1 && sh.at.loginDir == "" {
@@ -123,7 +123,7 @@ func (sh *shell) joinAddresses(ctx context.Context) string {
 	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
 }
 
-// parseLife reads how long a token is to be good, also in days.
+// parseLife parses a token's lifetime: a Go duration, or a number of days such as 7d.
 func parseLife(text string) (time.Duration, error) {
 	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
 		return time.Duration(days) * 24 * time.Hour, nil
@@ -135,7 +135,6 @@ func parseLife(text string) (time.Duration, error) {
 	return life, nil
 }
 
-// revoke ends a token.
 func (sh *shell) revoke(ctx context.Context, id string) error {
 	t, err := sh.fs.RevokeToken(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -158,8 +157,8 @@ func (sh *shell) revoke(ctx context.Context, id string) error {
 	return nil
 }
 
-// usersFor reads on whose behalf a client is to ask, and for what; said is false when that is left
-// to the master.
+// usersFor parses the options that limit the users, groups, path and access of a client. specified
+// is false if there are none, so that the master's default applies.
 func usersFor(opts map[string]string) (users client.Users, specified bool, err error) {
 	users, specified, err = idsFor(opts)
 	groups, some := opts["gids"]
@@ -187,7 +186,7 @@ func usersFor(opts map[string]string) (users client.Users, specified bool, err e
 	return users, true, nil
 }
 
-// idsFor reads who the users of a client are.
+// idsFor parses --root, --user and --uids.
 func idsFor(opts map[string]string) (users client.Users, specified bool, err error) {
 	_, root := opts["root"]
 	name, one := opts["user"]
@@ -208,7 +207,7 @@ func idsFor(opts map[string]string) (users client.Users, specified bool, err err
 	return users, root, nil
 }
 
-// uidRange reads the ids of users as in "1000-1999". Root is in none.
+// uidRange parses a range of user ids such as "1000-1999". The range must not include root.
 func uidRange(text string) (first, last uint32, ok bool) {
 	low, high, _ := strings.Cut(text, "-")
 	from, err1 := strconv.ParseUint(strings.TrimSpace(low), 10, 32)
@@ -216,7 +215,7 @@ func uidRange(text string) (first, last uint32, ok bool) {
 	return uint32(from), uint32(to), err1 == nil && err2 == nil && from != 0 && from <= to
 }
 
-// lookupUser returns the ids of a user, by name or number, as this machine knows them.
+// lookupUser returns the ids of a local user, given by name or number.
 func lookupUser(name string) (client.Caller, error) {
 	names := accounts.System()
 	if uid, ok := names.UID(name); ok {
@@ -227,8 +226,8 @@ func lookupUser(name string) (client.Caller, error) {
 	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
 }
 
-// readToken reads a token from standard input. A person ends it with the line: a token that was cut
-// into several goes on until it is whole, or a line is empty.
+// readToken reads a token from standard input. A pasted token may span several lines, so it reads
+// until the token parses, the input ends, or the user enters an empty line.
 func (env *environ) readToken(ctx context.Context) (string, error) {
 	f, ok := env.in.(*os.File)
 	asks := ok && isTerminal(f)
@@ -239,7 +238,7 @@ func (env *environ) readToken(ctx context.Context) (string, error) {
 		}
 		line, err := lines.ReadString('\n')
 		if asks && ctx.Err() != nil {
-			fmt.Fprintln(env.err) // the shell's prompt gets a line of its own
+			fmt.Fprintln(env.err) // start the shell's prompt on a new line
 		}
 		text += line
 		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {

@@ -42,5 +42,5 @@ func tokenJSON(t client.Token) map[string]any {
 	return line
 }
 
-// orUnknown names who has made a token. Earlier masters did not note it.
+// orUnknown returns the maker of a token, or a placeholder: earlier masters did not record it.
 func orUnknown(maker string) string { return cmp.Or(maker, "(not known)") }

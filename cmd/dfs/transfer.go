@@ -11,17 +11,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// copyBuffer is how much of a file travels in one read or write: a frame.
+// copyBuffer is the size of one read or write of a copy: one frame.
 const copyBuffer = dfs.FrameSize
 
-// frameBuffers has the buffers of pour, which is called for thousands of small files.
+// frameBuffers pools the buffers of copyFrames, which runs for each of thousands of small files.
 var frameBuffers = sync.Pool{New: func() any {
 	b := make([]byte, copyBuffer)
 	return &b
 }}
 
-// copyFrames copies r to w in whole frames until the end. That r is cut (io.ErrUnexpectedEOF) is an
-// error, after what came before.
+// copyFrames copies r to w in whole frames. If r is truncated (io.ErrUnexpectedEOF), it writes the
+// bytes that it has read and returns the error.
 func copyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 	kept := frameBuffers.Get().(*[]byte)
 	defer frameBuffers.Put(kept)
@@ -54,7 +54,7 @@ func copyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 	}
 }
 
-// sparseFile is an open file that knows where it has no holes: EachData as that of client.File.
+// sparseFile is an open file that can list its data extents, as client.File.EachData does.
 type sparseFile interface {
 	io.ReadSeeker
 	Length(ctx context.Context) (int64, error)
@@ -67,7 +67,7 @@ type skipper interface {
 	Skip(n int64) error
 }
 
-// skip goes on n bytes further in w, by a hole or, where w can make none, by zeros.
+// skip advances w by n bytes. It leaves a hole, or writes zeros if w cannot make holes.
 func skip(ctx context.Context, w io.Writer, n int64) error {
 	if n == 0 {
 		return nil
@@ -87,10 +87,10 @@ func (zeros) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// errShorter says that a file ended before it was read to its end.
+// errShorter means that a file shrank while it was being read.
 var errShorter = errors.New("the file became shorter")
 
-// transfer is pour with the holes of r, which messages call shown, as holes of w.
+// transfer is like copyFrames, but preserves the holes of r. shown is r's name for messages.
 func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
 	file, ok := r.(sparseFile)
 	if !ok {
@@ -101,7 +101,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 		return 0, withPath(shown, err)
 	}
 	at := int64(0)
-	var failed error // by the copying, not by the search for data
+	var failed error // an error of the copy, as opposed to the search for data
 	err = file.EachData(ctx, 0, length, func(from, to int64) error {
 		if failed = skip(ctx, w, from-at); failed != nil {
 			return failed
@@ -119,7 +119,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 	})
 	switch {
 	case errors.Is(failed, errShorter):
-		return at, nil // the caller sees it by the length
+		return at, nil // the caller detects this from the length
 	case failed != nil:
 		return at, failed
 	case err != nil:
@@ -128,7 +128,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 	return length, skip(ctx, w, length-at)
 }
 
-// withReader opens a regular file and hands it to use.
+// withReader opens a regular file, passes it to use, and closes it.
 func (sh *shell) withReader(ctx context.Context, o operand, use func(reader) error) error {
 	if o.isDir() {
 		return failure(o.shown, dfserr.ErrIsDir)
@@ -144,13 +144,13 @@ func (sh *shell) withReader(ctx context.Context, o operand, use func(reader) err
 	return err
 }
 
-// exactReader reads up to the very byte that no replica has intact. The reader below gives up a
-// whole read for it.
+// exactReader reads right up to the first block that is corrupt on every replica. The underlying
+// reader fails any read that touches such a block, so exactReader retries with shorter reads.
 type exactReader struct {
 	reader
 	shown string
-	at    int64 // of the next byte
-	step  int   // 0: no damage was met; else it is near, and reads are at most so long
+	at    int64 // offset of the next byte
+	step  int   // maximum read size near corruption; 0 until a read meets some
 }
 
 func (r *exactReader) Read(p []byte) (int, error) {
@@ -171,7 +171,7 @@ func (r *exactReader) Read(p []byte) (int, error) {
 		if got > 0 || !errors.Is(err, dfserr.ErrCorrupt) || n <= dfs.BlockSize {
 			r.at += int64(got)
 			if got > 0 {
-				err = nil // it comes again with the next read
+				err = nil // the next read returns the error again
 			}
 			return got, unreadable(r.shown, r.at, err)
 		}
@@ -179,8 +179,8 @@ func (r *exactReader) Read(p []byte) (int, error) {
 	}
 }
 
-// unreadable is the error of reading a file from byte at on; one about damage says itself which
-// bytes have it.
+// unreadable wraps a read error with the file's name and, if no replica is available, the offset
+// at. A corruption error already names the affected bytes.
 func unreadable(shown string, at int64, err error) error {
 	if errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
 		return &operandError{path: shown, text: fmt.Sprintf("Bytes from %d on cannot be read: %v", at, cause(err)), err: err}

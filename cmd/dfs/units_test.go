@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// unit returns the value of a key of a unit of the packages.
+// unit returns the value of a key in one of the packages' systemd units.
 func unit(t *testing.T, daemon, key string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../tools/packages/files", "dfs-"+daemon+".service"))
@@ -24,10 +24,10 @@ func unit(t *testing.T, daemon, key string) string {
 	return string(found[1])
 }
 
-// firstMachine makes a machine as docs/operations.md says, with the disks that it names, and runs
-// what the units run: as their users, and where only their paths can be written. It succeeds when
-// both chunk disks are in use, and backups can be written. $1 to $3 are the path, the user and the
-// command of the master, $4 to $6 those of the chunkserver.
+// firstMachine sets up a machine and its disks as docs/operations.md describes. It runs the units'
+// commands as their users, with only their paths writable. It succeeds when both chunk disks are in
+// use and backups can be written. $1 to $3 are the path, the user and the command of the master,
+// and $4 to $6 those of the chunkserver.
 const firstMachine = `
 dfs=$0 master=$2 chunkserver=$5
 mount -t tmpfs none /var/lib
@@ -70,8 +70,8 @@ done
 exit 1
 `
 
-// TestUnitsWriteWhereTheManualSays: the packages' daemons can use the disks that the manual has
-// people mount, although their units make all else read-only.
+// TestUnitsWriteWhereTheManualSays: the packaged daemons can write to the disks that the manual
+// recommends, although their units make everything else read-only.
 func TestUnitsWriteWhereTheManualSays(t *testing.T) {
 	h := newHosts(t, 1, ipv4)[0]
 	ctx, cancel := context.WithTimeout(t.Context(), eventuallyTimeout)
@@ -91,8 +91,8 @@ func TestUnitsWriteWhereTheManualSays(t *testing.T) {
 	}
 }
 
-// TestMastersDiskIsMissing: where a disk is not mounted a master begins nothing new, and the others
-// wait for it.
+// TestMastersDiskIsMissing: a master whose disk is not mounted creates no new cluster, and the
+// other servers wait for it.
 func TestMastersDiskIsMissing(t *testing.T) {
 	hosts := newHosts(t, 2, ipv4)
 	first, second := hosts[0], hosts[1]
@@ -122,7 +122,7 @@ func TestMastersDiskIsMissing(t *testing.T) {
 	if err := master.end(syscall.SIGTERM); err == nil || strings.Contains(master.logText()[before:], "leading") {
 		t.Errorf("the master has begun something: %v\n%s", err, master.logText()[before:])
 	}
-	if err := errors.Join(os.Remove(disk), os.Rename(disk+".away", disk)); err != nil { // Remove fails if something was made there
+	if err := errors.Join(os.Remove(disk), os.Rename(disk+".away", disk)); err != nil { // Remove fails if the master created something there
 		t.Fatal(err)
 	}
 	for _, d := range first.servers {

@@ -21,48 +21,48 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// filesInFlight is how many files a copy works on at a time unless -t says otherwise. An upload has
-// smallFactor times as many under way while most of them are small: such a file is one request, and
-// the master answers many of them together.
+// filesInFlight is the number of files that a copy handles concurrently, unless -t overrides it. An
+// upload allows smallFactor times as many while most of them are small: a small file takes one
+// request, and the master batches many such requests.
 const (
 	filesInFlight = 16
 	smallFactor   = 4
 )
 
-// cleanupTimeout bounds what a copy does after it was interrupted: removing its temporary names.
+// cleanupTimeout bounds the removal of a temporary file after an interrupt.
 const cleanupTimeout = 5 * time.Second
 
-// copyJob is one put, get or cp. Files are copied by its group; directories are made by the
-// goroutine that walks.
+// copyJob is one put, get or cp. The goroutines of group copy the files, and the goroutine that
+// walks the source creates the directories.
 type copyJob struct {
-	sh       *shell
-	group    *errgroup.Group
-	progress progress
-	stallReporter    sync.WaitGroup // explains them
-	force    bool
-	keep     preserved
-	tree     bool          // a directory is being downloaded
-	large    chan struct{} // full while as many files that are not small are being uploaded as may be at a time
-	mounts   *mounts
-	lastAncestors    struct { // what holds was asked about last
+	sh            *shell
+	group         *errgroup.Group
+	progress      progress
+	stallReporter sync.WaitGroup // the goroutine of reportStalls
+	force         bool
+	keep          preserved
+	tree          bool          // a directory is being downloaded
+	large         chan struct{} // semaphore that limits concurrent uploads of large files
+	mounts        *mounts
+	lastAncestors struct { // caches the last lookup of isInside
 		path   string
 		inodes map[uint64]bool
 	}
-	// targetDirs has the directories, by inode, that the copy has come to other than from their parents:
-	// it may meet them as a source.
-	targetDirs     map[uint64]bool
-	moves    bool       // what was stored is to be removed here
-	mu       sync.Mutex // guards finished, into and stored
+	// targetDirs holds the inodes of destination directories, other than the subdirectories that an
+	// upload creates. The walk may meet them as sources.
+	targetDirs map[uint64]bool
+	moves      bool       // the local sources are removed after they are stored
+	mu         sync.Mutex // guards finalizers, targetDirs and stored
 	finalizers []func(context.Context) error
-	stored   []localSource // if moves
+	stored     []localSource // if moves
 }
 
-// preserved says what of the source's attributes is kept.
+// preserved selects the source attributes that a copy preserves.
 type preserved struct{ times, owner, mode bool }
 
-// startCopying prepares a copy with the options of the verb. The returned context is for the
-// copying itself: it ends when the cluster fails, and with wait. upload says that files are copied
-// into the cluster.
+// startCopying prepares a copy with the verb's options. The copy must run under the returned
+// context, which ends on a fatal error or in wait. upload means that the destination is the
+// cluster.
 func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copyJob, context.Context, error) {
 	workers := filesInFlight
 	if text, ok := sh.opts["t"]; ok {
@@ -88,8 +88,8 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 	return c, work, nil
 }
 
-// spawn copies one file in the group. A failure of the file is reported and the rest goes on; a
-// failure of the whole cluster ends the copy.
+// spawn copies one file in the group. It reports a failure of that file and lets the others
+// continue. A fatal error ends the whole copy.
 func (c *copyJob) spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
@@ -101,7 +101,7 @@ func (c *copyJob) spawn(one func() error) {
 	})
 }
 
-// fatal reports whether going on with other files is pointless.
+// fatal reports whether err makes it pointless to continue with other files.
 func fatal(err error) bool {
 	for _, s := range []error{dfserr.ErrUnavailable, dfserr.ErrTooFewReplicas, dfserr.ErrUnknownSession, dfserr.ErrNoSpace, dfserr.ErrReadOnly} {
 		if errors.Is(err, s) {
@@ -111,9 +111,10 @@ func fatal(err error) bool {
 	return errors.Is(err, context.Canceled)
 }
 
-// wait joins the copies, then gives directories the attributes they are to have, the deepest first.
+// wait joins the file copies, and then runs the finalizers, which set the attributes of
+// directories, in reverse order.
 func (c *copyJob) wait(ctx context.Context) error {
-	err := c.group.Wait() // it ends the context of the copying
+	err := c.group.Wait() // this also cancels the copy's context
 	c.stallReporter.Wait()
 	if err != nil {
 		return err
@@ -127,14 +128,14 @@ func (c *copyJob) wait(ctx context.Context) error {
 	return nil
 }
 
-// addFinalizer notes what is to be done when everything is there.
+// addFinalizer registers a function that wait runs after all files are copied.
 func (c *copyJob) addFinalizer(f func(context.Context) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finalizers = append(c.finalizers, f)
 }
 
-// inodeOf returns the number of a source in the cluster; 0: it is not in it.
+// inodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
 func (c *copyJob) inodeOf(src source) uint64 {
 	switch s := src.(type) {
 	case remoteSource:
@@ -145,7 +146,7 @@ func (c *copyJob) inodeOf(src source) uint64 {
 	return 0
 }
 
-// recordTargetDir notes a directory that is written to, by its inode; 0: it is not in the cluster.
+// recordTargetDir records a destination directory. Inode 0 means that it is not in the cluster.
 func (c *copyJob) recordTargetDir(inode uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,8 +155,8 @@ func (c *copyJob) recordTargetDir(inode uint64) {
 	}
 }
 
-// checkNotTargetDir returns an error for a source directory that is being written to: copying it would never
-// end.
+// checkNotTargetDir returns an error for a source directory that is also a destination, because
+// copying it would never end.
 func (c *copyJob) checkNotTargetDir(src source) error {
 	inode := c.inodeOf(src)
 	c.mu.Lock()
@@ -166,7 +167,7 @@ func (c *copyJob) checkNotTargetDir(src source) error {
 	return nil
 }
 
-// recordStored notes a local file, link or directory that is in the cluster now, for moves.
+// recordStored records a local source that is now in the cluster, so that a move can remove it.
 func (c *copyJob) recordStored(src source) {
 	s, ok := src.(localSource)
 	if !ok || !c.moves || s.throughLink() {
@@ -177,10 +178,10 @@ func (c *copyJob) recordStored(src source) {
 	c.stored = append(c.stored, s)
 }
 
-// temporaryMark is in the name of a file that is being written, as HDFS has it.
+// temporaryMark is part of the name of a file that is being written, as in HDFS.
 const temporaryMark = "._COPYING_"
 
-// temporaryName is a name beside base that nobody else uses, at most dfs.NameMax bytes long.
+// temporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
 func temporaryName(base string) string {
 	var random [6]byte
 	rand.Read(random[:]) //nolint:errcheck // crypto/rand never fails
@@ -191,8 +192,8 @@ func temporaryName(base string) string {
 	return base + suffix
 }
 
-// upload copies src to target, a path of the cluster, with everything below it. fresh says that
-// nothing can be there yet.
+// upload copies src recursively to target in the cluster. fresh means that this copy created the
+// parent directory, so target cannot exist yet.
 func (c *copyJob) upload(ctx context.Context, src source, target operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -224,16 +225,16 @@ func (c *copyJob) uploadDir(ctx context.Context, src source, target operand, fre
 // madeDir is a directory of the cluster that a copy fills.
 type madeDir struct {
 	operand
-	made bool // it was not there before
+	made bool // the copy created it
 	err  error
 }
 
-// makeDir makes a directory, or finds the one that is there. A link that has the name is not
-// followed.
+// makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
+// that name.
 func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
 	ctx = c.sh.pinnedContext(ctx, target)
-	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up
-	// with.
+	// The owner must be able to write into the directory until the copy is complete, whatever its
+	// final mode.
 	const perm = 0o777
 	info, err := c.sh.fs.Mkdir(ctx, target.path, perm)
 	made := err == nil
@@ -258,12 +259,13 @@ func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeD
 	return madeDir{target, made, withPath(target.shown, err)}
 }
 
-// linkInTheWay is the error of a symbolic link where a copy is to go, below what was named.
+// linkInTheWay returns the error for a symbolic link at a destination below the path from the
+// command line.
 func linkInTheWay(shown string) error {
 	return failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
 }
 
-// makeDirs makes the directories among items, which are below target, at the same time.
+// makeDirs concurrently creates a directory in target for each directory among items.
 func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
@@ -283,7 +285,7 @@ func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, 
 	return out
 }
 
-// fillDir copies what a directory holds into target.
+// fillDir copies the entries of a directory into target.
 func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error {
 	if err := c.checkNotTargetDir(src); err != nil {
 		return err
@@ -325,7 +327,7 @@ func (c *copyJob) uploadLink(ctx context.Context, src source, target operand) er
 	into := c.sh.pinnedContext(ctx, target)
 	err = c.sh.fs.Symlink(into, to, target.path)
 	if errors.Is(err, fs.ErrExist) && c.force {
-		// Made beside the old one and moved over it, so that the name is never missing.
+		// Create the link under a temporary name and rename it, so that the name always exists.
 		temp := target.tempSibling()
 		if err = c.sh.fs.Symlink(into, to, temp); err == nil {
 			if err = c.sh.fs.Rename(into, temp, target.path, true); err != nil {
@@ -353,8 +355,7 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fr
 	var begin []byte
 	ended := false
 	if src.Info().size <= dfs.InlineMax {
-		// What was said to be small may have grown, and of a stream nothing is known before its end
-		// was seen.
+		// A file that was small may have grown, and a stream's size is unknown until its end.
 		begin = make([]byte, dfs.InlineMax+1)
 		n, err := io.ReadFull(f, begin)
 		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
@@ -365,7 +366,7 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fr
 	if ended {
 		err = c.uploadSmall(ctx, src, f, begin, target)
 	}
-	if !ended || c.force && errors.Is(err, fs.ErrExist) { // what is replaced is replaced in one way, whatever its size
+	if !ended || c.force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
 		err = c.uploadLarge(ctx, src, f, begin, target, fresh)
 	}
 	if err != nil {
@@ -380,7 +381,7 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fr
 	return nil
 }
 
-// filePerm is the mode that a new file gets.
+// filePerm returns the mode for a new file.
 func (c *copyJob) filePerm(src source) fs.FileMode {
 	if c.keep.mode {
 		return src.Info().mode.Perm()
@@ -397,7 +398,7 @@ func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, dat
 	}
 	if err := c.sh.fs.WriteSmall(c.sh.pinnedContext(ctx, target), target.path, data, c.filePerm(src)); err != nil {
 		if ctx.Err() != nil {
-			c.progress.uncertain.Add(1) // the master may have got it
+			c.progress.uncertain.Add(1) // the master may have received the request
 		}
 		return withPath(target.shown, err)
 	}
@@ -405,7 +406,8 @@ func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, dat
 	return c.preserveAttributes(ctx, src, target, target.path)
 }
 
-// uploadLarge is uploadFile for a file of any size. begin was read from it.
+// uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
+// caller has already read from f.
 func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
 	select {
 	case c.large <- struct{}{}:
@@ -414,7 +416,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		return ctx.Err()
 	}
 	into := c.sh.pinnedContext(ctx, target)
-	if !fresh { // find out before the bytes travel; the rename at the end decides
+	if !fresh { // fail before the transfer if possible; the final rename is the real check
 		now := operand{shown: target.shown, path: target.path, in: target.in}
 		if err := c.sh.fill(ctx, &now, false); err != nil {
 			return err
@@ -435,12 +437,12 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		c.discard(into, temp)
 		return withPath(target.shown, err)
 	}
-	renaming := false // the file is getting its name, or has it
+	renaming := false // the final rename has started
 	defer func() {
 		if err != nil {
 			w.Abandon()
 			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
-				c.progress.finished() // only the answer was not awaited
+				c.progress.finished() // the rename succeeded, and only its reply was missed
 			}
 		}
 	}()
@@ -458,7 +460,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		return err
 	}
 	if s, ok := w.(syncer); ok && c.moves {
-		// Soon there is no other copy.
+		// The local source is about to be removed, which leaves this as the only copy.
 		if err := s.Sync(); err != nil {
 			return withPath(target.shown, err)
 		}
@@ -477,8 +479,8 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	return withPath(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
 }
 
-// discard removes a temporary name, also after an interrupt, and reports whether it was there, as
-// far as is known.
+// discard removes a temporary file, even after an interrupt. It returns false if the file was
+// already gone.
 func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
@@ -489,8 +491,8 @@ func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 	return !isGone(err)
 }
 
-// preserveAttributes gives at, which is or becomes target, the attributes of src that the options ask
-// for.
+// preserveAttributes copies the attributes that the options select from src to the path at, which
+// is target or will be renamed to it.
 func (c *copyJob) preserveAttributes(ctx context.Context, src source, target operand, at string) error {
 	ctx, info := c.sh.pinnedContext(ctx, target), src.Info()
 	if c.keep.owner {
@@ -504,7 +506,7 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target ope
 			}
 		}
 	}
-	if info.mode&fs.ModeSymlink != 0 { // it has no mode of its own
+	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
 		if k, ok := c.sh.fs.(symlinkTimesSetter); ok && c.keep.times {
 			return withPath(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
 		}

@@ -17,11 +17,11 @@ func eachCommand(c *cobra.Command, do func(c *cobra.Command, words []string)) {
 	}
 }
 
-// TestWrongUsage calls every command in ways that it does not understand. Each has to say so on
-// standard error, with the documented status, before it does anything.
+// TestWrongUsage calls every command with invalid arguments. Each must report the error on standard
+// error, with the documented status, before it does anything.
 func TestWrongUsage(t *testing.T) {
 	r := newRig(t)
-	r.fs = nil // nothing may be asked of the cluster
+	r.fs = nil // no command may contact the cluster
 	refused := func(words []string, want int, why string) {
 		t.Helper()
 		code, out, errOut := r.run(words...)
@@ -75,7 +75,7 @@ func TestWrongUsage(t *testing.T) {
 			refused(with("no-such-command"), want, "an unknown command")
 		case c.HasSubCommands():
 			refused(with("no-such-command"), want, "an unknown command")
-		case name == "flush": // of any number of paths
+		case name == "flush": // takes any number of paths
 		case c.Args == nil:
 			t.Errorf("dfs %s does not say how many operands it takes (Args)", name)
 		default:
@@ -96,7 +96,7 @@ func TestWrongUsage(t *testing.T) {
 	}
 }
 
-// TestHelpFits breaks lines for a terminal, between words, and loses none.
+// TestHelpFits checks that help wraps between words for a terminal, and loses none.
 func TestHelpFits(t *testing.T) {
 	r := newRig(t)
 	folded := newRig(t)

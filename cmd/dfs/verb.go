@@ -17,13 +17,12 @@ import (
 	"dfs/internal/accounts"
 )
 
-// verb is one command of the shell. Its options are parsed the way Hadoop's CommandFormat does it:
-// single-dash words, before the operands, unknown ones refused with status 255. On top of that,
-// options may be bundled (-rf), and the GNU spellings (--skip-trash, --json) are understood
-// anywhere before "--".
+// verb is one command of the shell. Its options follow Hadoop's CommandFormat: they are single-dash
+// words before the operands, and an unknown one exits with status 255. In addition, options may be
+// bundled (-rf), and the GNU spellings (--skip-trash, --json) work anywhere before "--".
 type verb struct {
 	name    string
-	parent   string // the command that it is below, if any
+	parent  string // the parent command, such as "admin"; "" at the top level
 	aliases []string
 	usage   string // what follows the name in the usage line
 	short   string // one line of help
@@ -31,25 +30,25 @@ type verb struct {
 	flags   []flagDef
 	min     int
 	max     int // 0: no limit
-	// printsJSON says that the verb prints something that --json can replace.
+	// printsJSON means that the verb supports --json.
 	printsJSON bool
 	// lenient leaves unknown single-dash words among the operands, for modes like -w.
 	lenient bool
 	// raw leaves everything but the global options to the verb.
 	raw bool
-	// replaced is set on deprecated spellings: what to type instead.
+	// replaced names the replacement of a deprecated spelling.
 	replaced string
-	// report says that the verb prints reports, in which each name has one line, also where
-	// programs read them.
+	// report means that the verb escapes names even when the output is not a terminal, so that each
+	// name stays on one line.
 	report bool
-	// noSession verbs open no session: they go to the masters by themselves, and have no shell.fs.
+	// noSession means that the verb contacts the masters by itself, and shell.fs stays nil.
 	noSession bool
-	// timeout is how long the verb may take in all; 0: as long as it does.
+	// timeout bounds the whole verb. Zero means no limit.
 	timeout time.Duration
-	// onUnreachable, if set, reports in the verb's own way that there is no cluster to ask, and returns
-	// how the verb ends.
+	// onUnreachable, if set, reports in the verb's own format that no cluster is reachable, and
+	// returns the verb's result.
 	onUnreachable func(sh *shell, why error) error
-	run       func(ctx context.Context, sh *shell, args []string) error
+	run           func(ctx context.Context, sh *shell, args []string) error
 }
 
 // flagDef is one option of a verb.
@@ -96,7 +95,7 @@ func globalFlags(printsJSON bool) []flagDef {
 	return defs
 }
 
-// parse cuts args into options and operands.
+// parse splits args into options and operands.
 func (v *verb) parse(args []string) (options, []string, error) {
 	opts := options{}
 	var operands []string
@@ -204,48 +203,48 @@ func (v *verb) bundle(defs []flagDef, arg string) ([]string, bool) {
 	return names, len(names) > 1
 }
 
-// shell is one run of one verb.
+// shell holds the state of one run of a verb.
 type shell struct {
 	env  *environ
 	fs   remote
-	at   target // the cluster that is meant
+	at   target // the selected cluster
 	verb *verb
 	opts options
 	as   string // the verb as typed
 	out  *bufio.Writer
 	json bool
-	// plain says that standard output gets what a terminal can show, although it is none.
+	// plain replaces unprintable characters even if standard output is not a terminal.
 	plain bool
-	// copied is how far the verb's copy has come; nil: it has begun none.
+	// copied is the progress of the verb's copy, or nil if it has started none.
 	copied *progress
 
-	// mu guards failed, talk and standard output, which the goroutines of a copy share.
-	mu     sync.Mutex
-	failed bool
-	messages   io.Writer // where messages go
+	// mu guards failed, messages and standard output, which the goroutines of a copy share.
+	mu       sync.Mutex
+	failed   bool
+	messages io.Writer // standard error, or the progress bar's writer
 }
 
-// environ is what a command sees of the process around it; tests make their own.
+// environ is a command's view of its process. Tests construct their own.
 type environ struct {
-	in       io.Reader
-	out      io.Writer
-	err      io.Writer
-	errIsTerminal bool                                      // err is a terminal: progress may be shown
-	outIsTerminal   bool                                      // out is a terminal
-	columns  int                                       // of help; 0: lines are as long as they are
-	lookup   func(name string) (value string, ok bool) // os.LookupEnv
-	user     string                                    // for relative paths
-	ids      identity
-	umask    fs.FileMode
-	now      func() time.Time
-	zone     *time.Location
-	names    *accounts.Names
-	dial     func(ctx context.Context, where target) (remote, error)
-	// configDir is where the current cluster is noted.
+	in            io.Reader
+	out           io.Writer
+	err           io.Writer
+	errIsTerminal bool // progress bars may be shown
+	outIsTerminal bool
+	columns       int                                       // width of help text; 0 disables wrapping
+	lookup        func(name string) (value string, ok bool) // os.LookupEnv
+	user          string                                    // for relative paths
+	ids           identity
+	umask         fs.FileMode
+	now           func() time.Time
+	zone          *time.Location
+	names         *accounts.Names
+	dial          func(ctx context.Context, where target) (remote, error)
+	// configDir holds the user's logins and the record of the current cluster.
 	configDir string
-	// runDir is where mounts let users of this machine in.
+	// runDir is where mounts issue certificates to this machine's users.
 	runDir string
-	// daemonDir is where this machine's daemons have their configuration.
+	// daemonDir holds the configuration of this machine's daemons.
 	daemonDir string
 }
 
@@ -255,13 +254,13 @@ func (env *environ) getenv(name string) string {
 	return value
 }
 
-// identity is on whose behalf the shell acts.
+// identity is the user for whom the shell acts.
 type identity struct {
 	uid, gid uint32
 	groups   []uint32
 }
 
-// fail reports err about no operand in particular, or about the one it names, and goes on.
+// fail prints err, if it is not nil, and marks the command as failed. The command continues.
 func (sh *shell) fail(err error) {
 	if err == nil {
 		return
@@ -272,12 +271,12 @@ func (sh *shell) fail(err error) {
 	if errors.Is(err, context.Canceled) {
 		return // the interrupt is reported once, by the exit status
 	}
-	sh.out.Flush() //nolint:errcheck // what was printed before comes before; that it cannot be is said at the end
+	sh.out.Flush() // keeps output and errors in order; runVerb reports a failed flush
 	text := firstLine(describe(err))
 	var known *operandError
 	var refused *refusal
 	switch {
-	case errors.As(err, &refused): // it names the path, and has one line
+	case errors.As(err, &refused): // already a single line that names the path
 		text = refused.text
 	case errors.As(err, &known):
 		text = firstLine(known.Error())
@@ -285,7 +284,7 @@ func (sh *shell) fail(err error) {
 	printWrapped(sh.messages, "%s: %s\n", sh.as, printable(text))
 }
 
-// notify prints a line of talk on standard error.
+// notify prints a message on standard error.
 func (sh *shell) notify(format string, args ...any) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -349,7 +348,7 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 		if sh.copied != nil {
 			begin := ""
 			if env.errIsTerminal {
-				begin = "\r" // over the ^C
+				begin = "\r" // overwrite the ^C
 			}
 			sh.notify(begin+"%s: interrupted; %s", as, sh.copied.stored())
 		}
@@ -369,11 +368,12 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 
 const ownerBits fs.FileMode = 0o700
 
-// newPerm returns the permission bits to ask for when something is made. The client takes the rest
-// of the umask off; the owner's part is taken here, since a copy has to write into its directories.
+// newPerm returns the permission bits to request for a new inode. It applies the owner's part of
+// the umask, and the client applies the rest. The split lets a copy keep write access to the
+// directories that it creates.
 func (sh *shell) newPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.env.umask & ownerBits) }
 
-// dial connects to the cluster that is meant.
+// dial connects to the selected cluster.
 func (sh *shell) dial(ctx context.Context) error {
 	sh.at.umask = sh.env.umask &^ ownerBits
 	cluster, err := sh.env.dial(ctx, sh.at)
@@ -384,7 +384,7 @@ func (sh *shell) dial(ctx context.Context) error {
 	return nil
 }
 
-// debugf prints only where DFS_DEBUG is set.
+// debugf prints only if DFS_DEBUG is set.
 func (env *environ) debugf(format string, args ...any) {
 	if env.getenv("DFS_DEBUG") != "" {
 		fmt.Fprintf(env.err, "dfs: "+format+"\n", args...)
@@ -413,12 +413,12 @@ func printVerbHelp(env *environ, v *verb) {
 	env.printHelp(text)
 }
 
-// description is what the verb does.
+// description returns the verb's short and long help.
 func (v *verb) description() string {
 	return strings.TrimRight(strings.TrimRight(v.short, ".")+".\n"+v.long, "\n")
 }
 
-// optionsText is a table of options.
+// optionsText formats options as a table.
 func optionsText(defs []flagDef) string {
 	t := table{}
 	for _, d := range defs {
@@ -442,17 +442,17 @@ func optionsText(defs []flagDef) string {
 	return b.String()
 }
 
-// noLimit is the max of verbs that take any number of operands but need an explicit figure.
+// noLimit is an explicit max for verbs whose operand count the parser does not limit.
 const noLimit = math.MaxInt
 
-// eachOperand expands every argument and calls do for each path it stands for, in order. A path
-// that does not exist is reported, unless missing takes care of it. Failures are reported and the
-// rest goes on.
+// eachOperand expands every argument and calls do for each resulting path, in order. It passes a
+// nonexistent path to missing, or reports it if missing is nil. It reports failures and continues
+// with the next path.
 func (sh *shell) eachOperand(ctx context.Context, args []string, follow bool, missing, do func(operand) error) error {
 	return sh.eachItem(ctx, sh.expandAll(ctx, args, follow), missing, do)
 }
 
-// expandAll expands every argument; what cannot be expanded is reported and left out.
+// expandAll expands every argument. It reports and omits those that fail.
 func (sh *shell) expandAll(ctx context.Context, args []string, follow bool) []operand {
 	var all []operand
 	for _, arg := range args {

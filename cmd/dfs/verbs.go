@@ -6,17 +6,17 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// shellVerbs are the verbs that work on files, in the order of the help.
+// shellVerbs returns the file verbs, in the order of the help.
 func shellVerbs() []*verb {
 	return slices.Concat(lsVerbs(), treeVerbs(), copyVerbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), findVerbs(), inspectVerbs())
 }
 
-// verbsOfAdmin are the verbs below admin.
+// verbsOfAdmin returns the verbs of `dfs admin`.
 func verbsOfAdmin() []*verb {
 	return append(adminVerbs(), verbNamed(inspectVerbs(), "fsck"))
 }
 
-// verbOf returns the verb that a command carries out, nil for one that is none.
+// verbOf returns the verb that a command runs, or nil if the command is not a verb.
 func verbOf(c *cobra.Command) *verb {
 	switch c.Parent().CommandPath() {
 	case "dfs":
