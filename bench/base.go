@@ -22,10 +22,10 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The bases: what this machine does without us, measured beside each row.
+// This file has the baselines: what the machine achieves without dfs, measured beside each row.
 
-// baseThreeFiles writes the stream's bytes to three local files in turn, 1 MiB at a time, each
-// fsynced. MiB/s of one copy.
+// baseThreeFiles writes the stream's bytes to three local files in turn, 1 MiB at a time, and
+// fsyncs each. It returns the MiB/s of one copy.
 func baseThreeFiles(_ context.Context, e *env) (float64, error) {
 	began := time.Now()
 	for i := range 3 {
@@ -54,7 +54,7 @@ func writeLocal(name string, n int64) error {
 	return f.Sync()
 }
 
-// baseLocalRead reads one local file of the stream's size with caches dropped. MiB/s.
+// baseLocalRead reads a local file of the stream's size with caches dropped, and returns MiB/s.
 func baseLocalRead(_ context.Context, e *env) (float64, error) {
 	name := filepath.Join(e.dir, "base-read")
 	if _, err := os.Stat(name); err != nil {
@@ -128,8 +128,8 @@ func baseTCP(_ context.Context, e *env) (float64, error) {
 	return mibPerSecond(e.streamBytes, time.Since(began)), nil
 }
 
-// baseUnary returns a base that makes unary gRPC calls over loopback from `callers` goroutines;
-// each reply carries replyBytes. Calls per second.
+// baseUnary returns a baseline that makes unary gRPC calls over loopback from `callers` goroutines,
+// in calls per second. Each reply carries replyBytes.
 func baseUnary(callers, replyBytes int) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -158,7 +158,7 @@ func baseUnary(callers, replyBytes int) func(context.Context, *env) (float64, er
 	}
 }
 
-// baseAppendSync appends 4 KiB to a local file and fdatasyncs, one at a time. Per second.
+// baseAppendSync measures sequential 4 KiB appends with fdatasync on a local file, per second.
 func baseAppendSync(_ context.Context, e *env) (float64, error) {
 	name := filepath.Join(e.dir, "base-append")
 	f, err := os.Create(name)
@@ -182,7 +182,7 @@ func baseAppendSync(_ context.Context, e *env) (float64, error) {
 	return float64(n) / time.Since(began).Seconds(), nil
 }
 
-// baseCopyTree is `cp -r` of the tree and sync on the local disk. Seconds.
+// baseCopyTree measures `cp -r` of the tree and a sync on the local disk, in seconds.
 func baseCopyTree(_ context.Context, e *env) (float64, error) {
 	dst := filepath.Join(e.dir, "base-tree")
 	defer os.RemoveAll(dst)
@@ -202,9 +202,8 @@ func baseCopyTree(_ context.Context, e *env) (float64, error) {
 	return time.Since(began).Seconds(), nil
 }
 
-// callRate runs call from n goroutines for the window, notes the CPU use per call, and returns
-// calls per second. call gets the goroutine's number and how many calls that goroutine has made
-// before.
+// callRate runs call from n goroutines for e.window, records the CPU time per call, and returns
+// calls per second. call receives the goroutine's number and its count of earlier calls.
 func (e *env) callRate(ctx context.Context, n int, call func(ctx context.Context, caller, i int) error) (float64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -231,7 +230,7 @@ func (e *env) callRate(ctx context.Context, n int, call func(ctx context.Context
 	return float64(total.Load()) / took.Seconds(), first
 }
 
-// recordCallCPU notes the CPU use per call of n calls that began when cpuSeconds was before.
+// recordCallCPU records the CPU time per call of n calls. before is cpuSeconds at their start.
 func (e *env) recordCallCPU(before float64, n int) {
 	if n > 0 {
 		e.cpuPerCall = append(e.cpuPerCall, (e.cpuSeconds()-before)/float64(n)*1e6)

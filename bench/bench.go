@@ -1,13 +1,11 @@
-// Command bench measures the rows of the README's speed table on real processes and a real disk: a
-// cluster of one master and four chunkservers that it starts with `dfs local`, used through the
-// SDK.
+// Command bench measures the rows of the README's speed table on real processes and a real disk. It
+// starts one master and four chunkservers with `dfs local`, and uses them through the SDK.
 //
-// Each row is measured against a base in the same run, alternating (A B A B …), and reported as the
-// median of each and their ratio, so that a noisy machine disturbs both alike. Nothing here decides
-// a test.
+// It alternates each row with a baseline in the same run (A B A B …), so that noise on the machine
+// affects both alike, and reports their medians and the ratio. No test depends on the results.
 //
-// With -base the base is another commit (compare.go). Exit status: 0 measured, and nothing is
-// slower; 1 something is slower than at that commit; 2 it could not be measured.
+// With -base the baseline is another commit (compare.go). Exit status: 0 nothing is slower; 1 a row
+// is slower than at that commit; 2 the measurement failed.
 package main
 
 import (
@@ -32,20 +30,20 @@ import (
 	"time"
 )
 
-// row is one line of the table. run and base return a figure in the row's unit; base may be nil.
+// row is one line of the table. run and base return a value in the row's unit; base may be nil.
 type row struct {
 	name   string
-	unit   string  // of both figures
-	target float64 // on the ratio, or on the figure where base is nil
-	lower  bool    // lower is better: the ratio or the figure must stay at or below target
-	// absolute says that the target is on the figure although there is a base.
+	unit   string  // of both values
+	target float64 // for the ratio, or for the value if base is nil
+	lower  bool    // lower is better: target is an upper bound
+	// absolute means that target applies to the value even though there is a baseline.
 	absolute bool
 	run      func(context.Context, *env) (float64, error)
 	base     func(context.Context, *env) (float64, error)
 	rounds   int // 0: the -rounds flag
 }
 
-// result is what the JSON file keeps of a row.
+// result is a row's record in the JSON file.
 type result struct {
 	Row         string    `json:"row"`
 	Unit        string    `json:"unit"`
@@ -58,7 +56,7 @@ type result struct {
 	Values      []float64 `json:"values"`
 	Bases       []float64 `json:"bases,omitempty"`
 	CPUPerGiB   float64   `json:"cpu_seconds_per_gib,omitempty"`
-	// Microseconds of all processes together, and of the base where that is calls too.
+	// CPU time of all processes, for the row and for a baseline that also consists of calls.
 	CPUPerCall     float64 `json:"cpu_microseconds_per_call,omitempty"`
 	BaseCPUPerCall float64 `json:"base_cpu_microseconds_per_call,omitempty"`
 }
@@ -79,7 +77,7 @@ func main() {
 	serve := flag.String("serve", "", "for -base: measure this row each time a line is read, and print what came of it")
 	flag.Parse()
 	e := &env{bin: *dfsBin, dir: *dir, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
-	// Interrupted, it still stops the clusters.
+	// Catch interrupts, so that the clusters are still stopped.
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	err := profiled(*profile, func() error {
@@ -141,17 +139,17 @@ func profiled(path string, f func() error) error {
 	return errors.Join(err, out.Close())
 }
 
-// makeWorkDir makes the directory in which others are made and removed. An ext4 without a journal looks
-// at each inode of a part of the disk that was deleted in the last minutes when it makes a file
-// there. With this attribute, which other file systems may not know, each directory in here gets a
-// part of its own, so that no cluster pays for those before it.
+// makeWorkDir creates the parent of the clusters' directories. When ext4 without a journal creates
+// a file, it examines every inode in the block group that was deleted in the last minutes. The T
+// attribute, which other file systems may not support, gives each subdirectory its own block group,
+// so that a cluster does not pay for its predecessors' deletions.
 func makeWorkDir(dir string) error {
 	err := os.MkdirAll(dir, 0o755)
 	_ = exec.Command("chattr", "+T", dir).Run()
 	return err
 }
 
-// withCluster runs f while a cluster is there, in a directory that goes with it.
+// withCluster runs f with a cluster in a temporary directory, and removes both afterwards.
 func (e *env) withCluster(ctx context.Context, f func() error) (err error) {
 	if err := makeWorkDir(e.dir); err != nil {
 		return err
@@ -167,7 +165,7 @@ func (e *env) withCluster(ctx context.Context, f func() error) (err error) {
 	return f()
 }
 
-// run measures rows, and prints and keeps the results.
+// run measures the rows, and prints and saves the results.
 func run(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) error {
 	var results []result
 	for _, r := range chosen {
@@ -283,7 +281,7 @@ func printTable(results []result) {
 	w.Flush()
 }
 
-// writeJSON keeps the results with what is needed to compare them: machine and commit.
+// writeJSON saves the results, with the machine and the commit for later comparisons.
 func writeJSON(path string, results []result) error {
 	commit, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output()
 	if err != nil {

@@ -20,31 +20,31 @@ import (
 	"time"
 )
 
-// Two builds are compared row by row. For each row both have a cluster of their own, and a process
-// that uses it with the SDK of the build: this program, compiled in either tree. They are measured
-// in turn, base new new base …, so that what the machine does meanwhile disturbs both alike.
+// Two builds are compared row by row. For each row, each build gets its own cluster and its own
+// client process, which is this program compiled against that build's SDK. The runs alternate (base
+// new new base …), so that other activity on the machine affects both alike.
 
-// errSlower says that a row is slower than it was.
+// errSlower means that a row is slower than in the base commit.
 var errSlower = errors.New("slower than the base")
 
-// sample is what one run of a row in one build came to.
+// sample is the result of one run of a row in one build.
 type sample struct {
 	Value float64 `json:"value"` // in the row's unit
-	// CPU is the processor time that it took, of all processes: per call, per GiB, or in all, as
-	// the row has it. 0: not known.
+	// CPU is the CPU time of all processes: per call, per GiB or in total, depending on the row. It
+	// is 0 if unknown.
 	CPU   float64 `json:"cpu"`
 	Error string  `json:"error,omitempty"`
 	// NoGateway: the error is errNoGateway.
 	NoGateway bool `json:"no_gateway,omitempty"`
 }
 
-// serveRow measures a row once for each line that arrives, and prints what came of it.
+// serveRow measures a row once for each input line, and prints the sample as JSON.
 func serveRow(ctx context.Context, e *env, r row, in io.Reader, out io.Writer) error {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		e.cpuPerGiB, e.cpuPerCall = nil, nil
 		before := e.cpuSeconds()
 		value, err := r.run(ctx, e)
-		one := sample{Value: value, CPU: max(0, e.cpuSeconds()-before)} // less than before: processes were replaced
+		one := sample{Value: value, CPU: max(0, e.cpuSeconds()-before)} // the sum drops if processes were restarted
 		if all := slices.Concat(e.cpuPerGiB, e.cpuPerCall); len(all) > 0 {
 			one.CPU = all[len(all)-1]
 		}
@@ -60,11 +60,11 @@ func serveRow(ctx context.Context, e *env, r row, in io.Reader, out io.Writer) e
 
 // side is one of the two builds.
 type side struct {
-	bench, dfs string // programs
+	bench, dfs string // paths of the binaries
 }
 
-// compare measures rows of this build and of a commit, and prints what differs. errSlower when a
-// row is slower than it was.
+// compare measures the rows in this build and in a commit, and prints the differences. It returns
+// errSlower if a row has become slower.
 func compare(ctx context.Context, e *env, commit string, chosen []row, rounds int, flags []string) (err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -120,8 +120,9 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	return nil
 }
 
-// buildSide builds a commit's dfs and, with its SDK, this bench. Where the SDK lacks something, the
-// bench is built without its newer rows, or else the commit has its own.
+// buildSide builds a commit's dfs, and this bench against that commit's SDK. If the SDK lacks
+// something, it builds the bench without the newer rows, and as a last resort builds the commit's
+// own bench.
 func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	do := func(name string, args ...string) error {
 		cmd := interruptOnCancel(exec.CommandContext(ctx, name, args...))
@@ -176,7 +177,7 @@ func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	return s, do("go", "build", "-o", s.bench, "./bench")
 }
 
-// interruptOnCancel has a command end as Ctrl-C ends it: it removes what it has made.
+// interruptOnCancel makes cancellation send SIGINT, so that the command cleans up after itself.
 func interruptOnCancel(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 	cmd.WaitDelay = time.Minute
@@ -205,7 +206,7 @@ func startMeasurer(ctx context.Context, s side, r row, flags []string) (*measure
 	return m, m.cmd.Start()
 }
 
-// once has the row measured.
+// once requests one measurement of the row.
 func (m *measurer) once() (sample, error) {
 	var one sample
 	_, err := io.WriteString(m.in, "\n")
@@ -224,20 +225,21 @@ func (m *measurer) once() (sample, error) {
 // stop returns when the process has stopped its cluster.
 func (m *measurer) stop() error { return errors.Join(m.in.Close(), m.cmd.Wait()) }
 
-// measureBoth measures a row in turn, each build rounds times.
+// measureBoth measures a row rounds times in each build, alternating between them.
 func measureBoth(ctx context.Context, sides [2]side, r row, rounds int, flags []string) (runs [2][]sample, err error) {
 	if r.rounds != 1 {
 		err = measureAlternating(ctx, sides, r, flags, 0, 2*cmp.Or(r.rounds, rounds), &runs)
 		return runs, err
 	}
-	// One run does not tell how much two differ, and a process makes a shared run only once.
+	// A single run shows no spread, and a process does a shared run only once. So measure twice,
+	// with new processes.
 	for first := 0; first < 4 && err == nil; first += 2 {
 		err = measureAlternating(ctx, sides, r, flags, first, first+2, &runs)
 	}
 	return runs, err
 }
 
-// measureAlternating adds the runs from first to before end, with one process for each build.
+// measureAlternating does the runs numbered [first, end), with one process for each build.
 func measureAlternating(ctx context.Context, sides [2]side, r row, flags []string, first, end int, runs *[2][]sample) (err error) {
 	var both [2]*measurer
 	for i, s := range sides {
@@ -265,11 +267,11 @@ func stopAll(all []*measurer) error {
 	return errors.Join(errs...)
 }
 
-// sideOfRun says whose the n-th run is: base new new base, base new new base …
+// sideOfRun returns the build of the n-th run: base new new base, base new new base …
 func sideOfRun(n int) int { return (n + 1) / 2 % 2 }
 
-// medianPair are the medians of two builds, and how much two runs of one of them differ at most, as a
-// share of its median.
+// medianPair holds the medians of two builds. spread is the largest difference between two runs of
+// one build, relative to that build's median.
 type medianPair struct{ base, now, spread float64 }
 
 func mediansOf(runs [2][]sample, of func(sample) float64) medianPair {
@@ -295,11 +297,11 @@ func (f medianPair) columns() string {
 
 func (f medianPair) known() bool { return f.base > 0 && f.now > 0 }
 
-// tolerance is what two builds may differ by without a verdict.
+// tolerance is the largest relative difference at which two builds count as equal.
 const tolerance = 0.05
 
-// better returns 1 if the new median is better by more than tolerance and by more than two runs of
-// one build differ, -1 if it is worse by as much, else 0.
+// better returns 1 if the new median is better by more than both tolerance and the spread, -1 if it
+// is worse by as much, and 0 otherwise.
 func (f medianPair) better(lower bool) int {
 	change := f.now/f.base - 1
 	if math.Abs(change) <= max(tolerance, f.spread) {
@@ -311,7 +313,7 @@ func (f medianPair) better(lower bool) int {
 	return 1
 }
 
-// comparison is what two builds' runs of a row say.
+// comparison is the outcome of comparing a row in two builds.
 type comparison struct {
 	time, cpu medianPair
 	verdict   int  // -1: slower, 1: faster
@@ -319,8 +321,8 @@ type comparison struct {
 	unclear   bool // so was processor time
 }
 
-// judge compares two builds. Where runs of one build differ by more than the tolerance, time can
-// say no more than that the builds differ by more than that; else processor time decides.
+// judge compares two builds by their measured values. If the spread exceeds the tolerance, those
+// values can show only a difference larger than the spread. Otherwise CPU time decides.
 func judge(r row, base, now []sample) comparison {
 	runs := [2][]sample{base, now}
 	c := comparison{time: mediansOf(runs, func(one sample) float64 { return one.Value }), cpu: mediansOf(runs, func(one sample) float64 { return one.CPU })}

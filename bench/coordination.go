@@ -12,8 +12,8 @@ import (
 	"dfs/client"
 )
 
-// coordinationRows say what programs pay that work on the same files. Each is the time of one step,
-// beside that of the simplest call that the master commits.
+// coordinationRows measure the batches and locks that programs use to share files. Each row is the
+// latency of one step, and its baseline is a simple call that the master commits.
 func coordinationRows() []row {
 	mkdir := each(func(ctx context.Context, c *client.Client, path string) error { return c.Mkdir(ctx, path, 0o755) })
 	create := each(func(ctx context.Context, c *client.Client, path string) error {
@@ -30,7 +30,7 @@ func coordinationRows() []row {
 	}
 }
 
-// each measures a call that is made with one new path after the other. Milliseconds.
+// each measures the latency of sequential calls, each with a new path, in milliseconds.
 func each(call func(ctx context.Context, c *client.Client, path string) error) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		dir := "/" + e.fresh("each")
@@ -50,7 +50,7 @@ func batchOf100(ctx context.Context, c *client.Client, path string) error {
 	return c.Commit(ctx, &b)
 }
 
-// lockUncontended takes a lock that nobody has. Milliseconds, without giving it up.
+// lockUncontended measures the time to take a free lock, without the unlock, in milliseconds.
 func lockUncontended(ctx context.Context, e *env) (float64, error) {
 	path, spent, taken := "/"+e.fresh("lock"), time.Duration(0), 0
 	_, err := e.callRate(ctx, 1, func(ctx context.Context, _, _ int) error {
@@ -65,7 +65,7 @@ func lockUncontended(ctx context.Context, e *env) (float64, error) {
 	return 1000 * spent.Seconds() / float64(taken), err
 }
 
-// lockHandoff has 16 clients take one lock and give it up. Milliseconds from one to the next.
+// lockHandoff has 16 clients contend for one lock, and measures the milliseconds per handoff.
 func lockHandoff(ctx context.Context, e *env) (_ float64, err error) {
 	path, clients := "/"+e.fresh("lock"), make([]*client.Client, 16)
 	for i := range clients {

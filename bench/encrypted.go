@@ -10,8 +10,8 @@ import (
 	"dfs/testcluster"
 )
 
-// encryptedRows say what certificates and encryption cost: each is measured on a cluster that has
-// them, and its base is the same on one without.
+// encryptedRows measure the cost of certificates and encryption. Each row's baseline is the same
+// work on an unencrypted cluster.
 func encryptedRows() []row {
 	return []row{
 		{name: "processor time to write 1 GiB, encrypted", unit: "s", target: 2.5, lower: true, run: encrypted(processorTime(streamWrite)), base: processorTime(streamWrite)},
@@ -21,7 +21,7 @@ func encryptedRows() []row {
 	}
 }
 
-// encrypted measures on a cluster of its own, which the first row that needs it starts.
+// encrypted runs a measurement on a separate, encrypted cluster, which it starts on first use.
 func encrypted(run func(context.Context, *env) (float64, error)) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if e.encrypted == nil {
@@ -32,7 +32,7 @@ func encrypted(run func(context.Context, *env) (float64, error)) func(context.Co
 				return 0, err
 			}
 			other.cluster, e.encrypted = c, other
-			// Also for clients that the rows dial themselves.
+			// Clients that the rows dial themselves need this login, too.
 			if err := os.Setenv("XDG_CONFIG_HOME", filepath.Join(dir, "config")); err != nil {
 				return 0, err
 			}
@@ -46,8 +46,7 @@ func encrypted(run func(context.Context, *env) (float64, error)) func(context.Co
 	}
 }
 
-// processorTime runs a row that streams, and returns the seconds of processor time per GiB that all
-// processes took for it.
+// processorTime runs a streaming row, and returns the CPU seconds per GiB of all processes.
 func processorTime(run func(context.Context, *env) (float64, error)) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if _, err := run(ctx, e); err != nil {

@@ -16,7 +16,7 @@ import (
 	"dfs/testcluster"
 )
 
-// servers is how many chunkservers are measured.
+// servers is the number of chunkservers in the measured cluster.
 const servers = 4
 
 // env is the cluster under measurement and what the rows share.
@@ -33,9 +33,9 @@ type env struct {
 	serial      int       // makes names unique between rounds
 	inodes      int64     // before the round
 	cpuPerGiB   []float64 // of the stream row being measured
-	mount       string    // where the cluster is mounted; "": not yet
+	mount       string    // the mount point; "" until mounted
 	cpuPerCall  []float64 // microseconds, of the row of calls being measured
-	encrypted   *env      // the same with certificates; nil: not yet
+	encrypted   *env      // the encrypted cluster; nil until started
 }
 
 func (e *env) start(ctx context.Context) error {
@@ -50,7 +50,7 @@ func (e *env) start(ctx context.Context) error {
 	if e.dir, err = filepath.Abs(e.dir); err != nil {
 		return err
 	}
-	// The row about allocations asks the chunkservers' profiles.
+	// The allocation row reads the chunkservers' heap profiles.
 	if err := os.Setenv("DFS_CHUNKSERVER_PPROF", "127.0.0.1:0"); err != nil {
 		return err
 	}
@@ -63,8 +63,8 @@ func (e *env) start(ctx context.Context) error {
 	return err
 }
 
-// up starts the cluster's processes. An interrupt is heeded when they are there, as only then all
-// of them are known and can be stopped.
+// up starts the cluster's processes. It honors an interrupt only after they have all started,
+// because only then does it know them all and can stop them.
 func (e *env) up(ctx context.Context) error {
 	dir := filepath.Join(e.dir, "cluster")
 	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, servers)
@@ -123,8 +123,8 @@ func (e *env) pids() []int {
 	return pids
 }
 
-// cpuSeconds is what all of them have used, user and system, and programs that this one has waited
-// for.
+// cpuSeconds returns the user and system time of the processes in pids, and of the children that
+// this process has waited for.
 func (e *env) cpuSeconds() float64 {
 	total := time.Duration(0)
 	for _, pid := range e.pids() {
@@ -142,7 +142,7 @@ func (e *env) cpuSeconds() float64 {
 	return total.Seconds()
 }
 
-// streamed runs a transfer of the stream's bytes, notes its CPU use, and returns MiB/s.
+// streamed runs a transfer of the stream's bytes, records its CPU time, and returns MiB/s.
 func (e *env) streamed(transfer func() error) (float64, error) {
 	cpu := e.cpuSeconds()
 	began := time.Now()

@@ -15,11 +15,10 @@ import (
 	"dfs/testcluster"
 )
 
-// The rows about what is left on the master's disk. They share one run on clusters of their own:
-// what other rows have done would count.
+// These rows measure the master's disk usage. They share one run on separate clusters, so that the
+// work of other rows does not count.
 
-// growthRows change the same files -changes times: all that may be left is history, and nobody can
-// ask for that.
+// growthRows change the same files -changes times. Any growth is history, which no client can read.
 func growthRows() []row {
 	s := shared[growth]{run: measureGrowth}
 	return []row{
@@ -32,18 +31,18 @@ func growthRows() []row {
 	}
 }
 
-// growth is what one run found. Sizes are those of the master's state and log, in MiB.
+// growth is the result of one run. Sizes cover the master's state and log, in MiB.
 type growth struct {
 	fresh     float64 // of a cluster that made the files and nothing else
 	changed   float64 // when the last change is done
 	deleted   float64 // when the files have been deleted
 	freshList float64 // milliseconds
-	list      float64 // after the changes, or after the files were deleted and made anew: whichever compares worse
+	list      float64 // after the changes or after re-creating the files, whichever ratio is worse
 }
 
 const grownFiles = 100
 
-// idleDelay is how long a cluster is left alone before what it does at rest is measured.
+// idleDelay is how long a cluster stays idle before its idle state is measured.
 const idleDelay = 10 * time.Second
 
 func measureGrowth(ctx context.Context, e *env) (*growth, error) {
@@ -90,7 +89,7 @@ func (g *growth) grow(ctx context.Context, changes int, fresh, old *testcluster.
 	return err
 }
 
-// withNewCluster runs f with a cluster of so many chunkservers that goes afterwards.
+// withNewCluster runs f with a temporary cluster of the given number of chunkservers.
 func (e *env) withNewCluster(ctx context.Context, name string, servers int, f func(*testcluster.Processes, *client.Client) error) (err error) {
 	dir := filepath.Join(e.dir, name)
 	c, err := testcluster.StartProcesses(ctx, e.bin, dir, servers)
@@ -115,8 +114,8 @@ func makeGrown(ctx context.Context, c *client.Client) error {
 	return forAll(grownFiles, func(i int) error { return c.WriteFile(ctx, grownName(i), randomBytes(100, uint64(i)), 0o644) })
 }
 
-// changeGrown overwrites, touches and renames the files in turns, n times in all; in the end each
-// has its first name.
+// changeGrown overwrites, touches and renames the files in rotation, n times in total. Each file
+// ends up with its original name.
 func changeGrown(ctx context.Context, c *client.Client, n int) error {
 	return forAll(grownFiles, func(i int) error {
 		name, other := grownName(i), grownName(i)+"-renamed"
@@ -143,13 +142,13 @@ func changeGrown(ctx context.Context, c *client.Client, n int) error {
 	})
 }
 
-// masterDisk returns what the master's state and log take on the disk, in MiB.
+// masterDisk returns the disk usage of the master's state and log, in MiB.
 func masterDisk(c *testcluster.Processes) (float64, error) {
 	dir := c.Nodes("master")[0].DataDir
 	return diskMiB(filepath.Join(dir, "state"), filepath.Join(dir, "log"))
 }
 
-// diskMiB returns what directories take on the disk with all that is in them, in MiB.
+// diskMiB returns the recursive disk usage of directories, in MiB.
 func diskMiB(dirs ...string) (float64, error) {
 	total := int64(0)
 	for _, dir := range dirs {
@@ -176,8 +175,8 @@ func diskMiB(dirs ...string) (float64, error) {
 	return float64(total) / dfs.MiB, nil
 }
 
-// listGrown returns how long clients that know nothing yet take to list the files of two clusters,
-// once both have settled: the medians of calls in turns, in ms.
+// listGrown waits for idleDelay, and then has new clients list the files of the two clusters
+// alternately. It returns the median latencies in milliseconds.
 func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, value float64, err error) {
 	select {
 	case <-time.After(idleDelay):
@@ -197,14 +196,14 @@ func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, va
 	return median(times[0]), median(times[1]), nil
 }
 
-// listOnce lists the files from a client of its own. Milliseconds.
+// listOnce lists the files with a new client, and returns the latency in milliseconds.
 func listOnce(ctx context.Context, cluster *testcluster.Processes) (took float64, err error) {
 	c, err := cluster.Client(ctx, "lists")
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	if _, err := c.Stat(ctx, "/"); err != nil { // the connection is there
+	if _, err := c.Stat(ctx, "/"); err != nil { // establish the connection first
 		return 0, err
 	}
 	began := time.Now()

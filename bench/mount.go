@@ -19,8 +19,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The rows of the mount: the same work in a directory of the mount and in one of the local disk, in
-// the same run.
+// The mount's rows do the same work on the mount and on the local disk, in the same run.
 
 // mountThreads is how many threads the rows with threads use.
 const mountThreads = 8
@@ -28,11 +27,11 @@ const mountThreads = 8
 // mountFiles is how many files the rows that count files make.
 const mountFiles = 4096
 
-// work does something in an empty directory and returns a figure.
+// work runs a workload in an empty directory and returns the measured value.
 type work func(ctx context.Context, e *env, dir string) (float64, error)
 
-// mountRows are the table of the mount. Where the target is a figure and not a ratio, the
-// base is there to compare.
+// mountRows returns the mount's rows. Where the target is an absolute value, the baseline is only
+// for comparison.
 func mountRows() []row {
 	figure := func(name string, target float64, w work) row {
 		return row{name: "mount: " + name, unit: "/s", target: target, absolute: true, run: onMount(w), base: onDisk(w)}
@@ -69,7 +68,7 @@ func mountRows() []row {
 	}
 }
 
-// onMount returns the measurement of w on the mount, which the first row to need it makes.
+// onMount returns the measurement of w on the mount, and mounts the cluster on first use.
 func onMount(w work) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if err := e.ensureMount(ctx); err != nil {
@@ -100,12 +99,12 @@ func (e *env) ensureMount(ctx context.Context) error {
 func onDisk(w work) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		cpu := e.cpuPerGiB
-		defer func() { e.cpuPerGiB = cpu }() // the row's alone
+		defer func() { e.cpuPerGiB = cpu }() // the baseline's CPU time does not count for the row
 		return in(ctx, e, e.dir, w)
 	}
 }
 
-// in does w in a directory of its own below parent.
+// in runs w in a new temporary directory below parent.
 func in(ctx context.Context, e *env, parent string, w work) (_ float64, err error) {
 	dir := filepath.Join(parent, e.fresh("work"))
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -115,7 +114,7 @@ func in(ctx context.Context, e *env, parent string, w work) (_ float64, err erro
 	return w(ctx, e, dir)
 }
 
-// unmount takes the mount away, if there is one.
+// unmount unmounts the cluster if it is mounted.
 func (e *env) unmount() error {
 	if e.mount == "" {
 		return nil
@@ -127,7 +126,7 @@ func (e *env) unmount() error {
 	return nil
 }
 
-// mountPID returns the process that serves the mount, as it says itself; 0 if there is none.
+// mountPID returns the pid that the mount reports in .dfs/config, or 0 if there is no mount.
 func (e *env) mountPID() int {
 	config, err := os.ReadFile(filepath.Join(e.mount, ".dfs", "config"))
 	if e.mount == "" || err != nil {
@@ -176,8 +175,8 @@ func readStreamWarm(_ context.Context, e *env, dir string) (float64, error) {
 	return readStream(e, dir, func() error { return readFileWhole(filepath.Join(dir, "stream"), e.streamBytes) })
 }
 
-// randomOnFile lets threads do 4 KiB operations at random aligned places of one file of the
-// stream's size, for the window. Per second.
+// randomOnFile runs concurrent 4 KiB operations at random aligned offsets of a file of the stream's
+// size, for e.window. It returns operations per second.
 func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p []byte, off int64) error) (float64, error) {
 	name := filepath.Join(dir, "stream")
 	if err := writeLocal(name, e.streamBytes); err != nil {
@@ -235,8 +234,8 @@ func appendFsync(ctx context.Context, e *env, dir string) (float64, error) {
 	})
 }
 
-// creating makes files of n bytes, each thread in a directory of its own, for the window. Per
-// second.
+// creating measures how many files of n bytes are created per second. Each thread has its own
+// directory.
 func creating(n int) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
 		if err := threadDirs(dir); err != nil {
@@ -269,8 +268,8 @@ func threadFile(dir string, thread, i int) string {
 	return filepath.Join(dir, strconv.Itoa(thread), fmt.Sprintf("file-%06d", i))
 }
 
-// eachFile makes mountFiles files of n bytes, drops the caches if cold, and lets the threads do
-// something to each. Files per second.
+// eachFile creates mountFiles files of n bytes, drops the caches if cold is set, and has the
+// threads call do for each file. It measures files per second.
 func eachFile(n int, cold bool, do func(name string) error) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
 		if err := threadDirs(dir); err != nil {
@@ -361,7 +360,7 @@ func script(ctx context.Context, dir, text string, env ...string) (float64, erro
 	cmd := exec.CommandContext(ctx, "sh", "-euc", text)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // what the shell has started ends with it, or the mount stays busy
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // kill the shell's children too, or the mount stays busy
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	began := time.Now()
 	if out, err := cmd.CombinedOutput(); err != nil {

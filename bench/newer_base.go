@@ -9,8 +9,8 @@ import (
 
 // These are left out for a base whose SDK lacks what they measure (compare.go).
 
-func encryptedRows() []row { return nil }
-func coordinationRows() []row  { return nil }
+func encryptedRows() []row    { return nil }
+func coordinationRows() []row { return nil }
 
 func stalls(context.Context, *env, string, int) error {
 	return errors.New("stalls are not measured for -base")

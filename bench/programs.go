@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// The rows of programs that use many names, one after the other.
+// These rows run programs that do many metadata operations in sequence.
 
-// deepStat looks at a directory 30 levels down. Per second.
+// deepStat measures stat calls per second on a directory 30 levels down.
 func deepStat(ctx context.Context, e *env, dir string) (float64, error) {
 	deep := dir + strings.Repeat("/d", 30)
 	if err := os.MkdirAll(deep, 0o755); err != nil {
@@ -28,7 +28,7 @@ func deepStat(ctx context.Context, e *env, dir string) (float64, error) {
 	})
 }
 
-// after returns the work of a script that follows another, which is not timed.
+// after returns a workload that runs the script first untimed, and then times the script timed.
 func after(first, timed string) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
 		vars := []string{"TREE=" + e.tree, "HOME=" + e.dir}
@@ -39,8 +39,8 @@ func after(first, timed string) work {
 	}
 }
 
-// initDB makes a database of PostgreSQL, whose user must not be root. The directories above this
-// one may be closed to that user, so it is shown at /mnt.
+// initDB creates a PostgreSQL database, which root may not do. The unprivileged user may be unable
+// to traverse the parent directories, so the script bind-mounts the directory on /mnt.
 const initDB = `chown nobody .; unshare -m sh -ec 'mount --no-canonicalize --bind . /mnt; cd /mnt
 setpriv --reuid nobody --regid nogroup --clear-groups /usr/lib/postgresql/*/bin/initdb -N -A trust /mnt/db'`
 
@@ -79,7 +79,7 @@ func untar(ctx context.Context, e *env, dir string) (_ float64, err error) {
 	return script(ctx, dir, `tar xf "$ARCHIVE"`, "ARCHIVE="+name)
 }
 
-// removeOlder removes what untar has made through a mount before this one.
+// removeOlder extracts the archive, remounts, and measures the removal of the tree.
 func removeOlder(ctx context.Context, e *env, dir string) (float64, error) {
 	if _, err := untar(ctx, e, dir); err != nil {
 		return 0, err

@@ -11,14 +11,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// removal is what one run found.
+// removal is the result of one run.
 type removal struct {
 	perSecond float64 // files
-	slowest   float64 // what an unrelated mkdir took meanwhile, in milliseconds, at the 99th percentile
+	slowest   float64 // p99 latency of unrelated, concurrent mkdirs, in milliseconds
 }
 
-// removalRows remove a directory of -files files at once, as `dfs rm -r` does, until the last of
-// them is gone.
+// removalRows remove a directory of -files files with one call, as `dfs rm -r` does, and measure
+// until the master has freed the last file.
 func removalRows() []row {
 	s := shared[removal]{run: measureRemoval}
 	return []row{
@@ -75,7 +75,7 @@ func measureRemoval(ctx context.Context, e *env) (*removal, error) {
 		if err != nil {
 			return nil, err
 		}
-		if now.Inodes <= before.Inodes+made.Load() { // and one may be under way: the directory itself is gone, too
+		if now.Inodes <= before.Inodes+made.Load() { // the removed directory offsets one uncounted mkdir in flight
 			break
 		}
 		select {

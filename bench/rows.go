@@ -43,7 +43,7 @@ func rows() []row {
 
 const streamPath = "/bench-stream"
 
-// streamWrite writes the stream through the SDK's write-behind, then Sync. MiB/s.
+// streamWrite writes the stream through the SDK's buffered writer, syncs it, and returns MiB/s.
 func streamWrite(ctx context.Context, e *env) (float64, error) {
 	return e.streamed(func() error {
 		f, err := e.c.Create(ctx, streamPath, 0o644)
@@ -67,7 +67,7 @@ func streamWrite(ctx context.Context, e *env) (float64, error) {
 	})
 }
 
-// ensureStream makes the stream's file if no row has yet.
+// ensureStream creates the stream's file unless an earlier row has.
 func ensureStream(ctx context.Context, e *env) error {
 	if i, err := e.c.Stat(ctx, streamPath); err == nil && i.Size() == e.streamBytes {
 		return nil
@@ -77,8 +77,8 @@ func ensureStream(ctx context.Context, e *env) error {
 	return err
 }
 
-// streamReadCold reads the stream from the disk. With sockets set, all bytes come from
-// chunkservers' sockets and none from their logs directly. MiB/s.
+// streamReadCold reads the stream from the disk, in MiB/s. With sockets set, the client makes no
+// local reads.
 func streamReadCold(sockets bool) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if err := ensureStream(ctx, e); err != nil {
@@ -172,8 +172,8 @@ func appendRate(ctx context.Context, e *env, sync bool) (float64, error) {
 	return rate, errors.Join(err, f.Close(), e.c.Remove(ctx, path))
 }
 
-// recordAppend appends 4 KiB records to one file from n writers, each with its own handle. Per
-// second, all together.
+// recordAppend appends 4 KiB records to one file from n writers, each with its own handle. It
+// measures the total appends per second.
 func recordAppend(n int) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		path := e.fresh("records")
@@ -196,8 +196,8 @@ func recordAppend(n int) func(context.Context, *env) (float64, error) {
 
 const callers = 64
 
-// perCaller gives each caller a directory of its own, so that the rate is the master's and not one
-// directory's.
+// perCaller gives each caller its own directory, so that the rate measures the master and not
+// contention on one directory.
 func perCaller(ctx context.Context, e *env, prefix string) (string, error) {
 	base := e.fresh(prefix)
 	before, err := e.c.StatFS(ctx)
@@ -213,8 +213,8 @@ func perCaller(ctx context.Context, e *env, prefix string) (string, error) {
 	return base, nil
 }
 
-// clear removes what a round made since perCaller and waits until it has been reclaimed, so that
-// the next round does not share the machine with that.
+// clear removes what a round created since perCaller, and waits until the master has reclaimed it,
+// so that reclamation does not slow the next round.
 func (e *env) clear(ctx context.Context, base string) error {
 	if err := e.c.RemoveAll(ctx, base); err != nil {
 		return err
@@ -234,7 +234,7 @@ func (e *env) clear(ctx context.Context, base string) error {
 	}
 }
 
-// namesRate runs call, with names that are new each time, and removes what it made.
+// namesRate measures the rate of call with a new path each time, and then removes the paths.
 func namesRate(ctx context.Context, e *env, prefix string, call func(ctx context.Context, path string) error) (float64, error) {
 	base, err := perCaller(ctx, e, prefix)
 	if err != nil {
@@ -314,7 +314,7 @@ func removeMany(ctx context.Context, e *env) (float64, error) {
 	return callers * each / took.Seconds(), errors.Join(err, e.clear(ctx, base))
 }
 
-// forAll runs f for 0 … n-1 at once and returns one of the errors.
+// forAll runs f concurrently for 0 … n-1 and returns one of the errors.
 func forAll(n int, f func(i int) error) error {
 	errs := make(chan error, n)
 	for i := range n {

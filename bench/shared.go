@@ -2,13 +2,13 @@ package main
 
 import "context"
 
-// shared is a run that several rows have their figures from.
+// shared is one run from which several rows take their values.
 type shared[T any] struct {
 	run  func(context.Context, *env) (*T, error)
 	done *T
 }
 
-// metric returns what a row runs: the first to need the shared run makes it.
+// metric returns a row's run function. The first row that needs the shared run executes it.
 func (s *shared[T]) metric(of func(*T) float64) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if s.done == nil {

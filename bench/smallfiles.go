@@ -11,8 +11,8 @@ import (
 	"dfs/testcluster"
 )
 
-// The rows about the room that many small files take on the chunkservers' disks, once they have
-// been left alone. They share one run on a cluster of its own.
+// These rows measure the disk space that many idle small files take on the chunkservers. They share
+// one run on a separate cluster.
 
 const (
 	smallFileCount = 100_000
@@ -28,7 +28,7 @@ func smallFileRows() []row {
 	}
 }
 
-// smallFileUsage is what the disks hold, as a multiple of the bytes of three replicas.
+// smallFileUsage is the disk usage as a multiple of the size of three replicas.
 type smallFileUsage struct{ all, half float64 }
 
 func measureSmallFiles(ctx context.Context, e *env) (*smallFileUsage, error) {
@@ -69,8 +69,8 @@ func measureSmallFiles(ctx context.Context, e *env) (*smallFileUsage, error) {
 	})
 }
 
-// stableDiskUsage waits until the chunkservers' disks have stayed as they are for a while, and returns
-// how many times the bytes of n files' replicas they hold.
+// stableDiskUsage waits until the chunkservers' disk usage stops changing, and returns it as a
+// multiple of the size of n files' replicas.
 func stableDiskUsage(ctx context.Context, c *testcluster.Processes, n int) (float64, error) {
 	for before := -1.0; ; {
 		select {

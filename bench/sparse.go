@@ -13,9 +13,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The rows of files with holes.
+// These rows measure sparse files.
 
-// writeSparse makes the file "image": n pieces of data, each at the beginning of a step.
+// writeSparse creates the file "image" with n extents of piece bytes, one every step bytes.
 func writeSparse(dir string, n, piece int, step int64) error {
 	f, err := os.Create(filepath.Join(dir, "image"))
 	if err != nil {
@@ -28,7 +28,7 @@ func writeSparse(dir string, n, piece int, step int64) error {
 	return errors.Join(err, f.Truncate(int64(n)*step), f.Sync(), f.Close())
 }
 
-// onImage returns the work of a script with a file of 10 GiB that has 10 MiB in it.
+// onImage returns a workload that runs a script on a 10 GiB file with 10 MiB of data.
 func onImage(text string) work {
 	return func(ctx context.Context, _ *env, dir string) (float64, error) {
 		if err := writeSparse(dir, 10, dfs.MiB, dfs.GiB); err != nil {

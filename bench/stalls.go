@@ -13,8 +13,8 @@ import (
 	"dfs/testcluster"
 )
 
-// stalls prints how long programs are held up by blows to the servers whose role matches, so many
-// of each kind.
+// stalls freezes and kills the servers whose role matches, trials times for each kind of fault, and
+// prints how long programs stall.
 func stalls(ctx context.Context, e *env, match string, trials int) error {
 	want, err := regexp.Compile(match)
 	if err != nil {

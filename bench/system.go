@@ -20,7 +20,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The rows that need more than calls of the SDK.
+// These rows need more than SDK calls: the command line, restarts or memory statistics.
 
 // putTree is `dfs put -r` of the Go tree. Seconds.
 func putTree(ctx context.Context, e *env) (float64, error) {
@@ -35,8 +35,8 @@ func putTree(ctx context.Context, e *env) (float64, error) {
 	return took, e.c.RemoveAll(ctx, dst)
 }
 
-// coldStart stops every process, drops the caches, starts them and reads one file of 20,000.
-// Seconds.
+// coldStart stops every process and drops the caches. It returns the seconds from the restart until
+// one of 20,000 files has been read.
 func coldStart(ctx context.Context, e *env) (float64, error) {
 	const dirs, each = 100, 200
 	name := func(d, i int) string { return fmt.Sprintf("/bench-cold/%d/f%d", d, i) }
@@ -79,8 +79,8 @@ func coldStart(ctx context.Context, e *env) (float64, error) {
 	return took, err
 }
 
-// heapPerGiB writes the stream and reads it back, and returns what the chunkservers allocated
-// meanwhile, in MiB, per GiB that went through one of them: what is written goes through three.
+// heapPerGiB writes the stream and reads it back. It returns the MiB that the chunkservers
+// allocated per GiB that passed through a chunkserver; written data passes through three.
 func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 	transfer := func() error {
 		if _, err := streamWrite(ctx, e); err != nil {
@@ -105,8 +105,7 @@ func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 	return (after - before) / dfs.MiB / (passes * float64(e.streamBytes) / dfs.GiB), err
 }
 
-// allocated returns the bytes that the chunkservers have allocated on their heaps since they
-// started, as their profiles say.
+// allocated returns the chunkservers' total heap allocations in bytes, from their heap profiles.
 func (e *env) allocated(ctx context.Context) (float64, error) {
 	total := 0.0
 	for _, n := range e.cluster.Nodes("chunkserver") {

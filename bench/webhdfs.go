@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// webhdfsRows say what the way through a gateway costs: at most 1.5 times the time.
+// webhdfsRows measure the overhead of a gateway. The target is at most 1.5 times the direct time.
 func webhdfsRows() []row {
 	return []row{
 		{name: "WebHDFS GET 1 GiB, warm", unit: "MiB/s", target: 1 / 1.5, run: webhdfsGet, base: streamReadWarm(true)},
@@ -24,10 +24,10 @@ func webhdfsRows() []row {
 	}
 }
 
-// errNoGateway is what a row says of a build that is too old for it.
+// errNoGateway is a row's error for a build that predates the gateway.
 var errNoGateway = errors.New("it has no gateway")
 
-// webhdfs makes a request that needs no redirect, as the user who runs this, and reads the answer.
+// webhdfs sends a request that needs no redirect, as the current user, and reads the response.
 func (e *env) webhdfs(ctx context.Context, method, target string, body io.Reader, size int64) (answered int64, _ error) {
 	gateways := e.cluster.Nodes("gateway")
 	if len(gateways) == 0 {
@@ -73,7 +73,7 @@ func upload(put func(ctx context.Context, e *env, local, path string) error) fun
 				return 0, err
 			}
 		}
-		syscall.Sync() // dfs put leaves its bytes to the kernel, and the next run is not to pay for them
+		syscall.Sync() // dfs put leaves dirty pages, whose writeback must not slow the next run
 		rate, err := e.streamed(func() error { return put(ctx, e, local, path) })
 		if err != nil {
 			return 0, err
