@@ -2,9 +2,9 @@
 //
 //	go run ./examples/counter -masters 127.0.0.1:7400 /visits 1
 //
-// Each addition is a record in a log, which the cluster appends exactly once. Nobody waits for a
-// lock, or tries again because another was faster. A small file holds the sum up to some place in
-// the log, so that a reader need not begin at the start.
+// Each addition is a record in a log, which the cluster appends exactly once. A writer never waits
+// for a lock or retries after a conflict. A small file holds the sum up to some offset in the log,
+// so that a reader need not begin at the start.
 package main
 
 import (
@@ -22,7 +22,7 @@ import (
 	"dfs/client"
 )
 
-// storeAfter is after how many records a reader stores the sum.
+// storeAfter is the number of new records after which a reader stores the sum.
 const storeAfter = 100
 
 // counter is a directory with the files "log" and "sum". It is safe for concurrent use.
@@ -40,13 +40,13 @@ func open(ctx context.Context, c *client.Client, dir string) (*counter, error) {
 	return &counter{c, f, path.Join(dir, "sum")}, err
 }
 
-// add adds n: once if it returns nil, else once or not at all.
+// add adds n exactly once if it returns nil, and at most once otherwise.
 func (k *counter) add(ctx context.Context, n int64) error {
 	_, err := k.log.AppendRecord(ctx, binary.LittleEndian.AppendUint64(nil, uint64(n)))
 	return err
 }
 
-// value returns the sum of all that had been added when it was called, and perhaps of more.
+// value returns a sum that includes every addition completed before the call, and maybe later ones.
 func (k *counter) value(ctx context.Context) (sum int64, err error) {
 	var off int64
 	stored, err := k.c.ReadFile(ctx, k.sum)
@@ -65,8 +65,8 @@ func (k *counter) value(ctx context.Context) (sum int64, err error) {
 	if err != nil || records < storeAfter {
 		return sum, err
 	}
-	// What the sum stands for must outlast a loss of power as the sum does. Of two readers that
-	// store one at the same time either is right.
+	// Sync first: the records that the sum covers must survive a power loss if the sum does. If two
+	// readers store a sum concurrently, either one is correct.
 	if err := k.log.Sync(ctx); err != nil {
 		return 0, err
 	}

@@ -11,7 +11,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// The value is never less than what has been added, and never more than what was tried.
+// The value always lies between the sum of the acknowledged additions and that of the attempted
+// ones.
 func TestEachAdditionCountsOnce(t *testing.T) {
 	suite.Long(t)
 	var tried, added atomic.Int64

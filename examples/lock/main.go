@@ -2,10 +2,9 @@
 //
 //	go run ./examples/lock -masters 127.0.0.1:7400 /tickets ann
 //
-// The file has a line for each number. A program counts the lines and adds one, which is right only
-// if nobody else does so at the same time. A guarded lock sees to that, also when its holder is
-// frozen in between, loses the lock, and then goes on as if it had it: the cluster refuses its
-// write.
+// The file has a line for each number. A program counts the lines and appends one, which is correct
+// only if no other program does so at the same time. A guarded lock ensures that. Even if the
+// holder freezes in between, loses the lock and then resumes, the cluster refuses its write.
 package main
 
 import (
@@ -22,9 +21,9 @@ import (
 // lineBytes is the length of each line.
 const lineBytes = 64
 
-// draw returns the next number, from 0, and notes who has got it. think stands for work that is
-// done under the lock; its context ends when the lock may have been lost. After an error the number
-// may have been noted all the same, and is not given to anybody else then.
+// draw returns the next number, from 0, and records its recipient. think stands for work under the
+// lock; its context ends when the lock may have been lost. After an error the number may still have
+// been recorded, in which case no other caller gets it.
 func draw(ctx context.Context, c *client.Client, path, who string, think func(context.Context)) (number int64, err error) {
 	l, ctx, err := c.Lock(ctx, path)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// Each number is given once, and stays with the writer that was told it.
+// Each number is handed out once, and the file records the writer that received it.
 func TestNumbersAreGivenOnce(t *testing.T) {
 	suite.Long(t)
 	var mu sync.Mutex

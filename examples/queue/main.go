@@ -4,9 +4,10 @@
 //	go run ./examples/queue -masters 127.0.0.1:7400 /jobs "resize 17.png"   # puts one in
 //	go run ./examples/queue -masters 127.0.0.1:7400 /jobs                   # takes some out
 //
-// The messages are records in a log. A small file says how far they have been consumed. A consumer
-// holds a lock, and moves that offset in one batch with whatever it makes of the messages, on the
-// condition that it still has the lock: so each message takes effect once, whoever dies or hangs.
+// The messages are records in a log, and a small file holds the consumed offset. A consumer takes a
+// lock, and advances the offset in the same batch as the effects of the messages, on the condition
+// that it still holds the lock. So each message takes effect once, even if a consumer dies or
+// hangs.
 package main
 
 import (
@@ -38,14 +39,14 @@ func open(ctx context.Context, c *client.Client, dir string) (*queue, error) {
 	return &queue{c, dir, f}, err
 }
 
-// put adds a message: once if it returns nil, else once or not at all.
+// put adds a message exactly once if it returns nil, and at most once otherwise.
 func (q *queue) put(ctx context.Context, message string) error {
 	_, err := q.log.AppendRecord(ctx, []byte(message))
 	return err
 }
 
-// take hands the next messages to consume, up to most of them, and returns how many there were.
-// What consume adds to the batch happens if and only if the messages count as consumed.
+// take passes up to most messages to consume, and returns their number. The changes that consume
+// adds to the batch take effect if and only if the messages count as consumed.
 func (q *queue) take(ctx context.Context, most int, consume func(b *client.Batch, message string)) (n int, err error) {
 	l, ctx, err := q.c.Lock(ctx, path.Join(q.dir, "lock"))
 	if err != nil {
@@ -74,7 +75,7 @@ func (q *queue) take(ctx context.Context, most int, consume func(b *client.Batch
 	if err != nil && !errors.Is(err, fs.SkipAll) || n == 0 {
 		return 0, err
 	}
-	if err := q.log.Sync(ctx); err != nil { // the offset must not outlast what lies before it
+	if err := q.log.Sync(ctx); err != nil { // the records must be durable before the offset that follows them
 		return 0, err
 	}
 	b.If(l.Held())
@@ -82,7 +83,7 @@ func (q *queue) take(ctx context.Context, most int, consume func(b *client.Batch
 	if err := q.c.Commit(ctx, &b); err != nil {
 		return 0, err
 	}
-	_ = q.log.Zero(ctx, from, next-from) // gives the room back; if it fails, that is all that is lost
+	_ = q.log.Zero(ctx, from, next-from) // frees the space; a failure only leaves it allocated
 	return n, nil
 }
 

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// Each writer puts three messages in, and takes two out; of a message it makes a directory. That
-// fails for one that is consumed twice.
+// Each writer enqueues three messages and dequeues two. It creates a directory for each message,
+// which fails if a message is consumed twice.
 func TestEachMessageTakesEffectOnce(t *testing.T) {
 	suite.Long(t)
 	var put sync.Map

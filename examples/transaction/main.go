@@ -2,8 +2,8 @@
 //
 //	go run ./examples/transaction -masters 127.0.0.1:7400 /bank ann bob 30
 //
-// Each account is a small file with its balance; one that is not there has 100. A transfer reads
-// two and writes two in one Update, so that money is never made or lost, nor seen on its way.
+// Each account is a small file with its balance; a missing account has 100. A transfer reads two
+// accounts and writes both in one Update, so that money is never created, lost or seen in transit.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	"dfs/client"
 )
 
-// opening is what a new account has.
+// opening is the balance of a new account.
 const opening = 100
 
 var errTooPoor = errors.New("the account does not have so much")

@@ -14,12 +14,12 @@ import (
 	"dfs/internal/suite"
 )
 
-// Whoever adds the accounts up, at whatever moment, finds what they were opened with; and each has
-// what the transfers that were made come to.
+// Every audit finds the total with which the accounts were opened, and each final balance matches
+// the transfers.
 func TestMoneyIsKept(t *testing.T) {
 	suite.Long(t)
 	const accounts = 8
-	var least, most [accounts]atomic.Int64 // by how much each has changed
+	var least, most [accounts]atomic.Int64 // bounds on each account's change
 	audit := func(ctx context.Context, c *client.Client) (map[string]int, error) {
 		all, err := balances(ctx, c, "/bank")
 		sum := 0
@@ -43,7 +43,7 @@ func TestMoneyIsKept(t *testing.T) {
 			}
 			least[from].Add(-amount)
 			most[to].Add(amount)
-			if err != nil { // it may have been made
+			if err != nil { // the transfer may have been committed
 				return err
 			}
 			most[from].Add(-amount)

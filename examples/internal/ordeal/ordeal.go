@@ -1,6 +1,6 @@
-// Package ordeal is what the tests of the examples put their writers through: 100 of them use a
-// cluster of three masters, in memory and on virtual time. Some are killed, cut off or frozen for
-// longer than their sessions live, and the leading master is replaced.
+// Package ordeal is the fault test of the examples. 100 writers use an in-memory cluster of three
+// masters, on virtual time. Some writers are killed, or are partitioned or frozen for longer than
+// their sessions live, and the leader is replaced.
 package ordeal
 
 import (
@@ -17,13 +17,13 @@ import (
 	"dfs/testcluster"
 )
 
-// Writers is how many there are.
+// Writers is the number of concurrent writers.
 const Writers = 100
 
-// SessionTTL is how long a session outlives its client's silence.
+// SessionTTL is how long a session survives without contact from its client.
 const SessionTTL = 5 * time.Second
 
-// Writer is one program, with a client and a machine of its own.
+// Writer is one program, with its own client and simulated host.
 type Writer struct {
 	*client.Client
 	ID int
@@ -35,9 +35,9 @@ type Writer struct {
 	faulted bool
 }
 
-// InjectFault is called where bad luck hurts most. To every tenth writer it does something, the first
-// time: it is killed, cut off from the masters, or frozen, by turns. Only a frozen one returns
-// late.
+// InjectFault marks the point at which a fault does the most harm. On the first call, every tenth
+// writer suffers one of three faults in rotation: it is killed, partitioned from the masters, or
+// frozen. The call blocks only for a frozen writer.
 func (w *Writer) InjectFault() {
 	w.once.Do(func() {
 		if w.faulted = w.ID%10 == 3; !w.faulted {
@@ -64,8 +64,8 @@ func (w *Writer) InjectFault() {
 	})
 }
 
-// Run calls write for each writer, all at the same time, and then check. Only a writer that was
-// faulted may fail.
+// Run calls write concurrently for all writers, and then calls check. Only a writer that suffered a
+// fault may fail.
 func Run(t *testing.T, write func(context.Context, *Writer) error, check func(context.Context, *testing.T, *client.Client)) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func Run(t *testing.T, write func(context.Context, *Writer) error, check func(co
 			living, kill := context.WithCancel(ctx)
 			w := &Writer{Client: c, ID: id, cluster: cluster, kill: kill, faults: &faults}
 			wg.Go(func() {
-				defer func() { _ = c.Shutdown(living) }() // it may be dead
+				defer func() { _ = c.Shutdown(living) }() // the writer may have been killed
 				<-time.After(rand.N(time.Second))
 				if err := write(living, w); err != nil && !w.faulted {
 					t.Errorf("writer %d: %v", id, err)
