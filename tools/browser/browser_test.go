@@ -18,7 +18,7 @@ import (
 
 type css = chromedp.CSS
 
-// oddNames has names, and how a page shows each; "": as it is.
+// oddNames maps file names to the text that a page shows for them; "" means unchanged.
 var oddNames = map[string]string{
 	`<img src=x onerror="alert(1)">.html`: "",
 	"a\nb\x1b[31m":                        `a\x0ab\x1b[31m`,
@@ -29,7 +29,7 @@ var oddNames = map[string]string{
 	"%2e%2e":                              "",
 }
 
-// TestVisit is one visit, because a cluster and a browser take their time to start.
+// TestVisit runs all steps in one session, because a cluster and a browser are slow to start.
 func TestVisit(t *testing.T) {
 	if *dfsPath == "" {
 		t.Skip("make browser runs this")
@@ -49,7 +49,7 @@ func TestVisit(t *testing.T) {
 	w.inspect("overview")
 	holder := findFile(w, c, content)
 
-	// One window stays on the overview while a chunkserver dies, and the other goes on.
+	// One window stays on the overview while a chunkserver dies, and the other continues.
 	onCall := w.another()
 	onCall.do(chromedp.Navigate(c.Gateway))
 	before := eval[string](onCall, `
@@ -78,7 +78,7 @@ func TestVisit(t *testing.T) {
 	must(t, err)
 	eval[bool](onCall, `window.told = new Promise((tell) => {
 		new MutationObserver((changes) => tell(changes[0].addedNodes[0]?.textContent)).observe(document.querySelector("#said"), {childList: true});
-	}); true`) // it is said for a moment only
+	}); true`) // the message appears only briefly
 	onCall.do(chromedp.SendKeys(css(".command:last-child .copy"), "\r"))
 	if got := eval[string](onCall, `told`); got != "Copied." {
 		t.Errorf("the page says %q", got)
@@ -116,7 +116,7 @@ func signIn(w *window, c *cluster) {
 	}
 }
 
-// findFile goes to a file, downloads it, and returns the number of a node that has a replica.
+// findFile navigates to a file, downloads it, and returns the index of a node that has a replica.
 func findFile(w *window, c *cluster, content []byte) (holder int) {
 	w.press(`nav a[href="/files/"]`, http.StatusOK)
 	w.press(w.find("data"), http.StatusOK)
@@ -196,7 +196,7 @@ func otherPages(w *window, c *cluster) {
 	w.inspect("master")
 }
 
-// withoutScript signs out, and in by a pasted link and by a key, and uploads.
+// withoutScript disables JavaScript, signs in with a pasted link and with a key, and uploads.
 func withoutScript(w *window, c *cluster) {
 	w.setScript(false)
 	signOut := func() {
@@ -223,7 +223,8 @@ func withoutScript(w *window, c *cluster) {
 	}
 }
 
-// inlineScript wants the policy to refuse a script in the page, and the test to notice refusals.
+// inlineScript checks that the content security policy blocks an inline script, and that the test
+// notices policy violations.
 func inlineScript(w *window) {
 	if eval[bool](w, `
 		document.body.append(Object.assign(document.createElement("script"), {textContent: "window.ran = true"}));

@@ -8,7 +8,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// notes is the beginning of a text file. A page could easily lose its first line feed, or run it.
+// notes is the start of a text file. A faulty page would drop its first newline or run its script.
 const notes = "\n</pre><script>alert(1)</script>\n\tGrüße, 日本語\n"
 
 func sortAndPreview(w *window, c *cluster) {

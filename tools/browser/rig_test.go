@@ -25,7 +25,7 @@ var (
 	outDir  = flag.String("out", "", "the directory for screenshots")
 )
 
-// patience bounds each step.
+// patience is the timeout of each step.
 const patience = time.Minute
 
 func must(t *testing.T, err error) {
@@ -35,7 +35,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// cluster is one of 'dfs local up --encrypted', with a configuration of its own.
+// cluster is a 'dfs local up --encrypted' cluster with its own configuration directory.
 type cluster struct {
 	t   *testing.T
 	dir string
@@ -72,7 +72,7 @@ func (c *cluster) dfs(args ...string) []byte {
 	return out
 }
 
-// link returns one that signs a browser in.
+// link returns a sign-in link.
 func (c *cluster) link() string {
 	c.t.Helper()
 	out := string(c.dfs("web"))
@@ -85,7 +85,7 @@ func (c *cluster) link() string {
 	return ""
 }
 
-// local makes a file of this machine, and returns its path.
+// local creates a local file and returns its path.
 func (c *cluster) local(name string, content []byte) string {
 	p := filepath.Join(c.dir, name)
 	must(c.t, os.MkdirAll(filepath.Dir(p), 0o755))
@@ -93,13 +93,13 @@ func (c *cluster) local(name string, content []byte) string {
 	return p
 }
 
-// window is one of Chromium.
+// window is a Chromium window.
 type window struct {
 	*testing.T
 	ctx        context.Context
 	axe        string
 	downloads  string
-	complaints chan string // of the policy, and exceptions
+	complaints chan string // content security policy violations and exceptions
 }
 
 // startBrowser returns the first window of a browser that reaches this machine's loopback only.
@@ -119,7 +119,7 @@ func startBrowser(t *testing.T) *window {
 	return w
 }
 
-// another opens a window. What its console complains of fails the test at its end.
+// another opens a window. Any complaint in its console fails the test during cleanup.
 func (w *window) another() *window {
 	ctx, cancel := chromedp.NewContext(w.ctx, chromedp.WithNewWindow(true))
 	n := &window{T: w.T, ctx: ctx, axe: w.axe, downloads: w.downloads, complaints: make(chan string, 100)}
@@ -133,7 +133,7 @@ func (w *window) another() *window {
 			if m.IsException() || m.Source == "security" && strings.Contains(m.Text, "Content Security Policy") {
 				select {
 				case n.complaints <- m.Text:
-				default: // there are enough to fail
+				default: // the channel already holds enough to fail the test
 				}
 			}
 		}
@@ -167,7 +167,7 @@ func (w *window) do(steps ...chromedp.Action[chromedp.Void]) {
 	run(w, chromedp.Steps(steps...))
 }
 
-// eval returns the value of an expression, or of the promise that it is.
+// eval returns the value of a JavaScript expression, and awaits it if it is a promise.
 func eval[T any](w *window, format string, args ...any) T {
 	w.Helper()
 	for i, arg := range args {
@@ -184,7 +184,7 @@ func (w *window) setScript(allowed bool) {
 	must(w.T, err)
 }
 
-// press clicks something that leads to another page, and wants that to have a status.
+// press clicks an element that loads another page, and checks that page's status.
 func (w *window) press(selector string, status int64) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, patience)
@@ -195,14 +195,14 @@ func (w *window) press(selector string, status int64) {
 	}
 }
 
-// find returns a selector for the link in the page's main part that has a text.
+// find returns a selector for the link with the given text in the page's main element.
 func (w *window) find(text string) string {
 	w.Helper()
 	href := eval[string](w, `[...document.querySelectorAll("main a")].find((a) => a.textContent === %s).getAttribute("href")`, text)
 	return fmt.Sprintf("main a[href=%q]", href)
 }
 
-// sees waits until an element is there that has a text.
+// sees waits until the selected element exists and contains text.
 func (w *window) sees(selector, text string) {
 	w.Helper()
 	w.do(chromedp.WaitReady(chromedp.CSS(selector)))
@@ -230,7 +230,7 @@ func (w *window) download(selector string) []byte {
 // Widths of the window.
 const wide, narrow = 1280, 360
 
-// inspect has axe-core look at the page, light and wide and then dark and narrow, and keeps a
+// inspect checks the page with axe-core, first dark and narrow and then light and wide, and saves a
 // screenshot of each.
 func (w *window) inspect(name string) {
 	w.Helper()

@@ -18,8 +18,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// imageUser is who runs in a container, and imageHome the only directory that is his: what has to
-// outlive the container is mounted there.
+// imageUser is the container's user, and imageHome is the only directory that it owns. Data that
+// must outlive the container is mounted there.
 const (
 	imageUser = 65532
 	imageHome = "/var/lib/dfs"
@@ -33,9 +33,9 @@ type entry struct {
 	data  []byte
 }
 
-// image returns a container image with nothing but a static binary: an archive of the OCI image
-// layout (image-spec 1.1), with the manifest.json by which Docker reads it, too. The same binary
-// always makes the same bytes.
+// image returns a container image that holds only a static binary. It is an archive in the OCI
+// image layout (image-spec 1.1), plus the manifest.json that Docker reads. The same binary always
+// yields the same bytes.
 func image(binary, version string) ([]byte, error) {
 	if err := checkStatic(binary); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func image(binary, version string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	packed, err := compress(layer, gzip.DefaultCompression) // the best takes three times as long, for 0.3 %
+	packed, err := compress(layer, gzip.DefaultCompression) // the best level takes three times as long and saves 0.3 %
 	if err != nil {
 		return nil, err
 	}
@@ -89,8 +89,8 @@ func image(binary, version string) ([]byte, error) {
 		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest,
 		Config: l.addJSON(ocispec.MediaTypeImageConfig, config), Layers: []ocispec.Descriptor{l.add(ocispec.MediaTypeImageLayerGzip, packed)},
 	}
-	// localhost: so the name is the same for podman and Docker, and neither looks for it elsewhere.
-	// Tags have no plus.
+	// With the localhost prefix, podman and Docker use the same name, and neither searches a
+	// registry for it. A tag cannot contain a plus.
 	name := "localhost/dfs:" + strings.ReplaceAll(version, "+", "-")
 	top := l.addJSON(ocispec.MediaTypeImageManifest, manifest)
 	top.Annotations = map[string]string{ocispec.AnnotationRefName: name}
@@ -106,7 +106,7 @@ func image(binary, version string) ([]byte, error) {
 type layout struct {
 	at      time.Time
 	entries []entry
-	err     error // the first
+	err     error // the first error
 }
 
 // add adds a blob.
@@ -143,7 +143,7 @@ func blobPath(d ocispec.Descriptor) string {
 	return ocispec.ImageBlobsDir + "/" + d.Digest.Algorithm().String() + "/" + d.Digest.Encoded()
 }
 
-// archive packs a tar, in which everything is of one moment.
+// archive returns a tar archive whose entries all have the modification time at.
 func archive(at time.Time, entries []entry) ([]byte, error) {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -163,7 +163,7 @@ func archive(at time.Time, entries []entry) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// compress is gzip without a name and a time.
+// compress returns data in gzip format, without a file name or timestamp.
 func compress(data []byte, level int) ([]byte, error) {
 	var b bytes.Buffer
 	w, err := gzip.NewWriterLevel(&b, level)
@@ -192,7 +192,7 @@ func checkStatic(binary string) error {
 	return nil
 }
 
-// made is what a binary says of its origin.
+// made is the build information of a binary.
 type made struct {
 	arch     string
 	revision string    // "" if it was not built in a clone of the repository

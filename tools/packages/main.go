@@ -1,6 +1,6 @@
-// Packages makes a deb and an rpm of a dfs binary: the command, its mount helper, systemd units,
-// their users, the manual, and shell completion. Installing them starts nothing. Of the same binary
-// without a C library it makes a container image.
+// Packages builds a deb and an rpm from a dfs binary. They contain the command, its mount helper,
+// systemd units and their users, the manual, and shell completion. Installing them starts nothing.
+// Packages also builds a container image from a static build of the same binary.
 package main
 
 import (
@@ -53,8 +53,8 @@ func build(binary, static, version, out string) error {
 	return nil
 }
 
-// release returns a version as packages can have it, with a number first and without hyphens, for
-// what git describes: a tag, a tag with what came after it, or a commit alone.
+// release converts the output of git describe (a tag, a tag with a suffix, or a bare commit) to a
+// package version, which must begin with a number and contain no hyphen.
 func release(described string) string {
 	number, after, _ := strings.Cut(described, "-")
 	if !strings.Contains(number, ".") {
@@ -66,7 +66,7 @@ func release(described string) string {
 	return number + "+" + strings.ReplaceAll(after, "-", ".")
 }
 
-// printed are the files that the binary prints, by the words that make it do so.
+// printed maps the arguments that make dfs print a file to that file's installed path.
 var printed = map[string]string{
 	"completion bash": "/usr/share/bash-completion/completions/dfs",
 	"completion zsh":  "/usr/share/zsh/vendor-completions/_dfs",
@@ -121,7 +121,7 @@ func systemPackages(binary, version, out string) error {
 	return nil
 }
 
-// one makes a package of a format.
+// one builds the package in one format.
 func one(info nfpm.Info, format, out string) error {
 	p, err := nfpm.Get(format)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 const testVersion = "1.2.3-4-gabc"
 
-// TestPackages tries what make packages makes of one binary.
+// TestPackages checks the image and the deb that `make packages` builds from one binary.
 func TestPackages(t *testing.T) {
 	t.Chdir("..") // where make starts the program
 	program := filepath.Join(t.TempDir(), "dfs")
@@ -52,7 +52,7 @@ type unpacked struct {
 	layers [][]byte // as tars
 }
 
-// blob returns what a descriptor stands for, whose size and digest have to be right.
+// blob returns a descriptor's contents, and verifies their size and digest.
 func (u *unpacked) blob(t *testing.T, d ocispec.Descriptor, mediaType string) []byte {
 	t.Helper()
 	data, ok := u.files["blobs/"+strings.Replace(string(d.Digest), ":", "/", 1)]
@@ -116,7 +116,7 @@ func readImage(t *testing.T, data []byte) *unpacked {
 		t.Errorf("manifest %+v, rootfs %+v, layers %v", manifest, u.config.RootFS, ids)
 	}
 
-	// Docker's own index has to lead to the same.
+	// Docker's manifest.json must refer to the same blobs.
 	var docker []struct {
 		Config           string
 		RepoTags, Layers []string
@@ -131,7 +131,7 @@ func readImage(t *testing.T, data []byte) *unpacked {
 	return u
 }
 
-// apply makes the files of the layers below root.
+// apply extracts the layers into root.
 func (u *unpacked) apply(t *testing.T, root string) {
 	t.Helper()
 	for _, layer := range u.layers {
@@ -168,8 +168,8 @@ func (u *unpacked) apply(t *testing.T, root string) {
 	}
 }
 
-// command is the entry point in the directory of a container, as the user that the image names, and
-// with nothing of this process's environment.
+// command returns the image's entry point, to run in a chroot as the image's user and without this
+// process's environment.
 func (u *unpacked) command(t *testing.T, root string, args ...string) *exec.Cmd {
 	t.Helper()
 	var uid, gid uint32
@@ -246,7 +246,7 @@ func testImage(t *testing.T, program string) {
 	}
 }
 
-// TestImageNeedsStatic gives a binary that would look for its C library in vain.
+// TestImageNeedsStatic checks that a dynamically linked binary is refused.
 func TestImageNeedsStatic(t *testing.T) {
 	sh, err := exec.LookPath("sh")
 	if err != nil {
@@ -257,7 +257,7 @@ func TestImageNeedsStatic(t *testing.T) {
 	}
 }
 
-// testDeb looks at what a machine gets.
+// testDeb checks the files that the deb installs.
 func testDeb(t *testing.T, program string) {
 	dpkg, err := exec.LookPath("dpkg-deb")
 	if err != nil {

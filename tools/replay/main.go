@@ -1,10 +1,10 @@
-// Replay runs seeds of the cluster simulations (testcluster) so that a seed does the same every
-// time: each in a process of its own, on one P, without the garbage collector, built with a copy of
-// Go's runtime in which nothing is random and nothing depends on real time (overlay.go). The Go
+// Replay runs seeds of the cluster simulations (testcluster) deterministically. Each seed runs in
+// its own process, on one P and without the garbage collector. The binary is built with a patched
+// copy of Go's runtime that has no randomness and does not depend on real time (overlay.go). The Go
 // distribution is not changed.
 //
-// Some seeds are run twice, and their traces compared. See docs/adr/0013-replay.md for what this
-// can do and what not.
+// Replay runs some seeds twice and compares their traces. docs/adr/0013-replay.md describes the
+// limits of this approach.
 package main
 
 import (
@@ -104,8 +104,8 @@ func (r *runner) build() error {
 	return nil
 }
 
-// long is the simulation whose runs of a seed are the same for long, and mostly not to the end:
-// where they part is printed, and nothing more is asked of them.
+// long is the simulation whose runs of one seed stay identical for a long time, but usually not to
+// the end. Replay prints where they diverge and does not count that as a failure.
 const long = "TestLife"
 
 // run is a seed of one of the simulations.
@@ -146,8 +146,8 @@ func (r *runner) seed(s run) {
 
 var traceLine = regexp.MustCompile(`trace [0-9a-f]{16} of \d+ events`)
 
-// once runs a seed in a process of its own and returns its trace. What it needs lies in directories
-// of the same names every time.
+// once runs a seed in its own process and returns the trace. Every run of a seed uses the same
+// directory names.
 func (r *runner) once(s run, which string) ([]byte, bool) {
 	dir := filepath.Join(r.dir, fmt.Sprintf("%s-%d", s.test, s.seed))
 	tmp := filepath.Join(dir, "tmp")
@@ -158,8 +158,8 @@ func (r *runner) once(s run, which string) ([]byte, bool) {
 	}
 	cmd := exec.Command(r.binary, "-test.v", "-test.timeout=20m", "-test.run=^"+s.test+"$")
 	cmd.Dir = filepath.Join(r.repo, "testcluster")
-	// No more of the environment than needed: its size is seen in the addresses of what comes after
-	// it.
+	// Keep the environment minimal, because its size shifts the addresses of what follows it in
+	// memory.
 	cmd.Env = []string{
 		"PATH=/usr/bin:/bin", "HOME=/", "TMPDIR=" + tmp, "DFS_SIM_TRACE=" + dir, fmt.Sprintf("DFS_SIM_SEED=%d", s.seed),
 		"GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=3GiB", "GODEBUG=memprofilerate=0",
@@ -188,7 +188,7 @@ func (r *runner) fail(s run, which, what string) {
 	defer r.mu.Unlock()
 	r.failed++
 	log := filepath.Join(r.dir, fmt.Sprintf("%s-%d-%s.log", s.test, s.seed, which))
-	_ = os.WriteFile(log, []byte(what), 0o644) // the end of it is printed all the same
+	_ = os.WriteFile(log, []byte(what), 0o644) // its tail is printed in any case
 	lines := strings.Split(strings.TrimSpace(what), "\n")
 	if len(lines) > 40 {
 		lines = lines[len(lines)-40:]
@@ -196,7 +196,7 @@ func (r *runner) fail(s run, which, what string) {
 	fmt.Printf("%v FAILED (%s; again: make sim SEED=%d):\n%s\n", s, log, s.seed, strings.Join(lines, "\n"))
 }
 
-// difference says where two traces first differ.
+// difference describes where two traces first differ.
 func difference(a, b []byte) string {
 	la, lb := strings.Split(string(a), "\n"), strings.Split(string(b), "\n")
 	for i := range min(len(la), len(lb)) {

@@ -13,20 +13,20 @@ import (
 // distribution.
 type patch struct{ file, old, new string }
 
-// patches make a program behave the same every time it runs, as far as what it does in a synctest
-// bubble on one P goes. What a goroutine outside bubbles does is left as it is.
+// patches make the code that runs in a synctest bubble on one P deterministic. They do not make
+// goroutines outside bubbles deterministic.
 var patches = []patch{
 	// Hashes of maps are seeded when the process starts.
 	{"runtime/rand.go", "\tglobalRand.state.Init(*seed)\n", "\tclear(seed[:])\n\tseed[0] = 1\n\tglobalRand.state.Init(*seed)\n"},
-	// Addresses differ a little from run to run, and so did the order in which a map with pointers
-	// as keys is walked: all of them get the same hash, and so the order in which they came. That
-	// is slow for maps with hundreds of them, and there are none with thousands. The hashes that
-	// processors compute know no exceptions.
+	// Addresses vary slightly between runs, and with them the iteration order of maps with pointer
+	// keys. So give all pointers the same hash, which yields insertion order. That is slow for maps
+	// with hundreds of pointers, and none has thousands. The hardware hash functions allow no such
+	// special case, so turn them off.
 	{"runtime/alg.go", "\tif (GOARCH == \"386\" || GOARCH == \"amd64\") &&\n", "\tif false &&\n"},
 	{"runtime/alg.go", "\tif GOARCH == \"arm64\" && cpu.ARM64.HasAES {\n", "\tif false {\n"},
 	{"runtime/hash64.go", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n\tif a>>36 == 0xc000000000>>36 {\n\t\ta = 0\n\t}\n"},
-	// Whatever else is random for a program, such as the choice of select and the order of maps,
-	// comes from one sequence per bubble instead of one per thread.
+	// All other randomness, such as select's choice and map iteration order, comes from one
+	// sequence per bubble instead of one per thread.
 	{"runtime/synctest.go", "type synctestBubble struct {\n", replayRand + "type synctestBubble struct {\n\treplay uint64\n"},
 	{"runtime/rand.go", "func rand() uint64 {\n", "func rand() uint64 {\n\tif b := getg().bubble; b != nil {\n\t\treturn b.replayRand()\n\t}\n"},
 	{"runtime/select.go", "\t\tj := cheaprandn(uint32(norder + 1))\n", "\t\tj := randn(uint32(norder + 1))\n"},
@@ -37,12 +37,12 @@ var patches = []patch{
 	{"runtime/chan.go", "type waitq struct {\n", "var replayChans atomic.Uintptr\n\ntype waitq struct {\n"},
 	{"runtime/chan.go", "\tlockInit(&c.lock, lockRankHchan)\n", "\tlockInit(&c.lock, lockRankHchan)\n\tc.replayID = replayChans.Add(1)\n"},
 	{"runtime/select.go", "func (c *hchan) sortkey() uintptr {\n", "func (c *hchan) sortkey() uintptr {\n\tif c.replayID != 0 {\n\t\treturn c.replayID\n\t}\n"},
-	// Goroutines take turns only where they block: not by real time, and not because a system call
-	// takes long. How often there were turns before the bubble does not count.
+	// Goroutines switch only when they block: neither a time slice nor a slow system call preempts
+	// them. The scheduler's tick count from before the bubble is discarded.
 	{"runtime/proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n\tif now != 0 {\n\t\treturn 0\n\t}\n"},
 	{"runtime/proc.go", "\tif !inheritTime {\n\t\tmp.p.ptr().schedtick++\n", "\tif !inheritTime && gp.bubble != nil {\n\t\tmp.p.ptr().schedtick++\n"},
 	{"runtime/synctest.go", "\tgp.bubble = bubble\n\tdefer func() {\n", "\tgp.m.p.ptr().schedtick = 0\n\tgp.bubble = bubble\n\tdefer func() {\n"},
-	// A mutex is fair or not by real time.
+	// A mutex enters starvation mode based on real time, so disable that mode.
 	{"internal/sync/mutex.go", "starvationThresholdNs = 1e6\n", "starvationThresholdNs = 1e18\n"},
 }
 
@@ -58,8 +58,8 @@ func (b *synctestBubble) replayRand() uint64 {
 
 `
 
-// overlay writes patched copies of files of the Go distribution below dir, and returns the file
-// that tells the go command of them.
+// overlay writes patched copies of Go's source files below dir, and returns the path of the file
+// for the go command's -overlay flag.
 func overlay(dir string) (string, error) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {

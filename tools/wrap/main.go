@@ -1,6 +1,6 @@
-// Wrap breaks the comments of the Go files that it is given at 100 columns. It rewrites only
-// paragraphs that have a longer line. Directives, tables, indented blocks, the output of examples,
-// comments behind code and generated files stay as they are.
+// Wrap wraps the comments of the given Go files at 100 columns. It rewrites only paragraphs that
+// have a longer line. It leaves directives, tables, indented blocks, example output, trailing
+// comments and generated files unchanged.
 package main
 
 import (
@@ -48,7 +48,7 @@ func wrap(name string, src []byte) ([]byte, error) {
 	if err != nil || ast.IsGenerated(file) {
 		return src, err
 	}
-	prose := map[int]bool{} // by line, from 0: a comment begins there, and not a part of a string
+	prose := map[int]bool{} // by line, from 0: a real comment begins there, not a part of a string
 	for _, group := range file.Comments {
 		for _, c := range group.List {
 			prose[set.Position(c.Pos()).Line-1] = !exampleOutput.MatchString(group.List[0].Text)
@@ -73,21 +73,21 @@ func wrap(name string, src []byte) ([]byte, error) {
 }
 
 var (
-	// begins matches what stands before the first word of a paragraph, or of an item of a list.
+	// begins matches the prefix before the first word of a paragraph or list item.
 	begins        = regexp.MustCompile(`^\t*//( +(-|\d+\.))? `)
 	exampleOutput = regexp.MustCompile(`^// (Unordered output|Output):`)
-	// noText matches what is indented further, a heading, a row of a table, and the next item.
+	// noText matches further indentation, a heading, a table row, or the next list item.
 	noText = regexp.MustCompile(`^(\s|# |\||- |\d+\. |$)`)
 )
 
-// isText reports whether a line has words of a paragraph behind a prefix.
+// isText reports whether a line consists of prefix and paragraph text.
 func isText(line, prefix string) bool {
 	rest, ok := strings.CutPrefix(line, prefix)
 	return ok && prefix != "" && !noText.MatchString(rest)
 }
 
-// fill returns the lines of a paragraph, which are filled anew if one is too long. first stands
-// before the first one, and next, which is as long, before the others.
+// fill returns the lines of a paragraph, rewrapped if one is too long. first is the prefix of the
+// first line, and next, which has the same length, is the prefix of the others.
 func fill(lines []string, first, next string) []string {
 	var words []string
 	tooLong := false
@@ -101,7 +101,7 @@ func fill(lines []string, first, next string) []string {
 	out := []string{first + words[0]}
 	for _, word := range words[1:] {
 		last := &out[len(out)-1]
-		if width(*last+" "+word) <= columns || noText.MatchString(word+" ") { // which must not begin a line
+		if width(*last+" "+word) <= columns || noText.MatchString(word+" ") { // such a word must not begin a line
 			*last += " " + word
 		} else {
 			out = append(out, next+word)
