@@ -140,9 +140,12 @@ func baseUnary(callers, replyBytes int) func(context.Context, *env) (float64, er
 		server := grpc.NewServer()
 		server.RegisterService(&grpc.ServiceDesc{
 			ServiceName: "bench.Unary", HandlerType: (*any)(nil),
-			Methods: []grpc.MethodDesc{{MethodName: "Call", Handler: func(_ any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-				return reply, decode(&wrapperspb.BytesValue{})
-			}}},
+			Methods: []grpc.MethodDesc{{
+				MethodName: "Call",
+				Handler: func(_ any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+					return reply, decode(&wrapperspb.BytesValue{})
+				},
+			}},
 		}, nil)
 		go server.Serve(l)
 		defer server.Stop()

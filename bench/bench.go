@@ -73,7 +73,8 @@ func main() {
 	window := flag.Duration("window", 2*time.Second, "how long a rate is measured")
 	profile := flag.String("cpuprofile", "", "file for a CPU profile of this process, the client")
 	base := flag.String("base", "", "a commit: measure it too, in turns, and say which rows have become slower")
-	trials := flag.Int("stalls", 0, "in place of rows: freeze and kill servers so many times each, and print how long that holds programs up; -rows picks chunkserver or master")
+	trials := flag.Int("stalls", 0,
+		"in place of rows: freeze and kill servers so many times each, and print how long that holds programs up; -rows picks chunkserver or master")
 	serve := flag.String("serve", "", "for -base: measure this row each time a line is read, and print what came of it")
 	flag.Parse()
 	e := &env{bin: *dfsBin, dir: *dir, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
@@ -89,7 +90,10 @@ func main() {
 		case err != nil:
 			return err
 		case *base != "":
-			return compare(ctx, e, *base, chosen, *rounds, []string{"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files), "-changes", strconv.Itoa(*changes), "-window", window.String()})
+			return compare(ctx, e, *base, chosen, *rounds, []string{
+				"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files),
+				"-changes", strconv.Itoa(*changes), "-window", window.String(),
+			})
 		case *serve != "":
 			return e.withCluster(ctx, func() error { return serveRow(ctx, e, chosen[0], os.Stdin, os.Stdout) })
 		}

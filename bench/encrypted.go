@@ -14,8 +14,14 @@ import (
 // work on an unencrypted cluster.
 func encryptedRows() []row {
 	return []row{
-		{name: "processor time to write 1 GiB, encrypted", unit: "s", target: 2.5, lower: true, run: encrypted(processorTime(streamWrite)), base: processorTime(streamWrite)},
-		{name: "processor time to read 1 GiB, encrypted", unit: "s", target: 2.5, lower: true, run: encrypted(processorTime(streamReadWarm(true))), base: processorTime(streamReadWarm(true))},
+		{
+			name: "processor time to write 1 GiB, encrypted", unit: "s", target: 2.5, lower: true,
+			run: encrypted(processorTime(streamWrite)), base: processorTime(streamWrite),
+		},
+		{
+			name: "processor time to read 1 GiB, encrypted", unit: "s", target: 2.5, lower: true,
+			run: encrypted(processorTime(streamReadWarm(true))), base: processorTime(streamReadWarm(true)),
+		},
 		{name: "stat, 64 callers, encrypted", unit: "/s", target: 0.9, run: encrypted(statMany), base: statMany},
 		{name: "mkdir, 64 callers, encrypted", unit: "/s", target: 0.9, run: encrypted(mkdirMany), base: mkdirMany},
 	}

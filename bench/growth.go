@@ -22,12 +22,18 @@ import (
 func growthRows() []row {
 	s := shared[growth]{run: measureGrowth}
 	return []row{
-		{name: "master's disk, 100 files changed again and again", unit: "MiB", target: 128, lower: true, run: s.metric(func(g *growth) float64 { return g.changed - 3*g.fresh }), rounds: 1},
+		{
+			name: "master's disk, 100 files changed again and again", unit: "MiB", target: 128, lower: true,
+			run: s.metric(func(g *growth) float64 { return g.changed - 3*g.fresh }), rounds: 1,
+		},
 		{
 			name: "list these 100 files", unit: "ms", target: 2, lower: true, rounds: 1,
 			run: s.metric(func(g *growth) float64 { return g.list }), base: s.metric(func(g *growth) float64 { return g.freshList }),
 		},
-		{name: "master's disk, all of them deleted", unit: "MiB", target: 128, lower: true, run: s.metric(func(g *growth) float64 { return g.deleted }), rounds: 1},
+		{
+			name: "master's disk, all of them deleted", unit: "MiB", target: 128, lower: true,
+			run: s.metric(func(g *growth) float64 { return g.deleted }), rounds: 1,
+		},
 	}
 }
 

@@ -22,7 +22,10 @@ type removal struct {
 func removalRows() []row {
 	s := shared[removal]{run: measureRemoval}
 	return []row{
-		{name: "rm -r of 1 M files of up to 4 KiB in one directory", unit: "files/s", target: 10_000, run: s.metric(func(r *removal) float64 { return r.perSecond }), rounds: 1},
+		{
+			name: "rm -r of 1 M files of up to 4 KiB in one directory", unit: "files/s", target: 10_000,
+			run: s.metric(func(r *removal) float64 { return r.perSecond }), rounds: 1,
+		},
 		{name: "mkdir meanwhile, p99", unit: "ms", target: 20, lower: true, run: s.metric(func(r *removal) float64 { return r.slowest }), rounds: 1},
 	}
 }

@@ -23,8 +23,14 @@ const (
 func smallFileRows() []row {
 	s := shared[smallFileUsage]{run: measureSmallFiles}
 	return []row{
-		{name: "disks for 100,000 files of 10 KiB", unit: "× replicas", target: 1.05, lower: true, run: s.metric(func(r *smallFileUsage) float64 { return r.all }), rounds: 1},
-		{name: "the same, every second one deleted", unit: "× replicas", target: 2.3, lower: true, run: s.metric(func(r *smallFileUsage) float64 { return r.half }), rounds: 1},
+		{
+			name: "disks for 100,000 files of 10 KiB", unit: "× replicas", target: 1.05, lower: true,
+			run: s.metric(func(r *smallFileUsage) float64 { return r.all }), rounds: 1,
+		},
+		{
+			name: "the same, every second one deleted", unit: "× replicas", target: 2.3, lower: true,
+			run: s.metric(func(r *smallFileUsage) float64 { return r.half }), rounds: 1,
+		},
 	}
 }
 

@@ -33,7 +33,8 @@ func (e *env) webhdfs(ctx context.Context, method, target string, body io.Reader
 	if len(gateways) == 0 {
 		return 0, errNoGateway
 	}
-	r, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://%s/webhdfs/v1%s&data=true&user.name=%d", gateways[0].Address, target, os.Getuid()), body)
+	r, err := http.NewRequestWithContext(ctx, method,
+		fmt.Sprintf("http://%s/webhdfs/v1%s&data=true&user.name=%d", gateways[0].Address, target, os.Getuid()), body)
 	if err != nil {
 		return 0, err
 	}

@@ -8,7 +8,9 @@ func adminVerbs() []*verb {
 			name: "report", parent: "admin", usage: "[-live] [-away] [-dead]", short: "Print the state of the cluster and of each chunkserver",
 			long: "A chunkserver that the master does not hear is away. After a while (dead_after, a minute) it is dead, and its replicas are made anew elsewhere.",
 			flags: []flagDef{
-				{name: "live", help: "only live chunkservers"}, {name: "away", help: "only chunkservers that are away"}, {name: "dead", help: "only dead chunkservers"},
+				{name: "live", help: "only live chunkservers"},
+				{name: "away", help: "only chunkservers that are away"},
+				{name: "dead", help: "only dead chunkservers"},
 			},
 			max: noLimit, printsJSON: true, report: true, run: runReport,
 		},
@@ -20,7 +22,8 @@ What follows the bar is performance data, as monitoring plugins print them.`,
 			max: noLimit, printsJSON: true, report: true, timeout: healthTimeout, onUnreachable: (*shell).healthUnknown, run: runHealth,
 		},
 		{
-			name: "safemode", parent: "admin", usage: "get", short: "Print whether the master is in safe mode", min: 1, max: 1, printsJSON: true, run: runSafeMode,
+			name: "safemode", parent: "admin", usage: "get", short: "Print whether the master is in safe mode", min: 1,
+			max: 1, printsJSON: true, run: runSafeMode,
 		},
 		{
 			name: "forget", parent: "admin", usage: "<server> ...", short: "Have the master forget chunkservers that are gone for good",
@@ -31,7 +34,9 @@ Exit status 1: one was not forgotten; the message says what to do. One that come
 			min:   1, printsJSON: true, run: runForget,
 		},
 		{
-			name: "token", parent: "admin", usage: "client <name> | monitor <name> | admin <name> | chunkserver | master | --revoke <id>", short: "Make a token by which a person, program or machine gets access",
+			name: "token", parent: "admin",
+			usage: "client <name> | monitor <name> | admin <name> | chunkserver | master | --revoke <id>",
+			short: "Make a token by which a person, program or machine gets access",
 			long: `It is good for one member and a day, unless --joins and --for say more. What is printed is what to type there. 'dfs admin tokens' lists those that are still good.
 A client machine asks on behalf of its users, but not of its root, who counts as nobody there. To change that, make a new token.
 A monitor can use 'dfs admin report', 'dfs admin servers', 'dfs admin health' and 'dfs df', and nothing else. An admin is root over all files. A master gets the key by which everybody is let in.`,
@@ -62,7 +67,8 @@ With a machine its users are out, and so are tokens that it has made, or that we
 			min:   2, max: 2, printsJSON: true, run: runExpel,
 		},
 		{
-			name: "backup", parent: "admin", usage: "[-f] <localfile> | -", short: "Write a backup of the master, from which 'dfs admin restore' makes a new one",
+			name: "backup", parent: "admin", usage: "[-f] <localfile> | -",
+			short: "Write a backup of the master, from which 'dfs admin restore' makes a new one",
 			long: `The master goes on working. The backup is of one moment; it has all names, attributes, and files of up to 4 KiB. What is in chunks stays with the chunkservers.
 The file appears when it is whole and on stable storage. Keep it away from the master's disk. With '-' it goes to standard output.`,
 			flags: []flagDef{{name: "f", help: "replace an existing file"}},
@@ -79,8 +85,10 @@ The file appears when it is whole and on stable storage. Keep it away from the m
 func inspectVerbs() []*verb {
 	return []*verb{
 		{
-			name: "fsck", usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations]]]]", short: "Check that every chunk below a path has its replicas",
-			long: "Exit status 0: healthy, or the path does not exist; 1: something is missing or corrupt.", raw: true, printsJSON: true, report: true, run: runFsck,
+			name: "fsck", usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations]]]]",
+			short: "Check that every chunk below a path has its replicas",
+			long:  "Exit status 0: healthy, or the path does not exist; 1: something is missing or corrupt.", raw: true,
+			printsJSON: true, report: true, run: runFsck,
 		},
 		{
 			name: "fileinfo", usage: "<path> ...", short: "Print each chunk of a file, and each replica's server, length and state",

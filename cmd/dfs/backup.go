@@ -54,7 +54,10 @@ func runBackup(ctx context.Context, sh *shell, args []string) error {
 	switch {
 	case name == "-":
 	case sh.json:
-		sh.printJSON(map[string]any{"file": name, "bytes": size, "cluster_id": h.Cluster.String(), "index": uint64(h.Index), "time": h.Time.Format(time.RFC3339)})
+		sh.printJSON(map[string]any{
+			"file": name, "bytes": size, "cluster_id": h.Cluster.String(), "index": uint64(h.Index),
+			"time": h.Time.Format(time.RFC3339),
+		})
 	default:
 		fmt.Fprintf(sh.out, "%s: %s, cluster %s as of %s\n", name, byteDesc(size), h.Cluster, h.Time.In(sh.env.zone).Format(time.DateTime))
 	}

@@ -21,8 +21,14 @@ func TestReportShowsBackups(t *testing.T) {
 		{"none yet", &client.BackupReport{Dir: "/b"}, []string{"Newest backup of the master: none"}},
 		{"by hand", &client.BackupReport{Made: now.Add(-125 * time.Minute)}, []string{"Newest backup of the master: "}},
 		{"by hand, long ago", &client.BackupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the names"}},
-		{"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"}, []string{"Newest backup of the master: ", "WARNING: the newest backup is old"}},
-		{"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"}, []string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"}},
+		{
+			"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"},
+			[]string{"Newest backup of the master: ", "WARNING: the newest backup is old"},
+		},
+		{
+			"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"},
+			[]string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"},
+		},
 	} {
 		r.fs.report.Backup = c.backup
 		out := r.ok("admin", "report")

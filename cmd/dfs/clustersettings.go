@@ -17,7 +17,8 @@ import (
 
 func settingsVerb() *verb {
 	return &verb{
-		name: "settings", parent: "admin", usage: "[set <name>=<value> ... | reset <name> ...]", short: "List the settings of the cluster, or change them while it works",
+		name: "settings", parent: "admin", usage: "[set <name>=<value> ... | reset <name> ...]",
+		short: "List the settings of the cluster, or change them while it works",
 		long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
 The configuration of the master can have these settings, too: what is changed there counts from the next start on, and what is not changed there undoes nothing that was set here.`,
 		max: noLimit, printsJSON: true, run: runSettings,

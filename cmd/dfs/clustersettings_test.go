@@ -14,8 +14,14 @@ func TestSettings(t *testing.T) {
 	r.env.zone = time.UTC
 	r.fs.settings = []client.Setting{
 		{Name: "fence", Value: "auto", Default: "auto", Allowed: "auto, process or lease", Usage: "when"},
-		{Name: "dead_after", Value: "2m0s", Default: "1m0s", Allowed: "1s to 8760h", Usage: "silence", IsSet: true, Configured: "2m0s", ConfiguredIn: "/etc/dfs/master.toml"},
-		{Name: "min_replicas", Value: "3", Default: "2", Allowed: "1 to 16", Usage: "fewest", IsSet: true, SetBy: "admin/ann", Since: since, Configured: "1", ConfiguredIn: "--min-replicas"},
+		{
+			Name: "dead_after", Value: "2m0s", Default: "1m0s", Allowed: "1s to 8760h", Usage: "silence", IsSet: true,
+			Configured: "2m0s", ConfiguredIn: "/etc/dfs/master.toml",
+		},
+		{
+			Name: "min_replicas", Value: "3", Default: "2", Allowed: "1 to 16", Usage: "fewest", IsSet: true,
+			SetBy: "admin/ann", Since: since, Configured: "1", ConfiguredIn: "--min-replicas",
+		},
 	}
 	const fence, dead = "fence = auto  # default\n    when; auto, process or lease\n", "dead_after = 2m0s  # /etc/dfs/master.toml; default 1m0s\n    silence; 1s to 8760h\n"
 	r.fs.report = healthy(r.now, 4)
@@ -24,9 +30,17 @@ func TestSettings(t *testing.T) {
 		args, out, errOut string
 		code              int
 	}{
-		{"", fence + dead + "min_replicas = 3  # set by admin/ann on 2026-12-21 07:43:39; default 2; 1 in --min-replicas does not count\n    fewest; 1 to 16\n", "", 0},
-		{"reset Min-Replicas", "min_replicas = 2  # default; 1 in --min-replicas does not count\n    fewest; 1 to 16\n", "No write waits for more replicas than its file has: new files have 3", 0},
-		{"--json set fence=lease", `{"allowed":"auto, process or lease","configured":"","configured_in":"","default":"auto","is_set":true,"meaning":"when","name":"fence","set_by":"admin/ann","value":"lease"}` + "\n", "", 0},
+		{"", fence + dead +
+			"min_replicas = 3  # set by admin/ann on 2026-12-21 07:43:39; default 2; 1 in --min-replicas does not count\n    fewest; 1 to 16\n", "", 0},
+		{
+			"reset Min-Replicas", "min_replicas = 2  # default; 1 in --min-replicas does not count\n    fewest; 1 to 16\n",
+			"No write waits for more replicas than its file has: new files have 3", 0,
+		},
+		{
+			"--json set fence=lease",
+			`{"allowed":"auto, process or lease","configured":"","configured_in":"","default":"auto","is_set":true,"meaning":"when","name":"fence","set_by":"admin/ann","value":"lease"}` + "\n",
+			"", 0,
+		},
 		{"set ded=1", "", `settings: no setting is called "ded"` + "\n", 1},
 		{"set", "", "-settings: set: which settings?\n", 255},
 		{"set fence", "", "-settings: set fence: want NAME=VALUE\n", 255},

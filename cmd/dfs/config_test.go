@@ -55,7 +55,8 @@ func TestConfigPrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Dir != "/flag" || s.MinReplicas != 1 || time.Duration(s.DeadAfter) != 20*time.Second || s.RepairRate != 5<<20 || s.CacheSize != 1<<30 || s.Fence != "auto" {
+	if s.Dir != "/flag" || s.MinReplicas != 1 || time.Duration(s.DeadAfter) != 20*time.Second || s.RepairRate != 5<<20 ||
+		s.CacheSize != 1<<30 || s.Fence != "auto" {
 		t.Errorf("loaded %+v", s)
 	}
 	for key, want := range map[string]string{"dir": "--dir", "dead_after": "DFS_MASTER_DEAD_AFTER", "fence": "default"} {
@@ -86,7 +87,8 @@ func TestConfigErrors(t *testing.T) {
 			t.Errorf("%q: %v, want %s", file, err, want)
 		}
 	}
-	if _, _, err := loadMaster(t, "", map[string]string{"DFS_MASTER_MIN_REPLICAS": "x"}); err == nil || !strings.HasPrefix(err.Error(), "DFS_MASTER_MIN_REPLICAS: ") {
+	if _, _, err := loadMaster(t, "", map[string]string{"DFS_MASTER_MIN_REPLICAS": "x"}); err == nil ||
+		!strings.HasPrefix(err.Error(), "DFS_MASTER_MIN_REPLICAS: ") {
 		t.Errorf("a bad variable gives %v", err)
 	}
 	if _, _, err := loadMaster(t, "", nil, "--dead-after", "x"); err == nil || !strings.HasPrefix(err.Error(), "--dead-after: ") {
@@ -110,7 +112,10 @@ func TestConfigRanges(t *testing.T) {
 		}
 	}
 	r := newRig(t)
-	for line, want := range map[string]int{"master --dead-after=-1m": 2, "chunkserver --scrub-rate 0": 2, "config show master --repair-copies 0": 2, "mini --log-level loud": 2, "ls --log-level foo /": 255} {
+	for line, want := range map[string]int{
+		"master --dead-after=-1m": 2, "chunkserver --scrub-rate 0": 2, "config show master --repair-copies 0": 2,
+		"mini --log-level loud": 2, "ls --log-level foo /": 255,
+	} {
 		if code, _, errOut := r.run(strings.Fields(line)...); code != want || !strings.Contains(errOut, ": want ") {
 			t.Errorf("dfs %s: exit %d %s", line, code, errOut)
 		}
@@ -199,7 +204,11 @@ func TestConfigRefusals(t *testing.T) {
 		{"DFS_MASTER_CONFIG", "", "master", "dfs: DFS_MASTER_CONFIG is empty: want a TOML file\n", 1},
 		{"DFS_CHUNKSERVER_DIRS", "", "chunkserver", "dfs: dirs is [] (from DFS_CHUNKSERVER_DIRS): want data directories, one per disk\n", 1},
 		{"DFS_CHUNKSERVER_MASTERS", "a:b", "chunkserver", "dfs: masters is [\"a:b\"] (from DFS_CHUNKSERVER_MASTERS): want host:port of every master\n", 1},
-		{"", "", "master --pprof 7400", "dfs: pprof is \"7400\" (from --pprof): want host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none\n", 2},
+		{
+			"", "", "master --pprof 7400",
+			"dfs: pprof is \"7400\" (from --pprof): want host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none\n",
+			2,
+		},
 		{"", "", "master --config=", "dfs: --config is empty: want a TOML file\n", 2},
 	} {
 		r.env.lookup = lookupIn(map[string]string{c.variable: c.value})
@@ -396,7 +405,8 @@ func TestNoClusterThere(t *testing.T) {
 		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.masters[0], dfserr.Errorf(refused, "cannot reach %s", where.masters[0]))
 	}
 	for line, want := range map[string]string{
-		"ls /":                       "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.currentFile() + "): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
+		"ls /": "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.currentFile() +
+			"): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
 		"--masters 127.0.0.1:1 ls /": "ls: No cluster runs at 127.0.0.1:1 (from --masters): connection refused\n",
 	} {
 		if code, _, errOut := r.run(strings.Fields(line)...); code != 1 || errOut != want {
@@ -413,7 +423,8 @@ func TestConfigShowInstalled(t *testing.T) {
 		t.Errorf("a wrong file: exit %d %s", code, errOut)
 	}
 	r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\n")
-	if out := r.ok("config", "show", "--origin"); !regexp.MustCompile(`listen = "127.0.0.1:7" +# `+regexp.QuoteMeta(file)).MatchString(out) || !strings.Contains(out, "# dfs chunkserver\n") {
+	if out := r.ok("config", "show", "--origin"); !regexp.MustCompile(`listen = "127.0.0.1:7" +# `+regexp.QuoteMeta(file)).MatchString(out) ||
+		!strings.Contains(out, "# dfs chunkserver\n") {
 		t.Errorf("with the master's file:\n%s", out)
 	}
 	other := r.local("other.toml", "reserve = \"1g\"\n")
@@ -423,7 +434,8 @@ func TestConfigShowInstalled(t *testing.T) {
 	if err := os.Symlink("chunkserver.toml", filepath.Join(r.dir, "etc/chunkserver.toml")); err != nil { // a symlink loop, which even root cannot read
 		t.Fatal(err)
 	}
-	if code, out, errOut := r.run("config", "show"); code != 0 || !strings.Contains(out, `masters = ["127.0.0.1:7400"]`) || !strings.Contains(errOut, "chunkserver.toml, which cannot be read") {
+	if code, out, errOut := r.run("config", "show"); code != 0 || !strings.Contains(out, `masters = ["127.0.0.1:7400"]`) ||
+		!strings.Contains(errOut, "chunkserver.toml, which cannot be read") {
 		t.Errorf("with a file that cannot be read: exit %d %s", code, errOut)
 	}
 }

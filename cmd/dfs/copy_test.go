@@ -69,7 +69,8 @@ func TestTreeThereAndBack(t *testing.T) {
 	tree := filepath.Join(r.dir, "tree")
 	for _, err := range []error{
 		os.Mkdir(filepath.Join(tree, "empty"), 0o755), os.Symlink("d0/f0", filepath.Join(tree, "link")), os.Symlink("nowhere", filepath.Join(tree, "dangling")),
-		os.Chmod(filepath.Join(tree, "many/7"), 0o640), os.Chmod(filepath.Join(tree, "many"), 0o751), os.Chtimes(filepath.Join(tree, "many"), recordedAt, recordedAt),
+		os.Chmod(filepath.Join(tree, "many/7"), 0o640), os.Chmod(filepath.Join(tree, "many"), 0o751),
+		os.Chtimes(filepath.Join(tree, "many"), recordedAt, recordedAt),
 		os.Chtimes(filepath.Join(tree, "many/7"), recordedAt, recordedAt),
 	} {
 		if err != nil {

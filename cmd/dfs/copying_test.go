@@ -137,7 +137,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	r.local("elsewhere/g\n\xff", "g")
 	tree := filepath.Join(r.dir, "tree")
 	for name, to := range map[string]string{
-		"file": "sub/f", "dir": "../elsewhere", "none": "nowhere", "own": ".", "sub/up": "..", "above": "../..", "round": "round", "pipe": "../fifo", "dir2": "sub",
+		"file": "sub/f", "dir": "../elsewhere", "none": "nowhere", "own": ".", "sub/up": "..", "above": "../..",
+		"round": "round", "pipe": "../fifo", "dir2": "sub",
 	} {
 		if err := os.Symlink(to, filepath.Join(tree, name)); err != nil {
 			t.Fatal(err)
@@ -149,7 +150,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	line := func(name, text string) string { return "put: `" + tree + "/" + name + "': " + text }
 	const back = "leads back into its own path; it was skipped"
 	r.fails([]string{
-		line("none", "No such file or directory"), line("round", "Too many levels of symbolic links"), line("own", back), line("sub/up", back), line("above", back),
+		line("none", "No such file or directory"), line("round", "Too many levels of symbolic links"), line("own", back),
+		line("sub/up", back), line("above", back),
 		line("dir2/up", back), line("pipe", "is a fifo: only files, directories and symbolic links are copied"),
 	}, "put", tree, "/copy")
 	want := []string{"/copy", "/copy/-rf", "/copy/dir", "/copy/dir/g\n\xff", "/copy/dir2", "/copy/dir2/f", "/copy/file", "/copy/sub", "/copy/sub/f"}
@@ -444,7 +446,9 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	if code != exitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
 		t.Errorf("exit %d: %s", code, errOut)
 	}
-	for path, there := range map[string]bool{log: true, filepath.Join(r.dir, "tree/new"): true, filepath.Join(r.dir, "tree/b"): false, link: false, other: true} {
+	for path, there := range map[string]bool{
+		log: true, filepath.Join(r.dir, "tree/new"): true, filepath.Join(r.dir, "tree/b"): false, link: false, other: true,
+	} {
 		if _, err := os.Lstat(path); (err == nil) != there {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -528,7 +532,11 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		r.place(fmt.Sprintf("/tree/%d/", i), "", recordedAt)
 		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*copyBuffer), recordedAt)
 	}
-	for _, args := range [][]string{{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"}, {"cp", "-t", "1", "/tree", "/cp"}, {"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")}} {
+	for _, args := range [][]string{
+		{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"},
+		{"cp", "-t", "1", "/tree", "/cp"},
+		{"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")},
+	} {
 		p := newTerminal(t)
 		r.fs.hook = func(op, path string) error {
 			if op != "write" && (op != "read" || args[0] != "get") {

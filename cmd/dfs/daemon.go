@@ -31,7 +31,10 @@ import (
 
 // daemonCommands returns the commands that set up and run servers.
 func daemonCommands(env *environ) []*cobra.Command {
-	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
+	return []*cobra.Command{
+		miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env),
+		loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env),
+	}
 }
 
 // server is a master, a chunkserver or a gateway of this process.
@@ -201,7 +204,9 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 		return nil, err
 	}
 	m, err := master.New(master.Config{
-		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster), Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir, Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
+		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
+		Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
 		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: version, Logger: log,
 	})
 	if err != nil {
@@ -309,7 +314,8 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare,
-		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity, Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
+		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
+		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: version, Logger: log,
 	})
 	if err != nil {

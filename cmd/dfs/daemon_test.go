@@ -50,7 +50,8 @@ func TestIDsInLogs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log.Named("store").With("server", dfs.ServerID(0x9bb9ca067c16d358)).Info("disk formatted", "cluster", dfs.ClusterID(0xc), "chunk", dfs.ChunkID(0xab), "replicas", 3)
+		log.Named("store").With("server", dfs.ServerID(0x9bb9ca067c16d358)).Info("disk formatted", "cluster",
+			dfs.ClusterID(0xc), "chunk", dfs.ChunkID(0xab), "replicas", 3)
 		for _, want := range []string{"9bb9ca067c16d358", "000000000000000c", "00000000000000ab"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("no %s in %s", want, out.String())

@@ -263,7 +263,8 @@ func (d *demo) storeBig(ctx context.Context) error {
 	d.bigTime = d.env.now().Sub(begin)
 	d.stall = max(d.stall, d.env.now().Sub(before))
 	sum.Sum(d.bigSum[:0])
-	d.logf("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(), rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
+	d.logf("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(),
+		rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
 	return nil
 }
 
@@ -478,7 +479,8 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster has not healed within %s: %d chunks have too few replicas, %d are missing", demoRepairTimeout, r.UnderReplicated, r.Missing)
+			return fmt.Errorf("the cluster has not healed within %s: %d chunks have too few replicas, %d are missing",
+				demoRepairTimeout, r.UnderReplicated, r.Missing)
 		case <-tick.C:
 		}
 	}

@@ -19,8 +19,11 @@ func drainVerb() *verb {
 		long: `The command returns at once; 'dfs admin report' says what is left. The server gets no new replicas, also after a restart, and serves what it has until the last one is elsewhere.
 No replica is given up before its successor is complete. A server is named by its id or its address, as 'dfs admin report' prints them; the port can be left out where the machine has one.
 Exit status 1: it is not done; the message says why.`,
-		flags: []flagDef{{name: "plan", help: "change nothing, and say what it would come to"}, {name: "cancel", help: "let the server keep what it still has, and get replicas again"}},
-		min:   1, max: 1, printsJSON: true, run: runDrain,
+		flags: []flagDef{
+			{name: "plan", help: "change nothing, and say what it would come to"},
+			{name: "cancel", help: "let the server keep what it still has, and get replicas again"},
+		},
+		min: 1, max: 1, printsJSON: true, run: runDrain,
 	}
 }
 
@@ -61,7 +64,10 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 		return withPath(args[0], err)
 	}
 	if sh.json {
-		sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan)})
+		sh.printJSON(map[string]any{
+			"id": s.Server.String(), "address": s.Addr,
+			"draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan),
+		})
 		return nil
 	}
 	w := sh.out

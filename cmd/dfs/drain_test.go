@@ -13,9 +13,16 @@ func TestDrain(t *testing.T) {
 	r.fs.report.Servers[3].State = "away"
 	for _, c := range []struct{ args, out, errOut, report string }{
 		{"-plan s1", "Chunkserver 0000000000000001 at s1: 3 M in 2 replicas to move. They fit on 2 chunkservers, which will be 64 % full at most.\nNo replica is given up before its successor is complete.\nTo begin: dfs admin drain s1\n", "", ""},
-		{"1", "Chunkserver 0000000000000001 at s1: 3 M in 2 replicas to move. They fit on 2 chunkservers, which will be 64 % full at most.\nNo replica is given up before its successor is complete.\nIt has begun; 'dfs admin report' says what is left.\n", "", "Draining: 7 chunks left\n"},
+		{
+			"1", "Chunkserver 0000000000000001 at s1: 3 M in 2 replicas to move. They fit on 2 chunkservers, which will be 64 % full at most.\nNo replica is given up before its successor is complete.\nIt has begun; 'dfs admin report' says what is left.\n",
+			"", "Draining: 7 chunks left\n",
+		},
 		{"--cancel s1", "Chunkserver 0000000000000001 at s1 keeps what it has, and gets replicas again.\n", "", ""},
-		{"--json s1", `{"address":"s1","draining":true,"id":"0000000000000001","plan":{"bytes":3145728,"emptiest_percent":60,"fullest_percent":64,"replicas":2,"targets":2}}` + "\n", "", "Draining: 7 chunks left\n"},
+		{
+			"--json s1",
+			`{"address":"s1","draining":true,"id":"0000000000000001","plan":{"bytes":3145728,"emptiest_percent":60,"fullest_percent":64,"replicas":2,"targets":2}}` + "\n",
+			"", "Draining: 7 chunks left\n",
+		},
 		{"s4", "", "drain: `s4': Chunkserver 0000000000000004 at s4 cannot be drained: it is away\n", "Draining: 7 chunks left\n"},
 		{"nosuch", "", "drain: `nosuch': The master knows no such chunkserver", "Draining: 7 chunks left\n"},
 	} {

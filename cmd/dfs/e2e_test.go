@@ -58,7 +58,8 @@ func newWorld(t *testing.T) *world {
 			w.env = append(w.env, v)
 		}
 	}
-	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"), "DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(w.dir, "etc"), "USER=tester")
+	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"),
+		"DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(w.dir, "etc"), "USER=tester")
 	return w
 }
 
@@ -166,7 +167,8 @@ func TestLocalCluster(t *testing.T) {
 	if code, _, errOut := w.dfs("local", "status", "--dir", dir); code != 1 || !strings.Contains(errOut, "no local cluster") {
 		t.Errorf("status of nothing: exit %d %s", code, errOut)
 	}
-	if code, _, errOut := w.dfs("local", "up", "--dir", dir, "--chunkservers", "1"); code != 0 || !strings.Contains(errOut, "warning: files over 4 K cannot be written") {
+	if code, _, errOut := w.dfs("local", "up", "--dir", dir, "--chunkservers", "1"); code != 0 ||
+		!strings.Contains(errOut, "warning: files over 4 K cannot be written") {
 		t.Errorf("up with one chunkserver: exit %d %s", code, errOut)
 	}
 	w.ok("local", "up", "--dir", dir, "--chunkservers", "3")

@@ -62,7 +62,8 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	case role == "admin" && unknown > 0:
 		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
 	case role == "chunkserver":
-		fmt.Fprintln(sh.out, "Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
+		fmt.Fprintln(sh.out,
+			"Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
 		fmt.Fprintln(sh.out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
 	}
 	return nil

@@ -33,14 +33,16 @@ func runFileinfo(ctx context.Context, sh *shell, args []string) error {
 		}
 		sh.printf(", %d chunks of %s, replication %d\n", len(chunks), humanSize(o.info.ChunkSize), o.info.Replication)
 		for _, c := range chunks {
-			sh.printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.Chunk, c.Version, c.Length, validReplicas(c), c.Replication)
+			sh.printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.Chunk, c.Version,
+				c.Length, validReplicas(c), c.Replication)
 			t := table{}
 			for i, r := range c.Replicas {
 				role := ""
 				if i == 0 {
 					role = "primary"
 				}
-				t.add("    replica", sh.text(r.Addr), "server "+r.Server.String(), fmt.Sprintf("version %d", r.Version), fmt.Sprintf("length %d", r.Length), strings.ToUpper(r.State), role)
+				t.add("    replica", sh.text(r.Addr), "server "+r.Server.String(), fmt.Sprintf("version %d", r.Version),
+					fmt.Sprintf("length %d", r.Length), strings.ToUpper(r.State), role)
 			}
 			t.print(w)
 		}

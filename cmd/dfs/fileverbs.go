@@ -35,8 +35,11 @@ func treeVerbs() []*verb {
 		rm, &rmr,
 		{
 			name: "rmdir", usage: "[--ignore-fail-on-non-empty] <dir> ...", short: "Remove empty directories",
-			flags: []flagDef{{name: "-ignore-fail-on-non-empty", long: "ignore-fail-on-non-empty", help: "leave directories that are not empty without a word"}},
-			min:   1, run: runRmdir,
+			flags: []flagDef{{
+				name: "-ignore-fail-on-non-empty", long: "ignore-fail-on-non-empty",
+				help: "leave directories that are not empty without a word",
+			}},
+			min: 1, run: runRmdir,
 		},
 		{
 			name: "mv", usage: "[-f] <src> ... <dst>", short: "Rename, or move into a directory",
@@ -75,7 +78,8 @@ func copyVerbs() []*verb {
 			flags: []flagDef{force, keep, keepLinks, recursive, recursiveToo, uploads}, min: 1, run: runPut,
 		},
 		{
-			name: "moveFromLocal", usage: "[-f] [-p] [-P] [-t <thread count>] <localsrc> ... <dst>", short: "Like put; the local files are removed when all are stored",
+			name: "moveFromLocal", usage: "[-f] [-p] [-P] [-t <thread count>] <localsrc> ... <dst>",
+			short: "Like put; the local files are removed when all are stored",
 			long:  "Only what was stored is removed: what was changed since stays, and of a symbolic link the link goes and not what it leads to.",
 			flags: []flagDef{force, keep, keepLinks, uploads}, min: 1, run: runMoveFromLocal,
 		},
@@ -83,7 +87,8 @@ func copyVerbs() []*verb {
 			name: "get", aliases: []string{"copyToLocal"}, usage: "[-f] [-p] [-r] [-ignoreCrc] [-t <thread count>] <src> ... <localdst>",
 			short: "Copy files and directories to this machine; - is standard output",
 			long:  "A file appears under its name when it is complete, or not at all. Everything is on stable storage when the command ends.",
-			flags: []flagDef{force, keep, recursive, recursiveToo, {name: "ignoreCrc", help: "accepted: checksums are always verified"}, threads}, min: 1, run: runGet,
+			flags: []flagDef{force, keep, recursive, recursiveToo, {name: "ignoreCrc", help: "accepted: checksums are always verified"}, threads},
+			min:   1, run: runGet,
 		},
 		{
 			name: "cp", usage: "[-f] [-p | -p[topax]] [-r] [-t <thread count>] <src> ... <dst>", short: "Copy files and directories within the cluster",
@@ -122,7 +127,8 @@ func contentVerbs() []*verb {
 			}, ends...), min: 1, max: 1, run: runTail,
 		},
 		{
-			name: "getmerge", usage: "[-nl] [-skip-empty-file] <src> ... <localdst>", short: "Concatenate files, or the files of directories, into one local file; - is standard output",
+			name: "getmerge", usage: "[-nl] [-skip-empty-file] <src> ... <localdst>",
+			short: "Concatenate files, or the files of directories, into one local file; - is standard output",
 			flags: []flagDef{
 				{name: "nl", help: "end each file with a newline"},
 				{name: "skip-empty-file", help: "add no newline for an empty file"},

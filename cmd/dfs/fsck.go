@@ -123,7 +123,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		}
 		sh.fsckFindings(found)
 		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
-			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n", dir, wording.Count(unnamed[dir], "file"))
+			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
+				dir, wording.Count(unnamed[dir], "file"))
 		}
 		sh.printf("\nStatus: %s\n", verdict)
 		if err := sh.fsckTotals(ctx, totals); err != nil {
@@ -200,7 +201,8 @@ func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
 		return err
 	}
 	w := sh.out
-	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n", t.LiveServers, t.Racks, t.Directories, t.Symlinks)
+	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n",
+		t.LiveServers, t.Racks, t.Directories, t.Symlinks)
 	sh.printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
 	if t.Chunks > 0 {
 		sh.printf(" (avg. block size %d B)", t.Bytes/t.Chunks)

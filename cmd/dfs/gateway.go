@@ -90,7 +90,8 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	}
 	where, err := findCluster(env, opts, nil)
 	dir := cmp.Or(s.TLSDir, env.loginDir())
-	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'", dir)
+	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
+		dir)
 	if errors.Is(err, errNoCluster) {
 		return nil, noLogin
 	}
@@ -107,7 +108,8 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 		return nil, env.unreachable(where, where.dialError(err))
 	}
 	cfg := gateway.Config{
-		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log, AccessLog: s.AccessLog,
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names,
+		Version: version, Logger: log, AccessLog: s.AccessLog,
 		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
 	}
 	encrypted := cluster.Member() != ""

@@ -58,13 +58,28 @@ func TestHealth(t *testing.T) {
 		code   int
 		want   string // the line, or how it begins
 	}{
-		{"in order", func(*client.ClusterReport) {}, 0, "OK: 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=0 full=41%;85;95\n"},
-		{"a chunkserver is away", func(r *client.ClusterReport) { r.Servers[1].State = "away"; r.UnderReplicated = 1 }, 1, "WARNING: 1 chunkserver away (s2); replicas are missing; 3 of 4 chunkservers, 1 chunk short"},
+		{
+			"in order", func(*client.ClusterReport) {}, 0,
+			"OK: 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=0 full=41%;85;95\n",
+		},
+		{
+			"a chunkserver is away", func(r *client.ClusterReport) { r.Servers[1].State = "away"; r.UnderReplicated = 1 },
+			1, "WARNING: 1 chunkserver away (s2); replicas are missing; 3 of 4 chunkservers, 1 chunk short",
+		},
 		{"a chunkserver is dead, and replaced", func(r *client.ClusterReport) { r.Servers[1].State = "dead" }, 1, "WARNING: 1 chunkserver dead (s2); 3 of 4"},
-		{"data is away", func(r *client.ClusterReport) { r.Servers[0].State = "away"; r.Waiting = 2 }, 2, "CRITICAL: 2 chunks cannot be read ('dfs admin fsck /' names the files); 1 chunkserver away (s1)"},
-		{"data is lost", func(r *client.ClusterReport) { r.Missing = 1 }, 2, "CRITICAL: 1 chunk cannot be read ('dfs admin fsck /' names the files); 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=1"},
+		{
+			"data is away", func(r *client.ClusterReport) { r.Servers[0].State = "away"; r.Waiting = 2 }, 2,
+			"CRITICAL: 2 chunks cannot be read ('dfs admin fsck /' names the files); 1 chunkserver away (s1)",
+		},
+		{
+			"data is lost", func(r *client.ClusterReport) { r.Missing = 1 }, 2,
+			"CRITICAL: 1 chunk cannot be read ('dfs admin fsck /' names the files); 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=1",
+		},
 		{"too few for three replicas", func(r *client.ClusterReport) { r.Servers = r.Servers[:2] }, 1, "WARNING: new files get 2 replicas, not 3"},
-		{"too few to write", func(r *client.ClusterReport) { r.Servers = r.Servers[:1] }, 2, "CRITICAL: new data is refused: 1 chunkserver can take it, and it takes 2"},
+		{
+			"too few to write", func(r *client.ClusterReport) { r.Servers = r.Servers[:1] }, 2,
+			"CRITICAL: new data is refused: 1 chunkserver can take it, and it takes 2",
+		},
 		{"none", func(r *client.ClusterReport) { r.Servers, r.Totals = nil, client.FSStats{} }, 2, "CRITICAL: new data is refused: 0 chunkservers"},
 		{"one is full", func(r *client.ClusterReport) { r.Servers[2].ReadOnly = true }, 1, "WARNING: 1 chunkserver full (s3)"},
 		{"all are full", func(r *client.ClusterReport) {
@@ -78,7 +93,10 @@ func TestHealth(t *testing.T) {
 		{"a disk is slow", func(r *client.ClusterReport) {
 			r.SlowDisks = []client.SlowDisk{{Server: 1, Dir: "/disk1/dfs", Takes: 2100 * time.Millisecond}}
 		}, 1, "WARNING: 1 slow disk (s1 /disk1/dfs): replace it, or see who else uses it; 4 of 4"},
-		{"a cable is cut", func(r *client.ClusterReport) { r.Apart = [][2]client.ServerID{{1, 3}} }, 1, "WARNING: chunkservers s1 and s3 do not reach each other: see the network"},
+		{
+			"a cable is cut", func(r *client.ClusterReport) { r.Apart = [][2]client.ServerID{{1, 3}} }, 1,
+			"WARNING: chunkservers s1 and s3 do not reach each other: see the network",
+		},
 		{
 			"nobody has decided about groups", func(r *client.ClusterReport) {
 				r.AnyGroup = []client.Member{{Name: "ws1", Users: client.Users{First: 1000, Last: 1999}}, {Name: "ws2"}}
@@ -88,14 +106,27 @@ func TestHealth(t *testing.T) {
 		{"one rack", func(r *client.ClusterReport) { r.OneRack = 2 }, 1, "WARNING: 2 chunks with all replicas in one rack"},
 		{"corrupt replicas", func(r *client.ClusterReport) { r.Corrupt = 1 }, 1, "WARNING: 1 chunk with corrupt replicas"},
 		{"safe mode", func(r *client.ClusterReport) { r.SafeMode, r.RepairsCounted = true, false }, 1, "WARNING: safe mode"},
-		{"nothing is counted yet", func(r *client.ClusterReport) { r.RepairsCounted, r.RepairsScanned = false, false }, 1, "WARNING: the master has started and"},
-		{"the master's disk is full", func(r *client.ClusterReport) { r.Refuses = "disk of /a|b has 3 MiB free" }, 2, "CRITICAL: the master takes no changes: disk of /a/b has 3 MiB free; 4 of"},
+		{
+			"nothing is counted yet", func(r *client.ClusterReport) { r.RepairsCounted, r.RepairsScanned = false, false },
+			1, "WARNING: the master has started and",
+		},
+		{
+			"the master's disk is full", func(r *client.ClusterReport) { r.Refuses = "disk of /a|b has 3 MiB free" }, 2,
+			"CRITICAL: the master takes no changes: disk of /a/b has 3 MiB free; 4 of",
+		},
 		{"no backup", func(r *client.ClusterReport) { r.Backup = &client.BackupReport{} }, 1, "WARNING: the names of all files are on one disk"},
 		{"an old backup", func(r *client.ClusterReport) { r.Backup.Made = r.Backup.Made.Add(-2 * time.Hour) }, 1, "WARNING: the newest backup is old"},
 		{"the first backup is being made", func(r *client.ClusterReport) { r.Backup.Made = time.Time{} }, 0, "OK"},
-		{"backups on the master's disk", func(r *client.ClusterReport) { r.Backup.Beside = true }, 1, "WARNING: the backups are on the master's own disk, and go with it: mount another one at /b"},
+		{
+			"backups on the master's disk", func(r *client.ClusterReport) { r.Backup.Beside = true }, 1,
+			"WARNING: the backups are on the master's own disk, and go with it: mount another one at /b",
+		},
 		{"all replicas have to take a write", func(r *client.ClusterReport) { r.MinReplicas = 5 }, 0, "OK"},
-		{"all replicas have to, and one is away", func(r *client.ClusterReport) { r.MinReplicas, r.Servers = 5, r.Servers[:2] }, 2, "CRITICAL: new data is refused: 2 chunkservers can take it, and it takes 3"},
+		{
+			"all replicas have to, and one is away",
+			func(r *client.ClusterReport) { r.MinReplicas, r.Servers = 5, r.Servers[:2] }, 2,
+			"CRITICAL: new data is refused: 2 chunkservers can take it, and it takes 3",
+		},
 		{"a failed backup", func(r *client.ClusterReport) { r.Backup.Failure = "no room" }, 1, "WARNING: the last backup to /b failed: no room"},
 	} {
 		r.fs.report = healthy(r.now, 4)
@@ -128,7 +159,8 @@ func TestHealthUnknown(t *testing.T) {
 	if code, out, errOut := r.run("admin", "health"); code != 3 || out != "UNKNOWN: No master answers\n" || errOut != "" {
 		t.Errorf("exit %d\n%s%s", code, out, errOut)
 	}
-	if code, out, _ := r.run("admin", "health", "--json"); code != 3 || out != `{"problems":[{"status":"UNKNOWN","text":"No master answers"}],"status":"UNKNOWN"}`+"\n" {
+	if code, out, _ := r.run("admin", "health", "--json"); code != 3 ||
+		out != `{"problems":[{"status":"UNKNOWN","text":"No master answers"}],"status":"UNKNOWN"}`+"\n" {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}
 	r.env.configDir = t.TempDir()

@@ -88,7 +88,8 @@ func TestChaos(t *testing.T) {
 			t.Errorf("mount %d has appended %d lines, and the file has %d", who, len(want), len(appended))
 		}
 	}
-	if got, want := runs(t, c.mount.dir, "sqlite3 db 'PRAGMA integrity_check; SELECT n FROM total'; cat counter"), fmt.Sprintf("ok\n%d\n%d\n", rows, counted); got != want {
+	if got, want := runs(t, c.mount.dir,
+		"sqlite3 db 'PRAGMA integrity_check; SELECT n FROM total'; cat counter"), fmt.Sprintf("ok\n%d\n%d\n", rows, counted); got != want {
 		t.Errorf("integrity, total and counter are %q, want %q", got, want)
 	}
 	t.Logf("%d faults, %d transactions, %d lines, %d locked increments", faults, rows, len(lines)-1, counted)

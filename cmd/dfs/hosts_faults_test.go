@@ -26,7 +26,10 @@ func archives(t *testing.T, n int) string {
 		add := func(name string, size uint64) {
 			content := make([]byte, size)
 			_, _ = random.Read(content) // never fails
-			err := archive.WriteHeader(&tar.Header{Name: name, Size: int64(size), Mode: 0o640, Uid: ordinaryUID, Gid: ordinaryUID, ModTime: time.Unix(1_700_000_000, 0)})
+			err := archive.WriteHeader(&tar.Header{
+				Name: name, Size: int64(size), Mode: 0o640, Uid: ordinaryUID, Gid: ordinaryUID,
+				ModTime: time.Unix(1_700_000_000, 0),
+			})
 			if _, writeErr := archive.Write(content); err != nil || writeErr != nil {
 				t.Fatal(err, writeErr)
 			}

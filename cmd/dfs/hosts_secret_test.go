@@ -92,7 +92,10 @@ func TestNothingReadable(t *testing.T) {
 	line := "nobody else may read this line, whoever listens\n"
 	const control = "this is sent in the clear"
 	const size = 4 << 20
-	texts := map[string][]byte{control: []byte(control), "bytes of a file": []byte(line[:40]), "the name of a file": []byte(name), "the name of a directory": []byte(directory)}
+	texts := map[string][]byte{
+		control: []byte(control), "bytes of a file": []byte(line[:40]), "the name of a file": []byte(name),
+		"the name of a directory": []byte(directory),
+	}
 
 	// The first tokens are not known yet when hosts join with them, so the set of texts grows
 	// during the test.

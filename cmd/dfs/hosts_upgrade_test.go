@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-var upgradeFrom = flag.String("upgrade-from", "", "a commit whose servers TestUpgrade replaces by this build's; empty: it is skipped, for building them takes a while")
+var upgradeFrom = flag.String("upgrade-from", "",
+	"a commit whose servers TestUpgrade replaces by this build's; empty: it is skipped, for building them takes a while")
 
 // buildOld builds the dfs of a commit.
 func buildOld(t *testing.T, commit string) string {

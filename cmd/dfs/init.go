@@ -120,7 +120,12 @@ func (f *initializer) createCluster(ctx context.Context) (*initResult, error) {
 	err = f.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
 	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(f.file("master"), [][2]any{
-			{"dir", settings.Dir}, {"cluster", made.Cluster}, {"listen", settings.Listen}, {"tls_dir", settings.TLSDir}, {"backup_dir", settings.BackupDir}, {"http_listen", "127.0.0.1:7480"},
+			{"dir", settings.Dir},
+			{"cluster", made.Cluster},
+			{"listen", settings.Listen},
+			{"tls_dir", settings.TLSDir},
+			{"backup_dir", settings.BackupDir},
+			{"http_listen", "127.0.0.1:7480"},
 		})
 	}
 	return made, err
@@ -198,7 +203,9 @@ func (m *initResult) print(env *environ) {
 		printWrapped(env.out, "  %s\n", c)
 	}
 	if rpc.IsLoopback(m.Address) {
-		printWrapped(env.out, "\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n", shortAddress(m.Address))
+		printWrapped(env.out,
+			"\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n",
+			shortAddress(m.Address))
 	} else {
 		printWrapped(env.out, "\nFiles over 4 KiB take two chunkservers, and are safest with three; and with three masters, any one machine may fail. On two other machines, within an hour:\n\n  %s\n\n"+
 			"On all further ones, or on each if one master is enough, within a day:\n\n  %s\n\n"+
@@ -206,7 +213,9 @@ func (m *initResult) print(env *environ) {
 			"For machines that only use files, 'dfs admin token client NAME' prints what to type there.\n", m.Masters, m.Join)
 	}
 	if m.oneDisk {
-		printWrapped(env.out, "\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n", m.Backups)
+		printWrapped(env.out,
+			"\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n",
+			m.Backups)
 	}
 }
 

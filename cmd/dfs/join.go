@@ -105,7 +105,13 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), chunkserverFile)); err != nil {
 		return "", fmt.Errorf("certificate: %w", err)
 	}
-	keys := [][2]any{{"dirs", []string{data}}, {"listen", listen}, {"masters", member.Masters}, {"tls_dir", j.tlsDir("chunkserver")}, {"http_listen", "127.0.0.1:7490"}}
+	keys := [][2]any{
+		{"dirs", []string{data}},
+		{"listen", listen},
+		{"masters", member.Masters},
+		{"tls_dir", j.tlsDir("chunkserver")},
+		{"http_listen", "127.0.0.1:7490"},
+	}
 	keys = append(keys, deploymentKey(member)...)
 	if j.advertise != "" { // otherwise each start detects the address, which may change
 		keys = append(keys, [2]any{"advertise", advertise})
@@ -128,7 +134,9 @@ func (j *joiner) keyFile() string { return filepath.Join(j.tlsDir("chunkserver")
 
 // member gets a certificate for the chunkserver whose data is in the data directory, or for a new
 // one. With --replace, rack is the rack of the replaced chunkserver.
-func (j *joiner) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
+func (j *joiner) member(
+	ctx context.Context, masters []string, token auth.Token, data string, known store.Identity,
+) (m *join.Membership, rack string, err error) {
 	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user must be able to traverse it
 	if err == nil {
 		err = os.MkdirAll(data, 0o700)
@@ -163,7 +171,8 @@ func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 	if had == answers {
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrNoAccess, "%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
+	return dfserr.Errorf(dfserr.ErrNoAccess,
+		"%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
 		data, had, answers)
 }
 
@@ -205,7 +214,9 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			who := member.Holder.Identity()
 			_, until := member.Holder.Validity()
 			if asJSON {
-				encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339)}, "")
+				encodeJSON(env.out, map[string]any{
+					"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339),
+				}, "")
 				return nil
 			}
 			next := "dfs ls /, or dfs mount -d DIRECTORY"

@@ -21,7 +21,9 @@ import (
 // masterOnly is set.
 func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
-		return &usageError{text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
+		return &usageError{
+			text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
+		}
 	}
 	ca, command, err := j.master(ctx, masters, token)
 	if err != nil {
@@ -42,7 +44,9 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 		encodeJSON(j.env.out, map[string]any{"master": j.masterID, "commands": commands}, "")
 		return nil
 	}
-	printWrapped(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
+	printWrapped(j.env.out,
+		"Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n",
+		j.masterID, strings.Join(commands, "\n  "))
 	return nil
 }
 
@@ -56,7 +60,8 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	kept := filepath.Join(tls, "joining.key") // exists until the join completes
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
-			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory", data, cluster), err)
+			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory",
+				data, cluster), err)
 		}
 	}
 	if err := j.prepare(); err != nil {
@@ -79,13 +84,20 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
 	}
 	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.data, "backups")
-	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700), master.Join(data, cluster, key.Server()))
+	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),
+		master.Join(data, cluster, key.Server()))
 	if err == nil {
 		err = j.chownTo("dfs-master", data, tls, backups)
 	}
 	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(name, append([][2]any{
-			{"dir", data}, {"cluster", cluster.String()}, {"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)}, {"masters", member.Masters}, {"tls_dir", tls}, {"backup_dir", backups}, {"http_listen", "127.0.0.1:7480"},
+			{"dir", data},
+			{"cluster", cluster.String()},
+			{"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)},
+			{"masters", member.Masters},
+			{"tls_dir", tls},
+			{"backup_dir", backups},
+			{"http_listen", "127.0.0.1:7480"},
 		}, deploymentKey(member)...))
 	}
 	if err == nil {

@@ -21,8 +21,10 @@ const day = 24 * time.Hour
 func keyVerbs() []*verb {
 	return []*verb{
 		{
-			name: "new", parent: "key", usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]", short: "Make a key by which a program asks as you, through a gateway",
-			long: "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
+			name: "new", parent: "key",
+			usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]",
+			short: "Make a key by which a program asks as you, through a gateway",
+			long:  "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
 			flags: []flagDef{
 				{name: "name", value: "text", help: "what it is for"},
 				{name: "path", value: "dir", help: "it stays below this directory"},

@@ -40,7 +40,9 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	if until, err := time.Parse(time.RFC3339, specified.Until); err != nil || !until.After(day) || until.Sub(day) > 25*time.Hour {
 		t.Errorf("until %s, %v", specified.Until, err)
 	}
-	if list := w.ok("key", "list"); !strings.Contains(list, specified.ID) || !strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") || strings.Contains(list, specified.Secret) {
+	if list := w.ok("key", "list"); !strings.Contains(list, specified.ID) ||
+		!strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") ||
+		strings.Contains(list, specified.Secret) {
 		t.Errorf("key list printed\n%s", list)
 	}
 	certificate, err := os.ReadFile(specified.Certificate)
@@ -92,7 +94,8 @@ func TestKeysAtALocalGateway(t *testing.T) {
 		{"key new --until 2001-01-01", "later day"},
 		{"gateway --listen 127.0.0.1:0", "--gateway"}, // this login is an administrator's
 	} {
-		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" || !strings.Contains(errOut, c.says) || strings.Contains(errOut, specified.Secret) {
+		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" ||
+			!strings.Contains(errOut, c.says) || strings.Contains(errOut, specified.Secret) {
 			t.Errorf("%s: exit %d: %s%s", c.line, code, out, errOut)
 		}
 	}

@@ -301,7 +301,8 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		return err
 	}
 	if address != n.Address && n.Address != "" && n.Role == roleMaster && c.anyAlive(roleChunkserver) {
-		return fmt.Errorf("%s: %s is taken by another program, and chunkservers that run expect the master there; dfs local down --dir %s first", n.Name, wanted, quote.Shell(c.dir))
+		return fmt.Errorf("%s: %s is taken by another program, and chunkservers that run expect the master there; dfs local down --dir %s first",
+			n.Name, wanted, quote.Shell(c.dir))
 	}
 	if address != wanted && !reserved[wanted] {
 		c.logf("%s: %s is taken, using %s", n.Name, wanted, address)
@@ -382,7 +383,10 @@ func (c *localCluster) arguments(n *localNode) []string {
 		}
 		return c.asServer(n, args)
 	case roleGateway:
-		return []string{"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--tls-dir", n.DataDir, "--log-format", "json"}
+		return []string{
+			"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","),
+			"--tls-dir", n.DataDir, "--log-format", "json",
+		}
 	case roleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}

@@ -217,7 +217,8 @@ func TestCopiesStayBelow(t *testing.T) {
 				}
 				verb := args[0]
 				r.fails([]string{
-					verb + ": `/d/tree/sub': is a symbolic link, which is not followed; -f replaces it", verb + ": `/d/tree/small': File exists", verb + ": `/d/tree/large': File exists",
+					verb + ": `/d/tree/sub': is a symbolic link, which is not followed; -f replaces it",
+					verb + ": `/d/tree/small': File exists", verb + ": `/d/tree/large': File exists",
 				}, args...)
 				r.ok(append([]string{verb, "-f"}, args[1:]...)...)
 				if got := r.ok("ls", "-C", "-R", "/home"); got != "/home/deep\n/home/secret\n" {
@@ -226,7 +227,8 @@ func TestCopiesStayBelow(t *testing.T) {
 				if got := r.ok("cat", "/home/secret"); got != "secret" {
 					t.Errorf("%q: what the link led to holds %q", args, got)
 				}
-				if got := r.ok("cat", "/d/tree/sub/deep/f", "/d/tree/sub/g", "/d/tree/small", "/d/tree/large"); got != bytesOf(10)+bytesOf(11)+bytesOf(12)+bytesOf(dfs.InlineMax+9) {
+				if got := r.ok("cat", "/d/tree/sub/deep/f", "/d/tree/sub/g", "/d/tree/small", "/d/tree/large"); got != bytesOf(10)+
+					bytesOf(11)+bytesOf(12)+bytesOf(dfs.InlineMax+9) {
 					t.Errorf("%q: the copy holds %d bytes", args, len(got))
 				}
 				r.ok("rm", "-r", "/d")

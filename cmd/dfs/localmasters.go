@@ -57,7 +57,8 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 // taken. That happens when it is a copy of a running cluster.
 func (c *localCluster) relocate(ctx context.Context) error {
 	masters := c.nodesOf(roleMaster)
-	if len(masters) < 2 || c.anyAlive(roleMaster) || c.anyAlive(roleChunkserver) || slices.ContainsFunc(masters, func(n *localNode) bool { return n.Address == "" }) {
+	if len(masters) < 2 || c.anyAlive(roleMaster) || c.anyAlive(roleChunkserver) ||
+		slices.ContainsFunc(masters, func(n *localNode) bool { return n.Address == "" }) {
 		return nil
 	}
 	var addrs []string

@@ -75,13 +75,16 @@ func (env *environ) announceCluster(ctx context.Context, t target) {
 	}
 	if given := m.Instead(ctx, nil, t.runDir, t.masters); given != nil {
 		old := m.Holder.Identity().Cluster
-		printWrapped(env.err, "dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n", at, given.Holder.Identity().Cluster, old, old)
+		printWrapped(env.err,
+			"dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n",
+			at, given.Holder.Identity().Cluster, old, old)
 		return
 	}
 	if m.Path() == kept[0].Path() {
 		return
 	}
-	printWrapped(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at, m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
+	printWrapped(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at,
+		m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
 	if env.errIsTerminal {
 		_ = m.Prefer() // on failure the notice only repeats
 	}

@@ -71,7 +71,10 @@ func TestEarlierLogin(t *testing.T) {
 		s.Stop()
 		<-done
 	}()
-	own := &join.Membership{Masters: []string{lis.Addr().String()}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
+	own := &join.Membership{
+		Masters: []string{lis.Addr().String()},
+		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
+	}
 	if err := errors.Join(r.env.saveLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +119,10 @@ func TestLogout(t *testing.T) {
 		ending []*join.Membership
 	}{
 		{"192.0.2.9", 1, `no login for 192\.0\.2\.9`, nil},
-		{"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400, where this was client ws1: removed .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`, []*join.Membership{fourth}},
+		{
+			"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400, where this was client ws1: removed .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`,
+			[]*join.Membership{fourth},
+		},
 		{"0000000000000001", 0, `cluster 0000000000000001 .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`, []*join.Membership{first}},
 		{"192.0.2.2", 0, `^(Logged out of cluster 000000000000000[23] .*\n){2}$`, []*join.Membership{second, third}},
 		{"", 1, `no cluster is known`, nil},
@@ -184,7 +190,10 @@ func TestInterruptedLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	ca := must(auth.NewCA(1, time.Now()))
-	m := &join.Membership{Masters: []string{"192.0.2.1:7400"}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
+	m := &join.Membership{
+		Masters: []string{"192.0.2.1:7400"},
+		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
+	}
 	if err := r.env.saveLogin(m); err == nil {
 		t.Fatal("the current cluster is noted in a directory")
 	}

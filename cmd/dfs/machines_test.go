@@ -48,7 +48,8 @@ func firstDay(t *testing.T, hosts []*host) {
 	for i := range 5 {
 		name := fmt.Sprint("/near", i)
 		second.must("dfs put " + second.file("content", string(content)) + " " + name)
-		if out := second.must("dfs fileinfo " + name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, chunkserverPort)) + ` .*primary`).MatchString(out) {
+		if out := second.must("dfs fileinfo " +
+			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, chunkserverPort)) + ` .*primary`).MatchString(out) {
 			t.Errorf("written on %s, and the first replica is elsewhere:\n%s", second.addr, out)
 		}
 	}

@@ -25,7 +25,8 @@ func manPages() map[string]func(p *roff, root *cobra.Command) {
 func manCommand(env *environ) *cobra.Command {
 	pages := slices.Sorted(maps.Keys(manPages()))
 	return &cobra.Command{
-		Use: "man " + strings.Join(pages, "|"), Short: "Print a page of the manual", ValidArgs: pages, Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+		Use: "man " + strings.Join(pages, "|"), Short: "Print a page of the manual", ValidArgs: pages,
+		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 		Long: "Print a page of the manual, as man(1) reads it: dfs man dfs.1 | man -l -",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var p roff
@@ -170,7 +171,8 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "DESCRIPTION")
 	at := installDirs{config: defaultConfigDir}
 	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
-		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.", at.file("master"), at.file("chunkserver"), at.file("gateway")))
+		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.",
+		at.file("master"), at.file("chunkserver"), at.file("gateway")))
 	p.apart = true
 	p.fill("Keys stand here with their defaults. 'dfs config show --origin' prints those in force.")
 	var shared []string

@@ -107,7 +107,8 @@ func TestRoff(t *testing.T) {
 	cmd := exec.Command(groff, "-man", "-ww", "-Tutf8", "-P-cbou")
 	cmd.Stdin = strings.NewReader(p.b.String())
 	out, err := cmd.CombinedOutput()
-	if shown := strings.Join(strings.Fields(string(out)), " "); err != nil || !strings.Contains(shown, reads) || strings.Count(shown, "word .B") != 40 || !strings.Contains(shown, ".so x .so y") {
+	if shown := strings.Join(strings.Fields(string(out)), " "); err != nil || !strings.Contains(shown, reads) ||
+		strings.Count(shown, "word .B") != 40 || !strings.Contains(shown, ".so x .so y") {
 		t.Errorf("%v, groff shows:\n%s", err, out)
 	}
 }

@@ -14,7 +14,8 @@ import (
 
 func mastersVerb() *verb {
 	return &verb{
-		name: "masters", parent: "admin", usage: "[lead [<master>] | remove <master> | replace <master>]", short: "List the masters, hand the lead over, remove or replace one",
+		name: "masters", parent: "admin", usage: "[lead [<master>] | remove <master> | replace <master>]",
+		short: "List the masters, hand the lead over, remove or replace one",
 		long: `A cluster has one master, or three of which any one may fail. A master is named by the name or address of its machine, or by its id.
 lead hands the lead to another master, any without a name: before its machine is stopped, say. Calls wait for a moment.
 remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.
@@ -77,8 +78,10 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 	for _, m := range all {
 		if sh.json {
 			sh.printJSON(map[string]any{
-				"id": m.ID, "name": m.Name, "address": m.Addr, "software": m.Software, "leads": m.Leads, "votes": m.Votes, "behind": m.Behind, "silent_seconds": m.Silent.Seconds(), "full": m.Full, "differs": m.Differs, "only_known_by": m.Only,
-				"state_index": m.StateIndex, "state_hash": m.StateHash,
+				"id": m.ID, "name": m.Name, "address": m.Addr, "software": m.Software, "leads": m.Leads, "votes": m.Votes,
+				"behind": m.Behind, "silent_seconds": m.Silent.Seconds(), "full": m.Full, "differs": m.Differs,
+				"only_known_by": m.Only,
+				"state_index":   m.StateIndex, "state_hash": m.StateHash,
 			})
 			continue
 		}

@@ -49,7 +49,8 @@ func TestTokenInUse(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"client", "ws1", "--for", "soon"}, {}, {"guest", "ws1"}, {"client"}} {
-		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != exitVerbUsage || !strings.Contains(errOut, "Usage: dfs admin token") {
+		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != exitVerbUsage ||
+			!strings.Contains(errOut, "Usage: dfs admin token") {
 			t.Errorf("%q: exit %d, %s", args, code, errOut)
 		}
 	}
@@ -61,9 +62,13 @@ func TestMembersNamesServers(t *testing.T) {
 	r := newRig(t)
 	r.fs.report = healthy(r.now, 1)
 	r.fs.report.Servers[0].LastHeartbeat = time.Minute
-	r.fs.members = []client.Member{{Role: "chunkserver", Name: r.fs.report.Servers[0].Server.String(), Since: r.now}, {Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"}}
+	r.fs.members = []client.Member{
+		{Role: "chunkserver", Name: r.fs.report.Servers[0].Server.String(), Since: r.now},
+		{Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"},
+	}
 	_, out, _ := r.run("admin", "members")
-	if contact := r.now.Add(-time.Minute).In(r.env.zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") || !strings.Contains(out, "let in by admin ann\n") {
+	if contact := r.now.Add(-time.Minute).In(r.env.zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
+		!strings.Contains(out, "let in by admin ann\n") {
 		t.Error(out)
 	}
 	if _, out, _ = r.run("admin", "members", "--json"); !strings.Contains(out, `"address":"s1"`) || !strings.Contains(out, `"admitted_by":"admin ann"`) {

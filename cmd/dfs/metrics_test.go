@@ -49,8 +49,10 @@ func TestMetricsEndpoint(t *testing.T) {
 		code, text := get("/metrics")
 		for _, want := range []string{
 			"dfs_x_free_bytes{disk=\"/a \\\"b\\\"\\n\"} 5\n", "dfs_x_free_bytes{disk=\"/c\"} 6\n", c.serving + "\n", "go_goroutines ",
-			"# TYPE dfs_x_read_bytes_total counter\ndfs_x_read_bytes_total{disk=\"/\uFFFD\"} 7\n", "dfs_build_info{version=", "# TYPE dfs_x_sync_seconds histogram\n",
-			"{le=\"0.001\"} 0\ndfs_x_sync_seconds_bucket{le=\"0.0025\"} 1\n", "{le=\"10\"} 1\ndfs_x_sync_seconds_bucket{le=\"+Inf\"} 2\ndfs_x_sync_seconds_sum 60.002\n",
+			"# TYPE dfs_x_read_bytes_total counter\ndfs_x_read_bytes_total{disk=\"/\uFFFD\"} 7\n",
+			"dfs_build_info{version=", "# TYPE dfs_x_sync_seconds histogram\n",
+			"{le=\"0.001\"} 0\ndfs_x_sync_seconds_bucket{le=\"0.0025\"} 1\n",
+			"{le=\"10\"} 1\ndfs_x_sync_seconds_bucket{le=\"+Inf\"} 2\ndfs_x_sync_seconds_sum 60.002\n",
 		} {
 			if code != http.StatusOK || !strings.Contains(text, want) {
 				t.Errorf("status %d, no %q in\n%s", code, want, text)

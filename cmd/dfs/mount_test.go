@@ -24,7 +24,8 @@ func TestMountOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := m.opts
-	if !o.ReadOnly || !o.LocalLocks || !o.Sync || o.AllowOther || o.Show.Umask != 0o027 || *o.Show.UID != 12 || o.AttrTimeout != 200*time.Millisecond || o.MaxReadahead != 1<<20 || !o.NoSetuid || m.subdir != "/a/b" {
+	if !o.ReadOnly || !o.LocalLocks || !o.Sync || o.AllowOther || o.Show.Umask != 0o027 || *o.Show.UID != 12 ||
+		o.AttrTimeout != 200*time.Millisecond || o.MaxReadahead != 1<<20 || !o.NoSetuid || m.subdir != "/a/b" {
 		t.Errorf("%+v", m)
 	}
 	if err := m.setOptions("attr_timeout=1.5"); err != nil || m.opts.AttrTimeout != 1500*time.Millisecond {
@@ -352,7 +353,10 @@ func TestMountBeforeAnotherCluster(t *testing.T) {
 	own := must(join.Kept(logins, []string{address}))[0]
 	w.ok("local", "down", "--dir", dir)
 	ca := must(auth.NewCA(1, time.Now()))
-	old := &join.Membership{Masters: own.Masters, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
+	old := &join.Membership{
+		Masters: own.Masters,
+		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
+	}
 	if err := errors.Join(old.Save(join.FileIn(logins, old)), os.Remove(own.Path())); err != nil {
 		t.Fatal(err)
 	}

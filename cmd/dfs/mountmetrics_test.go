@@ -88,8 +88,10 @@ func TestMountMetricsAndFirstACL(t *testing.T) {
 	}
 
 	shared := []string{
-		"\ndfs_fuse_ops_total{op=\"mkdir\"} 1\n", "\ndfs_fuse_op_duration_seconds_bucket{op=\"mkdir\",le=\"+Inf\"} 1\n", "\ndfs_fuse_op_duration_seconds_count{op=\"mkdir\"} 1\n",
-		"\ndfs_fuse_max_inodes 500000\n", "\ndfs_fuse_pending_bytes 0\n", "\ndfs_fuse_pending_changes 0\n", "\ndfs_fuse_sessions_lost_total 0\n", "\ndfs_fuse_master_silence_seconds ",
+		"\ndfs_fuse_ops_total{op=\"mkdir\"} 1\n", "\ndfs_fuse_op_duration_seconds_bucket{op=\"mkdir\",le=\"+Inf\"} 1\n",
+		"\ndfs_fuse_op_duration_seconds_count{op=\"mkdir\"} 1\n",
+		"\ndfs_fuse_max_inodes 500000\n", "\ndfs_fuse_pending_bytes 0\n", "\ndfs_fuse_pending_changes 0\n",
+		"\ndfs_fuse_sessions_lost_total 0\n", "\ndfs_fuse_master_silence_seconds ",
 	}
 	get("/healthz", http.StatusOK, "ok")
 	get("/metrics", http.StatusOK, append(shared, "\ndfs_fuse_serving 1\n", "\ndfs_fuse_inodes 1\n", "\nprocess_resident_memory_bytes ")...)

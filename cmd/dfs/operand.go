@@ -51,7 +51,9 @@ func (o operand) sizeKnown() error {
 	if !o.info.SizeIsBound {
 		return nil
 	}
-	return failuref(o.shown, "Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s", o.info.Size, quote.Operand(o.shown))
+	return failuref(o.shown,
+		"Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s",
+		o.info.Size, quote.Operand(o.shown))
 }
 
 // child returns the operand for an entry of the directory o, without pinning o.
@@ -103,7 +105,10 @@ func refuseScheme(arg string) error {
 	if !ok || name+"://" == scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
 		return nil
 	}
-	return &operandError{path: arg, text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name), err: dfserr.ErrInvalid}
+	return &operandError{
+		path: arg, text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name),
+		err: dfserr.ErrInvalid,
+	}
 }
 
 // locate converts an argument to an operand without contacting the cluster. It strips the scheme,

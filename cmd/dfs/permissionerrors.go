@@ -121,7 +121,8 @@ func (r explainingRemote) denied(ctx context.Context, need access, path string) 
 // another user may have planted it in a world-writable sticky directory such as /tmp.
 func (r explainingRemote) protectedSymlink(ctx context.Context, path string, parent *fileInfo) string {
 	link, err := r.remote.Lstat(ctx, path)
-	if err != nil || link.Mode&fs.ModeSymlink == 0 || parent.Mode&fs.ModeSticky == 0 || parent.Mode&0o002 == 0 || link.UID == r.ids.uid || link.UID == parent.UID {
+	if err != nil || link.Mode&fs.ModeSymlink == 0 || parent.Mode&fs.ModeSticky == 0 || parent.Mode&0o002 == 0 ||
+		link.UID == r.ids.uid || link.UID == parent.UID {
 		return ""
 	}
 	return "a symbolic link of somebody else's is not followed in a directory with the sticky bit: " + r.inode(path, link)
@@ -175,7 +176,8 @@ func (r explainingRemote) explainRename(ctx context.Context, err error, paths ..
 		info, infoErr := r.remote.Lstat(ctx, path)
 		parent, parentErr := r.remote.Stat(ctx, parents[i])
 		if infoErr == nil && parentErr == nil && parent.Mode&fs.ModeSticky != 0 && info.UID != r.ids.uid && parent.UID != r.ids.uid {
-			return &refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", r.user(), r.inode(path, info), r.inode(parents[i], parent)), err}
+			return &refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", r.user(),
+				r.inode(path, info), r.inode(parents[i], parent)), err}
 		}
 	}
 	return cmp.Or(r.explainFlags(ctx, err, paths...), err)
@@ -222,7 +224,8 @@ func (r explainingRemote) Link(ctx context.Context, old, new string) error {
 	err := r.remote.Link(ctx, old, new)
 	if errors.Is(err, client.ErrNotPermitted) {
 		if info, infoErr := r.remote.Lstat(ctx, old); infoErr == nil && !info.Mode.IsDir() {
-			return &refusal{"Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=" + r.user() + ", inode=" + r.inode(old, info), err}
+			return &refusal{"Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=" +
+				r.user() + ", inode=" + r.inode(old, info), err}
 		}
 	}
 	return r.explain(ctx, err, toWrite, new)

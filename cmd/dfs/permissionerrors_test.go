@@ -35,14 +35,32 @@ func TestPermissionDenied(t *testing.T) {
 	}{
 		{"put new /g/new", "", dfserr.ErrPermission, `put: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
 		{"cat /g/n.txt", "open", dfserr.ErrPermission, `cat: Permission denied: user=carol, access=READ, inode="/g/n.txt":alice:staff:-rw-r-----`},
-		{"ls /g/d/secret", "readdir", dfserr.ErrPermission, `ls: Permission denied: user=carol, access=READ_EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`},
-		{"ln /g/a.txt /g/b.txt", "link", dfserr.ErrNotPermitted, `ln: Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=carol, inode="/g/a.txt":root:supergroup:-rw-r--r--`},
-		{"cat /g/d/secret/f", "open", dfserr.ErrPermission, `cat: Permission denied: user=carol, access=EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`},
+		{
+			"ls /g/d/secret", "readdir", dfserr.ErrPermission,
+			`ls: Permission denied: user=carol, access=READ_EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`,
+		},
+		{
+			"ln /g/a.txt /g/b.txt", "link", dfserr.ErrNotPermitted,
+			`ln: Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=carol, inode="/g/a.txt":root:supergroup:-rw-r--r--`,
+		},
+		{
+			"cat /g/d/secret/f", "open", dfserr.ErrPermission,
+			`cat: Permission denied: user=carol, access=EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`,
+		},
 		{"rm /g/a.txt", "remove", dfserr.ErrPermission, `rm: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
 		{"mkdir -p /g/new/y", "", dfserr.ErrPermission, `mkdir: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
-		{"chmod 777 /g/a.txt", "chmod", dfserr.ErrNotPermitted, `chmod: changing permissions of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`},
-		{"chown carol /g/a.txt", "chown", dfserr.ErrNotPermitted, `chown: changing ownership of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`},
-		{"rm /tmp/f", "remove", dfserr.ErrNotPermitted, `rm: Permission denied by sticky bit: user=carol, path="/tmp/f":root:supergroup:-rw-r--r--, parent="/tmp":root:supergroup:drwxrwxrwt`},
+		{
+			"chmod 777 /g/a.txt", "chmod", dfserr.ErrNotPermitted,
+			`chmod: changing permissions of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`,
+		},
+		{
+			"chown carol /g/a.txt", "chown", dfserr.ErrNotPermitted,
+			`chown: changing ownership of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`,
+		},
+		{
+			"rm /tmp/f", "remove", dfserr.ErrNotPermitted,
+			`rm: Permission denied by sticky bit: user=carol, path="/tmp/f":root:supergroup:-rw-r--r--, parent="/tmp":root:supergroup:drwxrwxrwt`,
+		},
 		// The lookup explains nothing, because another user has changed the inode since.
 		{"rm /tmp/f", "remove", dfserr.ErrPermission, `rm: Permission denied: user=carol, access=WRITE, path="/tmp"`},
 	} {

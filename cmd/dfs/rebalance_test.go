@@ -22,7 +22,8 @@ func TestRebalance(t *testing.T) {
 		t.Errorf("report:\n%s", out)
 	}
 	want("--cancel", "No more replicas are moved.\n")
-	want("--json --plan", `{"emptiest_percent":2,"fullest_percent":64,"plan":{"bytes":5242880,"emptiest_percent":39,"fullest_percent":42,"replicas":9,"targets":1}}`+"\n")
+	want("--json --plan",
+		`{"emptiest_percent":2,"fullest_percent":64,"plan":{"bytes":5242880,"emptiest_percent":39,"fullest_percent":42,"replicas":9,"targets":1}}`+"\n")
 	if code, _, _ := r.run("admin", "rebalance", "s1"); code != 255 {
 		t.Errorf("with an operand: exit %d", code)
 	}

@@ -113,7 +113,8 @@ func (sh *shell) advise(found []finding) {
 	case unclear > 0:
 		fmt.Fprintln(sh.out, "  To do: look again in a minute. What is there is being compared.")
 	default:
-		fmt.Fprintln(sh.out, "  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
+		fmt.Fprintln(sh.out,
+			"  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
 	}
 	if revertible {
 		sh.printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))

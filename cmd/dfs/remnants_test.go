@@ -69,13 +69,21 @@ func TestRevert(t *testing.T) {
 	r.files()
 	old := remnant{Server: "01", Addr: "h1:7410", State: "live", Worth: "old"}
 	r.fs.found = []finding{
-		{Path: "/g/a.txt", Chunk: "aa", Problem: "missing", Left: []remnant{old}, Revertible: true}, {Path: "/g/a.txt", Chunk: "ab", Index: 1, Problem: "missing"},
+		{Path: "/g/a.txt", Chunk: "aa", Problem: "missing", Left: []remnant{old}, Revertible: true},
+		{Path: "/g/a.txt", Chunk: "ab", Index: 1, Problem: "missing"},
 	}
 	refused := "revert: `/g/a.txt': Chunk 1: nothing is left\n"
 	for _, c := range []struct{ args, out, errOut string }{
-		{"-plan /g/a.txt", "/g/a.txt: chunk 0 would go on with the replica at h1:7410: of an earlier day, or not known of which\nWhat only others have would be lost. To do so: dfs admin revert /g/a.txt\n", refused},
-		{"--json --plan /g/a.txt", `{"path":"/g/a.txt","index":0,"chunk":"aa","taken":{"server":"01","address":"h1:7410","state":"live","worth":"old"},"plan":true}` + "\n" +
-			`{"path":"/g/a.txt","index":1,"chunk":"ab","refusal":"nothing is left","plan":true}` + "\n", refused},
+		{
+			"-plan /g/a.txt",
+			"/g/a.txt: chunk 0 would go on with the replica at h1:7410: of an earlier day, or not known of which\nWhat only others have would be lost. To do so: dfs admin revert /g/a.txt\n",
+			refused,
+		},
+		{
+			"--json --plan /g/a.txt",
+			`{"path":"/g/a.txt","index":0,"chunk":"aa","taken":{"server":"01","address":"h1:7410","state":"live","worth":"old"},"plan":true}` + "\n" +
+				`{"path":"/g/a.txt","index":1,"chunk":"ab","refusal":"nothing is left","plan":true}` + "\n", refused,
+		},
 		{"/g/a.txt", "/g/a.txt: chunk 0 goes on with the replica at h1:7410: of an earlier day, or not known of which\n", refused},
 		{"/g/a.txt", "", refused},
 		{"/g/big.bin", "/g/big.bin: no chunk needs this\n", ""},

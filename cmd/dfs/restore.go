@@ -52,12 +52,14 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 				return nil
 			}
 			printWrapped(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
-				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir, h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
+				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir,
+				h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
 	}
 	l.addFlags(c.Flags())
-	c.Flags().StringSliceVar(&without, "without", nil, "ids of chunkservers that are gone for good: the master does not wait for them, and what only they have is lost")
+	c.Flags().StringSliceVar(&without, "without", nil,
+		"ids of chunkservers that are gone for good: the master does not wait for them, and what only they have is lost")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -94,7 +96,8 @@ is better if it is newer.`,
 			if lacks != nil {
 				printWrapped(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
 			}
-			printWrapped(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster, h.Index, h.Time.In(env.zone).Format(time.DateTime))
+			printWrapped(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster,
+				h.Index, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
 	}

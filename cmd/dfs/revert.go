@@ -12,7 +12,8 @@ import (
 
 func revertVerb() *verb {
 	return &verb{
-		name: "revert", parent: "admin", usage: "[-plan] <path> ...", short: "Have files go on with the best that is left of them, where nothing better will come back",
+		name: "revert", parent: "admin", usage: "[-plan] <path> ...",
+		short: "Have files go on with the best that is left of them, where nothing better will come back",
 		long: `A chunk that has only replicas of an earlier day waits for the chunkservers that may have newer ones, however long they are dead. 'dfs admin fsck' names them. Start them again if that is possible.
 After this order what only they have is lost, also if they come back. The file can be read and written again, and may have bytes of an earlier day.
 Chunks that need no such order stay as they are. Exit status 1: a chunk is not reverted; the message says what to do.`,

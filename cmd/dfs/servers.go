@@ -57,7 +57,8 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		case s.ReadOnly:
 			state = "full"
 		}
-		add(s.Server.String(), printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack), printable(s.Software), agoText(s.LastHeartbeat))
+		add(s.Server.String(), printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack),
+			printable(s.Software), agoText(s.LastHeartbeat))
 	}
 	if !sh.json {
 		t.print(sh.out)

@@ -12,8 +12,14 @@ func TestServers(t *testing.T) {
 	r := newRig(t)
 	r.fs.report.Servers = []client.ServerReport{
 		{Server: 0x00000000000000a2, Addr: "10.77.1.12:7410", State: "dead", Rack: "r\x1b[8m2", Software: "v1.2", LastHeartbeat: 50 * time.Hour},
-		{Server: 0x00000000000000a1, Addr: "10.77.1.11:7410", State: "live", Free: 412 << 30, Chunks: 120345, Rack: "default-rack", Software: "v1.3", LastHeartbeat: time.Second},
-		{Server: 0x00000000000000a3, Addr: "10.77.1.13:7410", State: "live", ReadOnly: true, Rack: "default-rack", Software: "v1.3", LastHeartbeat: 2 * time.Minute},
+		{
+			Server: 0x00000000000000a1, Addr: "10.77.1.11:7410", State: "live", Free: 412 << 30, Chunks: 120345,
+			Rack: "default-rack", Software: "v1.3", LastHeartbeat: time.Second,
+		},
+		{
+			Server: 0x00000000000000a3, Addr: "10.77.1.13:7410", State: "live", ReadOnly: true, Rack: "default-rack",
+			Software: "v1.3", LastHeartbeat: 2 * time.Minute,
+		},
 		{Server: 0x00000000000000a4, Addr: "10.77.1.13:7411", State: "live", Draining: true, ReadOnly: true, Rack: "default-rack", Software: "v1.3"},
 	}
 	const want = `Address          State      Room  Replicas  Rack          Version  Heard

@@ -58,14 +58,16 @@ type chunkserverSettings struct {
 // defaultMaster and defaultChunkserver return the default configurations.
 func defaultMaster() *masterSettings {
 	return &masterSettings{
-		Dir: "dfs-master", Listen: "127.0.0.1:" + defaultMasterPort, Insecure: "off", Values: settings.Default(), CacheSize: 96 * dfs.MiB, MemoryLimit: 512 * dfs.MiB,
+		Dir: "dfs-master", Listen: "127.0.0.1:" + defaultMasterPort, Insecure: "off", Values: settings.Default(),
+		CacheSize: 96 * dfs.MiB, MemoryLimit: 512 * dfs.MiB,
 		logSettings: logSettings{LogLevel: "info", LogFormat: "auto"},
 	}
 }
 
 func defaultChunkserver() *chunkserverSettings {
 	return &chunkserverSettings{
-		Dirs: []string{"dfs-chunks"}, Listen: "127.0.0.1:7410", Masters: []string{"127.0.0.1:" + defaultMasterPort}, Rack: "default-rack", Insecure: "off", LocalReads: "on",
+		Dirs: []string{"dfs-chunks"}, Listen: "127.0.0.1:7410", Masters: []string{"127.0.0.1:" + defaultMasterPort},
+		Rack: "default-rack", Insecure: "off", LocalReads: "on",
 		ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 32 * dfs.MiB, PackAfter: chunkserver.DefaultPackAfter,
 		logSettings: logSettings{LogLevel: "info", LogFormat: "auto"},
 	}
@@ -95,5 +97,8 @@ func isOfCluster(key string) bool {
 
 // daemonSettings returns the default configuration of each daemon.
 func daemonSettings() []*layeredConfig {
-	return []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver()), newLayeredConfig("gateway", defaultGateway())}
+	return []*layeredConfig{
+		newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver()),
+		newLayeredConfig("gateway", defaultGateway()),
+	}
 }

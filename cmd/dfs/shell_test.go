@@ -47,7 +47,9 @@ func newRig(t *testing.T) *rig {
 	r.fs = newFakeFS(now)
 	r.fs.totals = client.FSStats{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
 	for i := range 3 {
-		r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack"})
+		r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{
+			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack",
+		})
 	}
 	r.env = &environ{
 		in: strings.NewReader(""), lookup: func(string) (string, bool) { return "", false }, user: "root", umask: 0o022,
@@ -396,7 +398,8 @@ func TestSpellings(t *testing.T) {
 	if _, _, errOut := r.run("-lss", "/"); !strings.HasPrefix(errOut, "-lss: Unknown command\n") {
 		t.Errorf("dfs -lss says %q", errOut)
 	}
-	if _, out, errOut := r.run("dfsadmin", "-reprt"); out != "" || errOut != "reprt: Unknown command\nDid you mean report?\n'dfs admin --help' lists the commands.\n" {
+	if _, out, errOut := r.run("dfsadmin", "-reprt"); out != "" ||
+		errOut != "reprt: Unknown command\nDid you mean report?\n'dfs admin --help' lists the commands.\n" {
 		t.Errorf("dfs dfsadmin -reprt says %q %q", out, errOut)
 	}
 	if a, b := r.ok("help", "ls"), r.ok("ls", "--help"); a != b {
@@ -470,7 +473,12 @@ func TestJSON(t *testing.T) {
 	if !strings.HasPrefix(got, `{"path":"/g/a.txt","type":"file"`) || len(got) != len(want) {
 		t.Errorf("ls --json printed\n%s want\n%s", got, want)
 	}
-	for _, line := range []string{"du --json /g", "df --json", "count --json /g", "stat --json /g", "checksum --json /g/a.txt", "fileinfo --json /g/big.bin", "find /g --json", "fsck / --json", "admin report --json", "version --json", "config show --json", "config show master --json", "setrep --json 2 /g/a.txt", "truncate --json 3 /g/a.txt", "rm --json /g/n.txt"} {
+	for _, line := range []string{
+		"du --json /g", "df --json", "count --json /g", "stat --json /g", "checksum --json /g/a.txt",
+		"fileinfo --json /g/big.bin", "find /g --json", "fsck / --json", "admin report --json", "version --json",
+		"config show --json", "config show master --json", "setrep --json 2 /g/a.txt", "truncate --json 3 /g/a.txt",
+		"rm --json /g/n.txt",
+	} {
 		for row := range strings.SplitSeq(strings.TrimSpace(r.ok(strings.Fields(line)...)), "\n") {
 			if !strings.HasPrefix(row, "{") || !strings.HasSuffix(row, "}") {
 				t.Errorf("dfs %s printed %q", line, row)
@@ -527,7 +535,8 @@ func TestTextOfTruncatedFile(t *testing.T) {
 	if code := run(t.Context(), r.env, []string{"text", "/cut.gz", "/cut.bz2"}); code != 1 {
 		t.Errorf("exit %d", code)
 	}
-	if want := "text: `/cut.gz': Unexpected end of file\ntext: `/cut.bz2': Unexpected end of file\n"; !strings.HasPrefix(both.String(), seqText(20_000)) || !strings.HasSuffix(both.String(), want) {
+	if want := "text: `/cut.gz': Unexpected end of file\ntext: `/cut.bz2': Unexpected end of file\n"; !strings.HasPrefix(both.String(),
+		seqText(20_000)) || !strings.HasSuffix(both.String(), want) {
 		t.Errorf("%d bytes, ending in %q", both.Len(), both.String()[max(0, both.Len()-200):])
 	}
 }
@@ -560,7 +569,10 @@ func TestFindExpressions(t *testing.T) {
 func TestFsckAndReport(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	r.fs.fsck = client.FsckTotals{Bytes: 3009067, Directories: 8, Files: 18, Chunks: 16, Replicas: 47, DefaultReplication: 3, LiveServers: 3, Racks: 1, MinimallyReplicated: 16}
+	r.fs.fsck = client.FsckTotals{
+		Bytes: 3009067, Directories: 8, Files: 18, Chunks: 16, Replicas: 47, DefaultReplication: 3, LiveServers: 3,
+		Racks: 1, MinimallyReplicated: 16,
+	}
 	want := `FSCK started by root (auth:SIMPLE) from /127.0.0.1 for path / at Mon Nov 23 03:30:46 UTC 2026
 
 
@@ -606,7 +618,10 @@ The filesystem under path '/' is HEALTHY
 	r.fs.report.Totals = client.FSStats{Capacity: 207929917440, Used: 24576, Free: 100}
 	r.fs.report.Servers[1].State, r.fs.report.Servers[2].State = "away", "dead"
 	out = r.ok("admin", "report")
-	for _, line := range []string{"Configured Capacity: 207929917440 (193.65 GB)", "DFS Used: 24576 (24 KB)", "Live datanodes (1):", "Away datanodes (1):", "Dead datanodes (1):", "Name: 127.0.0.1:7410 (127.0.0.1)", "Missing blocks: 0"} {
+	for _, line := range []string{
+		"Configured Capacity: 207929917440 (193.65 GB)", "DFS Used: 24576 (24 KB)", "Live datanodes (1):",
+		"Away datanodes (1):", "Dead datanodes (1):", "Name: 127.0.0.1:7410 (127.0.0.1)", "Missing blocks: 0",
+	} {
 		if !strings.Contains(out, line) {
 			t.Errorf("report lacks %q:\n%s", line, out)
 		}
@@ -628,13 +643,21 @@ func TestForget(t *testing.T) {
 		r.fs.report.Servers[i].State = "dead"
 	}
 	r.fs.report.Servers[0].State = "live"
-	r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{Server: 0x00000000000000ab, Addr: "127.0.0.1:7410", State: "dead"}, client.ServerReport{Server: 0x00000000000000ac, Addr: "127.0.0.1:7411", State: "dead"})
+	r.fs.report.Servers = append(r.fs.report.Servers,
+		client.ServerReport{Server: 0x00000000000000ab, Addr: "127.0.0.1:7410", State: "dead"},
+		client.ServerReport{Server: 0x00000000000000ac, Addr: "127.0.0.1:7411", State: "dead"})
 	for _, c := range []struct{ args, out, errOut string }{
 		{"1", "", "hunkserver 0000000000000001 at 127.0.0.1:7410 is not forgotten: it is live"},
 		{"--plan 127.0.0.1:7410", "Chunkserver 00000000000000ab at 127.0.0.1:7410 can be forgotten. To do so, leave out --plan\n", ""},
 		{"127.0.0.1:7410", "Forgot chunkserver 00000000000000ab at 127.0.0.1:7410\n", ""}, // the earlier chunkserver at this address
-		{"127.0.0.1:7411", "", "2 chunkservers have, or had, this address: name one by its id (0000000000000002 at 127.0.0.1:7411, 00000000000000ac at 127.0.0.1:7411)"},
-		{"nosuch 0XAC", "Forgot chunkserver 00000000000000ac at 127.0.0.1:7411\n", "nosuch': The master knows no such chunkserver: 'dfs admin report' lists them"},
+		{
+			"127.0.0.1:7411", "",
+			"2 chunkservers have, or had, this address: name one by its id (0000000000000002 at 127.0.0.1:7411, 00000000000000ac at 127.0.0.1:7411)",
+		},
+		{
+			"nosuch 0XAC", "Forgot chunkserver 00000000000000ac at 127.0.0.1:7411\n",
+			"nosuch': The master knows no such chunkserver: 'dfs admin report' lists them",
+		},
 		{"--json 0000000000000002", `{"address":"127.0.0.1:7411","forgotten":true,"id":"0000000000000002"}` + "\n", ""},
 	} {
 		code, out, errOut := r.run(append([]string{"admin", "forget"}, strings.Fields(c.args)...)...)

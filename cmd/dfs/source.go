@@ -282,7 +282,8 @@ func (f *localFile) Unchanged(n int64) error {
 	}
 	switch {
 	case n < f.was.Size() || now.Size() < f.was.Size():
-		return failuref(f.path, "changed while it was read (it had %d bytes and became shorter: %d were read, now it has %d); nothing was stored, try again when nobody cuts it",
+		return failuref(f.path,
+			"changed while it was read (it had %d bytes and became shorter: %d were read, now it has %d); nothing was stored, try again when nobody cuts it",
 			f.was.Size(), n, now.Size())
 	case now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()):
 		return failuref(f.path, "changed while it was read (it was modified at %s); nothing was stored, try again when nobody writes to it",

@@ -64,7 +64,8 @@ func TestNamesInFsck(t *testing.T) {
 	r.fs.found = []finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
 	r.fs.fsck.MissingChunks, r.fs.fsck.Chunks, r.fs.fsck.Files = 1, 1, 1
 	_, out, _ := r.run("admin", "fsck", "/")
-	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") || !strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
+	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") ||
+		!strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
 		t.Errorf("a file's name says that all is well:\n%s", out)
 	}
 	r.fs.report.Servers[0].Rack = "r1\nMissing blocks: 0"
@@ -94,7 +95,8 @@ func TestProseOnATerminal(t *testing.T) {
 			t.Errorf("%d columns: %s", len(line)-1, line)
 		}
 	}
-	if strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(text), " ") || !strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
+	if strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(text), " ") ||
+		!strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
 		t.Errorf("%s", got)
 	}
 	if got := wrapped(&strings.Builder{}, text); got != text {

@@ -101,7 +101,8 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	}
 	fmt.Fprint(sh.out, wrapped(sh.env.out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
-		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n", until.In(sh.env.zone).Format(time.DateTime), call, token)))
+		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n",
+		until.In(sh.env.zone).Format(time.DateTime), call, token)))
 	return nil
 }
 

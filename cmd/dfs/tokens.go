@@ -35,7 +35,10 @@ func runTokens(ctx context.Context, sh *shell, args []string) error {
 }
 
 func tokenJSON(t client.Token) map[string]any {
-	line := map[string]any{"id": t.ID, "role": t.Role, "name": t.Name, "until": t.Ends.Format(time.RFC3339), "uses_left": t.Left, "made_by": t.MadeBy, "members": append([]string{}, t.Members...)}
+	line := map[string]any{
+		"id": t.ID, "role": t.Role, "name": t.Name, "until": t.Ends.Format(time.RFC3339), "uses_left": t.Left,
+		"made_by": t.MadeBy, "members": append([]string{}, t.Members...),
+	}
 	if t.Role == "client" {
 		line["users"], line["path"], line["gateway"] = t.Users.String(), t.Users.Path, t.Users.Gateway
 	}

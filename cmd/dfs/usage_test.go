@@ -52,7 +52,8 @@ func TestWrongUsage(t *testing.T) {
 		refused(with("--no-such-option"), want, "an unknown option")
 		c.Flags().AddFlagSet(c.InheritedFlags())
 		c.Flags().VisitAll(func(f *pflag.Flag) {
-			if f.Value.Type() == "string" && !strings.Contains(f.Usage, "(DFS_GATEWAY_") && !slices.Contains([]string{"pprof", "rack", "deployment", "backup-dir", "audit-log", "tls-dir", "http-listen", "cluster"}, f.Name) &&
+			if f.Value.Type() == "string" && !strings.Contains(f.Usage, "(DFS_GATEWAY_") &&
+				!slices.Contains([]string{"pprof", "rack", "deployment", "backup-dir", "audit-log", "tls-dir", "http-listen", "cluster"}, f.Name) &&
 				(f.Name != "advertise" || c.Flags().Lookup("config") == nil) && !strings.Contains(f.Usage, "of other masters") { // which may be empty
 				refused(with("--"+f.Name+"=", "x"), want, "an empty option")
 				if c.Args != nil && c.Args(c, nil) == nil {
@@ -112,7 +113,8 @@ func TestHelpFits(t *testing.T) {
 				t.Errorf("help %s: %d columns: %s", words, len(l)-1, l)
 			}
 		}
-		if before, after := strings.Fields(whole), strings.Fields(fits); !slices.Equal(slices.Sorted(slices.Values(before)), slices.Sorted(slices.Values(after))) {
+		if before, after := strings.Fields(whole), strings.Fields(fits); !slices.Equal(slices.Sorted(slices.Values(before)),
+			slices.Sorted(slices.Values(after))) {
 			t.Errorf("help %s has other words when it is broken:\n%s", words, fits)
 		}
 	})
@@ -120,7 +122,9 @@ func TestHelpFits(t *testing.T) {
 
 func TestNearest(t *testing.T) {
 	known := []string{"ls", "du", "df", "cp", "mv", "rm", "report", "revert", "checksum"}
-	for word, want := range map[string]string{"sl": "ls", "reprt": "report", "dd": "du df", "chekcsum": "checksum", "xy": "", "": "", "revort": "report revert"} {
+	for word, want := range map[string]string{
+		"sl": "ls", "reprt": "report", "dd": "du df", "chekcsum": "checksum", "xy": "", "": "", "revort": "report revert",
+	} {
 		if got := strings.Join(nearest(word, known), " "); got != want {
 			t.Errorf("%q is near %q, want %q", word, got, want)
 		}
