@@ -30,8 +30,8 @@ type remote interface {
 
 // namespace is the tree: names, attributes and links.
 type namespace interface {
-	// Below returns a context in which path refers to dir's inode, even after renames, and in which
-	// no symbolic link in it is followed; see client.Below.
+	// Below returns a context in which path refers to dir's inode, even after renames, and
+	// symbolic links in that directory are not followed; see client.Below.
 	Below(ctx context.Context, path string, dir *fileInfo) context.Context
 	// Stat follows a final symbolic link, and Lstat does not. Neither waits long for an exact size;
 	// see fileInfo.SizeIsBound.
