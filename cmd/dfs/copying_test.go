@@ -199,7 +199,7 @@ func TestPutContinuesAfterErrors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.CommandContext(t.Context(), copied, "-test.run=^TestPutGoesOn$", "-test.v")
+		cmd := exec.CommandContext(t.Context(), copied, "-test.run=^TestPutContinuesAfterErrors$", "-test.v")
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "DFS_TEST_AS_NOBODY=1", "TMPDIR="+dir, "HOME="+dir)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS")) {
