@@ -33,10 +33,7 @@ func buildWithShortCerts(t *testing.T) string {
 		"internal/auth/ca.go":        {"backdated = time.Hour", "backdated = time.Second"},
 		"internal/join/join.go":      {"lookEvery = time.Hour", "lookEvery = time.Second", "lookSoon = time.Minute", "lookSoon = time.Second"},
 		"internal/health/servers.go": {"certificateSoon = 14 * 24 * time.Hour", "certificateSoon = 0"},
-		"master/gate.go": {
-			"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", shortCertLife),
-			"ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second",
-		},
+		"master/gate.go":             {"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", shortCertLife), "ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second"},
 	} {
 		text, err := os.ReadFile(filepath.Join(root, file))
 		if err != nil {
