@@ -13,8 +13,8 @@ import (
 	"dfs/testcluster"
 )
 
-// stalls prints how long programs are held up by blows to the servers whose role matches, so many
-// of each kind.
+// stalls freezes and kills the servers whose role matches, trials times for each kind of fault, and
+// prints how long programs stall.
 func stalls(ctx context.Context, e *env, match string, trials int) error {
 	want, err := regexp.Compile(match)
 	if err != nil {
@@ -24,7 +24,7 @@ func stalls(ctx context.Context, e *env, match string, trials int) error {
 	if !chunkservers && !masters {
 		return fmt.Errorf("-rows %q: stalls are measured for chunkserver and master", match)
 	}
-	return e.during(ctx, func() error {
+	return e.withCluster(ctx, func() error {
 		if chunkservers {
 			rows, err := testcluster.MeasureStalls(ctx, e.cluster, testcluster.StallOptions{Trials: trials})
 			if err := errors.Join(err, testcluster.PrintStalls(os.Stdout, rows)); err != nil || !masters {

@@ -8,21 +8,27 @@ import (
 	"dfs/client"
 )
 
-func TestReportTellsOfBackups(t *testing.T) {
+func TestReportShowsBackups(t *testing.T) {
 	r := newRig(t)
 	now := r.now
 	for _, c := range []struct {
 		name   string
 		backup *client.BackupReport
-		want   []string // lines begin so
+		want   []string // prefixes of lines
 	}{
 		{"of an older master", nil, nil},
 		{"none", &client.BackupReport{}, []string{"Newest backup of the master: none", "WARNING: the names of all files are on one disk"}},
 		{"none yet", &client.BackupReport{Dir: "/b"}, []string{"Newest backup of the master: none"}},
 		{"by hand", &client.BackupReport{Made: now.Add(-125 * time.Minute)}, []string{"Newest backup of the master: "}},
 		{"by hand, long ago", &client.BackupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the names"}},
-		{"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"}, []string{"Newest backup of the master: ", "WARNING: the newest backup is old"}},
-		{"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"}, []string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"}},
+		{
+			"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"},
+			[]string{"Newest backup of the master: ", "WARNING: the newest backup is old"},
+		},
+		{
+			"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"},
+			[]string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"},
+		},
 	} {
 		r.fs.report.Backup = c.backup
 		out := r.ok("admin", "report")
@@ -42,9 +48,9 @@ func TestReportTellsOfBackups(t *testing.T) {
 	}
 }
 
-// A restored master has put the data that its backup does not know into directories of their own,
-// of which fsck tells.
-func TestFsckTellsOfFoundData(t *testing.T) {
+// A restored master puts data that its backup does not know into lost+found directories, which fsck
+// reports.
+func TestFsckReportsLostAndFound(t *testing.T) {
 	r := newRig(t)
 	r.ok("mkdir", "/lost+found-20261221T074339Z")
 	r.ok("touchz", "/lost+found-20261221T074339Z/0000000000000001", "/lost+found-20261221T074339Z/0000000000000002")

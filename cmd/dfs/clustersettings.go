@@ -13,11 +13,12 @@ import (
 	"dfs/internal/health"
 )
 
-// `dfs admin settings`.
+// This file implements `dfs admin settings`.
 
 func settingsVerb() *verb {
 	return &verb{
-		name: "settings", under: "admin", usage: "[set <name>=<value> ... | reset <name> ...]", short: "List the settings of the cluster, or change them while it works",
+		name: "settings", parent: "admin", usage: "[set <name>=<value> ... | reset <name> ...]",
+		short: "List the settings of the cluster, or change them while it works",
 		long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
 The configuration of the master can have these settings, too: what is changed there counts from the next start on, and what is not changed there undoes nothing that was set here.`,
 		max: noLimit, printsJSON: true, run: runSettings,
@@ -33,7 +34,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 		sh.printSettings(all)
 		return nil
 	}
-	values, err := settingsGiven(args[0], args[1:])
+	values, err := parseSettings(args[0], args[1:])
 	if err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if why != "" {
-		return &refusal{text: why} // which begins with the name of a setting
+		return &refusal{text: why} // the text begins with a setting's name, so do not capitalize it
 	}
 	all, err := sh.fs.Settings(ctx)
 	if err != nil {
@@ -55,23 +56,23 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// explainMinReplicas says what the setting comes to where somebody may not expect it.
+// explainMinReplicas warns of effects of min_replicas that the operator may not expect.
 func (sh *shell) explainMinReplicas(ctx context.Context) error {
 	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
 	if r.MinReplicas > dfs.DefaultReplication {
-		sh.note("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
+		sh.notify("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
 	}
 	if text := health.RefusesData(r); text != "" {
-		sh.note("WARNING: %s", text)
+		sh.notify("WARNING: %s", text)
 	}
 	return nil
 }
 
-// settingsGiven reads what is to be set, by name; an empty value means the default.
-func settingsGiven(action string, args []string) (map[string]string, error) {
+// parseSettings returns the requested values by name. An empty value means the default.
+func parseSettings(action string, args []string) (map[string]string, error) {
 	if action != "set" && action != "reset" {
 		return nil, usagef("%s: want set or reset", action)
 	}
@@ -115,7 +116,8 @@ func (sh *shell) printSettings(all []client.Setting) {
 	}
 }
 
-// settingOrigin says where a value comes from, and where there is another.
+// settingOrigin describes where a setting's value comes from, and names a configured value that it
+// overrides.
 func (sh *shell) settingOrigin(s client.Setting) string {
 	var text string
 	switch {

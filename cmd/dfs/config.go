@@ -14,33 +14,33 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Each daemon has one configuration struct. Its fields are the keys of the TOML file, with "-" for
-// "_" the flags, and in capitals behind DFS_<SECTION>_ the environment variables. Later layers win:
-// defaults, file, environment, flags. What a key may be stands beside it, and holds whoever gives
-// the value.
+// Each daemon has one configuration struct. Every field is a key of the TOML file, a flag (with "-"
+// for "_"), and an environment variable (in capitals, after DFS_<SECTION>_). Later layers override
+// earlier ones: defaults, file, environment, flags. A field's tags declare its allowed values,
+// which apply to every layer.
 
-// layered is a configuration struct with the origin of every value.
-type layered struct {
-	section string            // master, chunkserver or gateway
-	config  any               // pointer to the struct
-	origin  map[string]string // by key: "default", a file, a variable or a flag
-	sizes   map[string]string // by key: a size as it was given, for which there are several spellings
-	written string            // the file, if writeConfig has made it
+// layeredConfig is a configuration struct with the origin of every value.
+type layeredConfig struct {
+	section       string            // master, chunkserver or gateway
+	config        any               // pointer to the struct
+	origin        map[string]string // by key: "default", a file, a variable or a flag
+	sizes         map[string]string // by key: a size as the user wrote it, since a size has several spellings
+	generatedFile string            // the path of the file, if writeConfig generated it
 }
 
-func newLayered(section string, config any) *layered {
-	l := &layered{section: section, config: config, origin: map[string]string{}, sizes: map[string]string{}}
+func newLayeredConfig(section string, config any) *layeredConfig {
+	l := &layeredConfig{section: section, config: config, origin: map[string]string{}, sizes: map[string]string{}}
 	for _, s := range l.settings() {
 		l.origin[s.Name] = "default"
 	}
 	return l
 }
 
-// settings are the keys in the order of the struct.
-func (l *layered) settings() []conf.Key { return conf.Keys(l.config) }
+// settings returns the keys in the order of the struct's fields.
+func (l *layeredConfig) settings() []conf.Key { return conf.Keys(l.config) }
 
-// set gives a setting a value from text.
-func (l *layered) set(k conf.Key, text, origin string) error {
+// set parses text into a key and records its origin.
+func (l *layeredConfig) set(k conf.Key, text, origin string) error {
 	if err := k.Set(text); err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func (l *layered) set(k conf.Key, text, origin string) error {
 	return nil
 }
 
-// variable is the environment variable of a key.
-func (l *layered) variable(key string) string {
+// variable returns the name of a key's environment variable.
+func (l *layeredConfig) variable(key string) string {
 	return "DFS_" + strings.ToUpper(l.section) + "_" + strings.ToUpper(key)
 }
 
-// loadEnv reads DFS_<SECTION>_<KEY>. An empty variable is a value like any other: who set it
-// expected something in it.
-func (l *layered) loadEnv(lookup func(string) (string, bool)) error {
+// loadEnv reads DFS_<SECTION>_<KEY>. It does not ignore an empty variable, because the user who set
+// the variable expected it to have an effect.
+func (l *layeredConfig) loadEnv(lookup func(string) (string, bool)) error {
 	for _, s := range l.settings() {
 		name := l.variable(s.Name)
 		text, ok := lookup(name)
@@ -74,7 +74,7 @@ func (l *layered) loadEnv(lookup func(string) (string, bool)) error {
 }
 
 // addFlags declares a flag for every key, and --config.
-func (l *layered) addFlags(flags *pflag.FlagSet) {
+func (l *layeredConfig) addFlags(flags *pflag.FlagSet) {
 	flags.String("config", "", "TOML file to read ("+l.variable("config")+")")
 	for _, s := range l.settings() {
 		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.variable(s.Name)))
@@ -82,7 +82,7 @@ func (l *layered) addFlags(flags *pflag.FlagSet) {
 }
 
 // load applies file, environment and flags, in this order.
-func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
+func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
 	path, given, from := "", false, l.variable("config")
 	if f := flags.Lookup("config"); f.Changed {
 		path, given, from = f.Value.String(), true, "--config"
@@ -91,7 +91,7 @@ func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	}
 	switch {
 	case given && path == "":
-		return fromWhom(from, fmt.Errorf("%s is empty: want a TOML file", from))
+		return usageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
 	case given:
 		if err := l.loadFile(path); err != nil {
 			return err
@@ -112,17 +112,17 @@ func (l *layered) load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	return l.check()
 }
 
-// fromWhom makes an error about what an option says one of usage.
-func fromWhom(origin string, err error) error {
+// usageIfFlag turns err into a usage error if the bad value came from a flag.
+func usageIfFlag(origin string, err error) error {
 	if strings.HasPrefix(origin, "-") {
 		return &usageError{text: err.Error()}
 	}
 	return err
 }
 
-// check returns an error for the first value that is not allowed. It names the key, who gave the
-// value, and what is allowed.
-func (l *layered) check() error {
+// check returns an error for the first invalid value. The error names the key, the value's origin
+// and the allowed values.
+func (l *layeredConfig) check() error {
 	encrypted := false
 	for _, s := range l.settings() {
 		encrypted = encrypted || s.Name == "tls_dir" && s.Value.String() != ""
@@ -142,12 +142,12 @@ func (l *layered) check() error {
 		if s.Value.Kind() == reflect.Slice {
 			shown = tomlText(s)
 		}
-		return fromWhom(l.origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.origin[s.Name], want))
+		return usageIfFlag(l.origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.origin[s.Name], want))
 	}
 	return nil
 }
 
-// checkKey returns "", or what is wanted instead of the value.
+// checkKey returns "" for a valid value, and otherwise describes the allowed values.
 func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err error) {
 	if want, err = k.Check(); want != "" || err != nil {
 		return want, err
@@ -169,12 +169,12 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 	if wrong {
 		return k.Usage(), nil
 	}
-	return unshelled(k), nil
+	return checkTilde(k), nil
 }
 
-// unshelled returns what is wanted instead of a path that only a shell would expand. A directory
-// may have such a name, if it is there.
-func unshelled(k conf.Key) string {
+// checkTilde is checkKey for paths that begin with ~, which only a shell expands. It accepts such a
+// path if it exists literally.
+func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
 		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
 			return "a path that begins with /: only shells know what ~ is"
@@ -183,8 +183,8 @@ func unshelled(k conf.Key) string {
 	return ""
 }
 
-// listenRule returns the check of the address that a key tells a daemon to listen on. Only
-// http_listen, and listen when connections are encrypted, may face the network.
+// listenRule returns the check for the listen address in a key. Only http_listen, and listen with
+// encryption, may be an address other than loopback.
 func listenRule(key string, encrypted bool) func(addr string) error {
 	if key == "http_listen" || key == "listen" && encrypted {
 		return rpc.CheckListenAddrForTLS

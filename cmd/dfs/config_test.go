@@ -25,10 +25,10 @@ import (
 )
 
 // loadMaster loads a configuration from a file's text, variables and flags.
-func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*masterSettings, *layered, error) {
+func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*masterSettings, *layeredConfig, error) {
 	t.Helper()
 	s := defaultMaster()
-	l := newLayered("master", s)
+	l := newLayeredConfig("master", s)
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	l.addFlags(flags)
 	if file != "" {
@@ -44,7 +44,7 @@ func loadMaster(t *testing.T, file string, env map[string]string, args ...string
 	return s, l, l.load(flags, lookupIn(env))
 }
 
-// lookupIn is an environment.
+// lookupIn returns an os.LookupEnv for the variables in env.
 func lookupIn(env map[string]string) func(string) (string, bool) {
 	return func(name string) (string, bool) { value, ok := env[name]; return value, ok }
 }
@@ -55,7 +55,8 @@ func TestConfigPrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Dir != "/flag" || s.MinReplicas != 1 || time.Duration(s.DeadAfter) != 20*time.Second || s.RepairRate != 5<<20 || s.CacheSize != 1<<30 || s.Fence != "auto" {
+	if s.Dir != "/flag" || s.MinReplicas != 1 || time.Duration(s.DeadAfter) != 20*time.Second || s.RepairRate != 5<<20 ||
+		s.CacheSize != 1<<30 || s.Fence != "auto" {
 		t.Errorf("loaded %+v", s)
 	}
 	for key, want := range map[string]string{"dir": "--dir", "dead_after": "DFS_MASTER_DEAD_AFTER", "fence": "default"} {
@@ -86,7 +87,8 @@ func TestConfigErrors(t *testing.T) {
 			t.Errorf("%q: %v, want %s", file, err, want)
 		}
 	}
-	if _, _, err := loadMaster(t, "", map[string]string{"DFS_MASTER_MIN_REPLICAS": "x"}); err == nil || !strings.HasPrefix(err.Error(), "DFS_MASTER_MIN_REPLICAS: ") {
+	if _, _, err := loadMaster(t, "", map[string]string{"DFS_MASTER_MIN_REPLICAS": "x"}); err == nil ||
+		!strings.HasPrefix(err.Error(), "DFS_MASTER_MIN_REPLICAS: ") {
 		t.Errorf("a bad variable gives %v", err)
 	}
 	if _, _, err := loadMaster(t, "", nil, "--dead-after", "x"); err == nil || !strings.HasPrefix(err.Error(), "--dead-after: ") {
@@ -97,9 +99,9 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// TestConfigRanges has a range for whatever is a number, and every default within it.
+// TestConfigRanges checks that every numeric key has a range that contains its default.
 func TestConfigRanges(t *testing.T) {
-	for _, l := range []*layered{newLayered("master", defaultMaster()), newLayered("chunkserver", defaultChunkserver())} {
+	for _, l := range []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver())} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.config).Elem()) {
 			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok {
 				t.Errorf("%s of %s has no range", f.Name, l.section)
@@ -110,15 +112,18 @@ func TestConfigRanges(t *testing.T) {
 		}
 	}
 	r := newRig(t)
-	for line, want := range map[string]int{"master --dead-after=-1m": 2, "chunkserver --scrub-rate 0": 2, "config show master --repair-copies 0": 2, "mini --log-level loud": 2, "ls --log-level foo /": 255} {
+	for line, want := range map[string]int{
+		"master --dead-after=-1m": 2, "chunkserver --scrub-rate 0": 2, "config show master --repair-copies 0": 2,
+		"mini --log-level loud": 2, "ls --log-level foo /": 255,
+	} {
 		if code, _, errOut := r.run(strings.Fields(line)...); code != want || !strings.Contains(errOut, ": want ") {
 			t.Errorf("dfs %s: exit %d %s", line, code, errOut)
 		}
 	}
 }
 
-// TestConfigAsWritten gives the same settings whatever editor has saved the file, and however
-// people write keys and values.
+// TestConfigAsWritten checks that the file's encoding and the spelling of keys and values do not
+// affect the settings.
 func TestConfigAsWritten(t *testing.T) {
 	const clean = "dir = \"/größe\"\nlisten = \"127.0.0.1:1\"\nmin_replicas = 1\ndead_after = \"90s\"\ncache_size = \"64MiB\"\nlog_level = \"warn\"\n"
 	utf16Of := func(text string, order binary.AppendByteOrder) string {
@@ -158,7 +163,7 @@ func TestConfigAsWritten(t *testing.T) {
 	}
 }
 
-// TestConfigRefusals names the key, who gave the value, and what is allowed.
+// TestConfigRefusals checks that errors name the key, the value's origin and the allowed values.
 func TestConfigRefusals(t *testing.T) {
 	for file, want := range map[string]string{
 		"log_level = \"loud\"\n":                     `log_level is "loud" (from FILE): want off, error, warn, info, debug or trace`,
@@ -199,7 +204,11 @@ func TestConfigRefusals(t *testing.T) {
 		{"DFS_MASTER_CONFIG", "", "master", "dfs: DFS_MASTER_CONFIG is empty: want a TOML file\n", 1},
 		{"DFS_CHUNKSERVER_DIRS", "", "chunkserver", "dfs: dirs is [] (from DFS_CHUNKSERVER_DIRS): want data directories, one per disk\n", 1},
 		{"DFS_CHUNKSERVER_MASTERS", "a:b", "chunkserver", "dfs: masters is [\"a:b\"] (from DFS_CHUNKSERVER_MASTERS): want host:port of every master\n", 1},
-		{"", "", "master --pprof 7400", "dfs: pprof is \"7400\" (from --pprof): want host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none\n", 2},
+		{
+			"", "", "master --pprof 7400",
+			"dfs: pprof is \"7400\" (from --pprof): want host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none\n",
+			2,
+		},
 		{"", "", "master --config=", "dfs: --config is empty: want a TOML file\n", 2},
 	} {
 		r.env.lookup = lookupIn(map[string]string{c.variable: c.value})
@@ -209,7 +218,7 @@ func TestConfigRefusals(t *testing.T) {
 	}
 }
 
-// TestConfigShowSizes prints sizes as they were given, in text that can be given again.
+// TestConfigShowSizes checks that sizes print as they were given, in a form that parses again.
 func TestConfigShowSizes(t *testing.T) {
 	r := newRig(t)
 	for given, want := range map[string]string{
@@ -217,7 +226,7 @@ func TestConfigShowSizes(t *testing.T) {
 	} {
 		text := strconv.Quote(want)
 		if strings.Trim(want, "0123456789") == "" {
-			text = want // a number, as the first release had it
+			text = want // a number, as in the first release
 		}
 		if out := r.ok("config", "show", "master", "--repair-rate", given); !strings.Contains(out, "\nrepair_rate = "+text+"\n") {
 			t.Errorf("%s is shown so:\n%s", given, out)
@@ -268,7 +277,7 @@ func TestFindCluster(t *testing.T) {
 	if _, err := findCluster(r.env, options{}, nil); err != nil {
 		t.Errorf("another cluster's end made ours forgotten: %v", err)
 	}
-	// Of those that were current before, the last one that still runs is current again.
+	// The most recent earlier cluster that still runs becomes current again.
 	running, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -279,7 +288,7 @@ func TestFindCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // somebody may listen there
+	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:2"})
 	if got, err := findCluster(r.env, options{}, nil); err != nil || got.masters[0] != running.Addr().String() {
 		t.Errorf("after the end of the current cluster: %v, %v", got.masters, err)
@@ -300,7 +309,7 @@ func TestProcessIdentity(t *testing.T) {
 		t.Fatalf("identify: %+v, %v", id, err)
 	}
 	other := id
-	other.Start++ // what a recorded process looks like whose pid was given to another
+	other.Start++ // simulate a recorded process whose pid was reused
 	if other.alive() {
 		t.Error("a recycled pid counts as alive")
 	}
@@ -388,7 +397,7 @@ func TestLockPorts(t *testing.T) {
 	release()
 }
 
-// TestNoClusterThere says once that nothing listens, and who gave the address.
+// TestNoClusterThere checks that a refused connection is reported once, with the address's source.
 func TestNoClusterThere(t *testing.T) {
 	r := newRig(t)
 	r.env.dial = func(_ context.Context, where target) (remote, error) {
@@ -396,7 +405,8 @@ func TestNoClusterThere(t *testing.T) {
 		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.masters[0], dfserr.Errorf(refused, "cannot reach %s", where.masters[0]))
 	}
 	for line, want := range map[string]string{
-		"ls /":                       "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.currentFile() + "): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
+		"ls /": "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.currentFile() +
+			"): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
 		"--masters 127.0.0.1:1 ls /": "ls: No cluster runs at 127.0.0.1:1 (from --masters): connection refused\n",
 	} {
 		if code, _, errOut := r.run(strings.Fields(line)...); code != 1 || errOut != want {
@@ -405,7 +415,7 @@ func TestNoClusterThere(t *testing.T) {
 	}
 }
 
-// TestConfigShowInstalled prints what runs: with the file that the daemon's unit names.
+// TestConfigShowInstalled checks that config show reads the file that the daemon's unit names.
 func TestConfigShowInstalled(t *testing.T) {
 	r := newRig(t)
 	file := r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\nreserve = 1\n")
@@ -413,17 +423,19 @@ func TestConfigShowInstalled(t *testing.T) {
 		t.Errorf("a wrong file: exit %d %s", code, errOut)
 	}
 	r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\n")
-	if out := r.ok("config", "show", "--origin"); !regexp.MustCompile(`listen = "127.0.0.1:7" +# `+regexp.QuoteMeta(file)).MatchString(out) || !strings.Contains(out, "# dfs chunkserver\n") {
+	if out := r.ok("config", "show", "--origin"); !regexp.MustCompile(`listen = "127.0.0.1:7" +# `+regexp.QuoteMeta(file)).MatchString(out) ||
+		!strings.Contains(out, "# dfs chunkserver\n") {
 		t.Errorf("with the master's file:\n%s", out)
 	}
 	other := r.local("other.toml", "reserve = \"1g\"\n")
 	if out := r.ok("config", "show", "--config", other); !strings.Contains(out, "reserve = \"1GiB\"\n") || strings.Contains(out, "# dfs master") {
 		t.Errorf("with the file of a chunkserver:\n%s", out)
 	}
-	if err := os.Symlink("chunkserver.toml", filepath.Join(r.dir, "etc/chunkserver.toml")); err != nil { // which root cannot read either
+	if err := os.Symlink("chunkserver.toml", filepath.Join(r.dir, "etc/chunkserver.toml")); err != nil { // a symlink loop, which even root cannot read
 		t.Fatal(err)
 	}
-	if code, out, errOut := r.run("config", "show"); code != 0 || !strings.Contains(out, `masters = ["127.0.0.1:7400"]`) || !strings.Contains(errOut, "chunkserver.toml, which cannot be read") {
+	if code, out, errOut := r.run("config", "show"); code != 0 || !strings.Contains(out, `masters = ["127.0.0.1:7400"]`) ||
+		!strings.Contains(errOut, "chunkserver.toml, which cannot be read") {
 		t.Errorf("with a file that cannot be read: exit %d %s", code, errOut)
 	}
 }

@@ -21,9 +21,9 @@ import (
 	"dfs/internal/conf"
 )
 
-// loadFile reads a TOML file. What is wrong in it is said with file, line and column. Keys may be
-// written as flags are, with "-" for "_", and values as they are given to flags, in quotes.
-func (l *layered) loadFile(path string) error {
+// loadFile reads a TOML file, and reports errors with file, line and column. Keys may be spelled
+// like flags, with "-" for "_", and any value may be a quoted string in the flag's syntax.
+func (l *layeredConfig) loadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
@@ -32,8 +32,8 @@ func (l *layered) loadFile(path string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if bytes.HasPrefix(text, []byte(writtenHere)) {
-		l.written = path
+	if bytes.HasPrefix(text, []byte(generatedMark)) {
+		l.generatedFile = path
 	}
 	var given map[string]any
 	var wrong *toml.DecodeError
@@ -52,7 +52,7 @@ func (l *layered) loadFile(path string) error {
 	for _, s := range l.settings() {
 		known[s.Name] = s
 	}
-	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(placeOf(text, a), placeOf(text, b)) })
+	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(keyOffset(text, a), keyOffset(text, b)) })
 	done := map[string]bool{}
 	var all []error
 	for _, key := range keys {
@@ -68,14 +68,14 @@ func (l *layered) loadFile(path string) error {
 		}
 		done[name] = true
 		if err != nil {
-			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, placeOf(text, key)), err))
+			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, keyOffset(text, key)), err))
 		}
 	}
 	return errors.Join(all...)
 }
 
-// hint says what was perhaps meant by an unknown key.
-func (l *layered) hint(key string, value any) string {
+// hint suggests a correction for an unknown key.
+func (l *layeredConfig) hint(key string, value any) string {
 	if _, ok := value.(map[string]any); ok {
 		return "; its keys stand alone, in no table"
 	}
@@ -89,8 +89,8 @@ func (l *layered) hint(key string, value any) string {
 	return ""
 }
 
-// setTOML gives a setting the value that a file has for it.
-func (l *layered) setTOML(s conf.Key, value any, path string) error {
+// setTOML sets a key from a decoded TOML value.
+func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 	text := ""
 	switch v := value.(type) {
 	case string:
@@ -123,8 +123,8 @@ func (l *layered) setTOML(s conf.Key, value any, path string) error {
 	return nil
 }
 
-// plainText returns the text of a file in UTF-8, without the byte order mark that editors on
-// Windows put before it. UTF-16 is told by its mark, or by the zeros between the letters.
+// plainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
+// add. It recognizes UTF-16 by that mark, or by the zero bytes between ASCII characters.
 func plainText(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
@@ -154,7 +154,7 @@ func plainText(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// runeAt returns the character at a line and a column in bytes, both from 1.
+// runeAt returns the character at a line and a byte column, both counted from 1.
 func runeAt(text []byte, row, column int) rune {
 	lines := bytes.SplitN(text, []byte("\n"), row+1)
 	if row > len(lines) || column > len(lines[row-1]) {
@@ -164,8 +164,8 @@ func runeAt(text []byte, row, column int) rune {
 	return r
 }
 
-// placeOf returns the offset of a key of the file itself, which stands at the beginning of a line.
-func placeOf(text []byte, key string) int {
+// keyOffset returns the offset of a top-level key, which begins a line.
+func keyOffset(text []byte, key string) int {
 	m := regexp.MustCompile(`(?m)^[ \t\[]*["']?(` + regexp.QuoteMeta(key) + `)["' \t]*[=.\]]`).FindSubmatchIndex(text)
 	if m == nil {
 		return len(text)
@@ -173,7 +173,7 @@ func placeOf(text []byte, key string) int {
 	return m[2]
 }
 
-// position is an offset as line and column, from 1.
+// position formats an offset as line:column, both counted from 1.
 func position(text []byte, offset int) string {
 	before := text[:offset]
 	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))

@@ -69,7 +69,8 @@ func TestTreeThereAndBack(t *testing.T) {
 	tree := filepath.Join(r.dir, "tree")
 	for _, err := range []error{
 		os.Mkdir(filepath.Join(tree, "empty"), 0o755), os.Symlink("d0/f0", filepath.Join(tree, "link")), os.Symlink("nowhere", filepath.Join(tree, "dangling")),
-		os.Chmod(filepath.Join(tree, "many/7"), 0o640), os.Chmod(filepath.Join(tree, "many"), 0o751), os.Chtimes(filepath.Join(tree, "many"), recordedAt, recordedAt),
+		os.Chmod(filepath.Join(tree, "many/7"), 0o640), os.Chmod(filepath.Join(tree, "many"), 0o751),
+		os.Chtimes(filepath.Join(tree, "many"), recordedAt, recordedAt),
 		os.Chtimes(filepath.Join(tree, "many/7"), recordedAt, recordedAt),
 	} {
 		if err != nil {
@@ -231,8 +232,8 @@ func TestSourceChanges(t *testing.T) {
 	}
 }
 
-// TestInterrupt interrupts copies at every operation in turn: no half file may be under a final
-// name, no temporary name may stay.
+// TestInterrupt interrupts copies at every operation in turn. No partial file may have its final
+// name, and no temporary file may remain.
 func TestInterrupt(t *testing.T) {
 	suite.Long(t)
 	prepare := func(r *rig) {
@@ -284,7 +285,7 @@ func TestInterrupt(t *testing.T) {
 						t.Errorf("step %d: %s holds %d of %d bytes", step, path, len(got), len(want))
 					}
 				}
-				if said := strings.Contains(errOut, ": interrupted; stored: "); said != (there > 0) && !strings.Contains(errOut, "perhaps") {
+				if specified := strings.Contains(errOut, ": interrupted; stored: "); specified != (there > 0) && !strings.Contains(errOut, "perhaps") {
 					t.Errorf("step %d: %d files are there\n%s", step, there, errOut)
 				}
 			}
@@ -292,8 +293,8 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// TestClusterFails fails every operation in turn for good: the copy ends, says so, and leaves
-// nothing half.
+// TestClusterFails makes every operation fail permanently in turn. The copy must stop, report the
+// error and leave no partial file.
 func TestClusterFails(t *testing.T) {
 	for step := 1; ; step++ {
 		r := newRig(t)
@@ -336,8 +337,7 @@ func TestGetIntoFullDisk(t *testing.T) {
 	}
 }
 
-// TestGetMeetsFullDisk lets the file system run full in the middle of a get, by a limit on file
-// size.
+// TestGetMeetsFullDisk simulates a full file system in the middle of a get, with a file size limit.
 func TestGetMeetsFullDisk(t *testing.T) {
 	r := newRig(t)
 	r.place("/big", bytesOf(4*copyBuffer), recordedAt)

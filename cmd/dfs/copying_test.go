@@ -25,14 +25,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These tests are about what a copy keeps, follows and refuses. Some need a cluster that knows
-// holes, links and damage: newClusterRig has one.
+// These tests cover what a copy preserves, follows and refuses. Those that need holes, links or
+// corruption use the real cluster of newClusterRig.
 
 // newClusterRig is a rig over a whole cluster inside this process, on real directories below
 // clusterDir.
 func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	t.Helper()
-	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // names of sockets are short
+	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,8 +64,8 @@ func (r *rig) fails(want []string, args ...string) {
 	}
 }
 
-// TestPutOfGrowingFile appends to a file at every operation of a put: what was there when it began
-// is stored.
+// TestPutOfGrowingFile appends to a file at every operation of a put. The put must store the
+// contents that the file had when the put began.
 func TestPutOfGrowingFile(t *testing.T) {
 	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, copyBuffer, 3*copyBuffer + 5} {
 		r := newRig(t)
@@ -78,7 +78,7 @@ func TestPutOfGrowingFile(t *testing.T) {
 		lines := 0
 		r.fs.hook = func(op, _ string) error {
 			if lines++; op == "stat" || lines > 100 {
-				return nil // before the file is opened, or when nobody wants to see the end
+				return nil // the file is not open yet, or the put no longer checks its end
 			}
 			_, err := log.WriteString("one line more\n")
 			return err
@@ -117,7 +117,7 @@ func TestPutOfBusyLog(t *testing.T) {
 	}
 }
 
-// TestPutOfFileWithoutLength stores what the kernel makes up while it is read.
+// TestPutOfFileWithoutLength stores a file whose contents the kernel generates on read.
 func TestPutOfFileWithoutLength(t *testing.T) {
 	want, err := os.ReadFile("/proc/version")
 	if err != nil {
@@ -137,7 +137,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	r.local("elsewhere/g\n\xff", "g")
 	tree := filepath.Join(r.dir, "tree")
 	for name, to := range map[string]string{
-		"file": "sub/f", "dir": "../elsewhere", "none": "nowhere", "own": ".", "sub/up": "..", "above": "../..", "round": "round", "pipe": "../fifo", "dir2": "sub",
+		"file": "sub/f", "dir": "../elsewhere", "none": "nowhere", "own": ".", "sub/up": "..", "above": "../..",
+		"round": "round", "pipe": "../fifo", "dir2": "sub",
 	} {
 		if err := os.Symlink(to, filepath.Join(tree, name)); err != nil {
 			t.Fatal(err)
@@ -149,7 +150,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	line := func(name, text string) string { return "put: `" + tree + "/" + name + "': " + text }
 	const back = "leads back into its own path; it was skipped"
 	r.fails([]string{
-		line("none", "No such file or directory"), line("round", "Too many levels of symbolic links"), line("own", back), line("sub/up", back), line("above", back),
+		line("none", "No such file or directory"), line("round", "Too many levels of symbolic links"), line("own", back),
+		line("sub/up", back), line("above", back),
 		line("dir2/up", back), line("pipe", "is a fifo: only files, directories and symbolic links are copied"),
 	}, "put", tree, "/copy")
 	want := []string{"/copy", "/copy/-rf", "/copy/dir", "/copy/dir/g\n\xff", "/copy/dir2", "/copy/dir2/f", "/copy/file", "/copy/sub", "/copy/sub/f"}
@@ -171,8 +173,8 @@ func TestPutFollowsLinks(t *testing.T) {
 	}
 }
 
-// TestPutGoesOn meets directories and files that it may not read.
-func TestPutGoesOn(t *testing.T) {
+// TestPutContinuesAfterErrors puts a tree with unreadable directories and files.
+func TestPutContinuesAfterErrors(t *testing.T) {
 	if os.Geteuid() == 0 {
 		if os.Getenv("DFS_TEST_AS_NOBODY") != "" {
 			t.Fatal("still root")
@@ -197,7 +199,7 @@ func TestPutGoesOn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.CommandContext(t.Context(), copied, "-test.run=^TestPutGoesOn$", "-test.v")
+		cmd := exec.CommandContext(t.Context(), copied, "-test.run=^TestPutContinuesAfterErrors$", "-test.v")
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "DFS_TEST_AS_NOBODY=1", "TMPDIR="+dir, "HOME="+dir)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS")) {
@@ -314,11 +316,11 @@ func TestHolesThereAndBack(t *testing.T) {
 // masters reads which cluster is current.
 func (r *rig) masters() []string {
 	r.t.Helper()
-	noted, err := r.env.noted()
+	recorded, err := r.env.recordedClusters()
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return noted[:1]
+	return recorded[:1]
 }
 
 // TestLinksKeepAttributes stores links as links and fetches them, with owner and times.
@@ -358,9 +360,9 @@ func TestLinksKeepAttributes(t *testing.T) {
 	}
 }
 
-// spoil overwrites the beginning of a mark in the logs of so many replicas of a cluster on real
-// directories.
-func spoil(t *testing.T, clusterDir, mark string, replicas int) {
+// corruptReplicas overwrites the start of mark in the logs of the given number of replicas. The
+// cluster must use real directories.
+func corruptReplicas(t *testing.T, clusterDir, mark string, replicas int) {
 	t.Helper()
 	err := filepath.WalkDir(clusterDir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() || !strings.Contains(path, "/chunks/") || replicas == 0 {
@@ -384,8 +386,8 @@ func spoil(t *testing.T, clusterDir, mark string, replicas int) {
 	}
 }
 
-// TestDamagedReplicas reads a file that has damage in two of its replicas, of which nothing is
-// missing, and one that has it in all: what comes before the block is printed, and the block named.
+// TestDamagedReplicas reads a file with two corrupt replicas, which must be complete. For a file
+// that is corrupt on all replicas, the output must reach the bad block, and the error must name it.
 func TestDamagedReplicas(t *testing.T) {
 	r, dir := newClusterRig(t)
 	const at = 5*dfs.MiB + 3*dfs.BlockSize
@@ -393,8 +395,8 @@ func TestDamagedReplicas(t *testing.T) {
 	r.ok("put", r.local("whole", whole), "/whole")
 	r.ok("put", r.local("f", data), "/f")
 	r.ok("put", r.local("g", "good"), "/g")
-	spoil(t, dir, whole[at:at+64], 2)
-	spoil(t, dir, data[at:at+64], 3)
+	corruptReplicas(t, dir, whole[at:at+64], 2)
+	corruptReplicas(t, dir, data[at:at+64], 3)
 	if got := r.ok("cat", "/whole"); got != whole {
 		t.Errorf("%d bytes were printed", len(got))
 	}
@@ -444,14 +446,16 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	if code != exitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
 		t.Errorf("exit %d: %s", code, errOut)
 	}
-	for path, there := range map[string]bool{log: true, filepath.Join(r.dir, "tree/new"): true, filepath.Join(r.dir, "tree/b"): false, link: false, other: true} {
+	for path, there := range map[string]bool{
+		log: true, filepath.Join(r.dir, "tree/new"): true, filepath.Join(r.dir, "tree/b"): false, link: false, other: true,
+	} {
 		if _, err := os.Lstat(path); (err == nil) != there {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
 }
 
-// terminal is a pseudo-terminal of which the test reads what a program shows.
+// terminal is a pseudo-terminal from which the test reads a program's output.
 type terminal struct {
 	*os.File // the program's end
 	mu       sync.Mutex
@@ -507,7 +511,7 @@ func newTerminal(t *testing.T) *terminal {
 
 var barPattern = regexp.MustCompile(`\[(=*)>?(-*)\]`)
 
-// fills returns how full each bar shown so far was, of 1000.
+// fills returns the fill level of each bar drawn so far, in thousandths.
 func (p *terminal) fills() []int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -528,7 +532,11 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		r.place(fmt.Sprintf("/tree/%d/", i), "", recordedAt)
 		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*copyBuffer), recordedAt)
 	}
-	for _, args := range [][]string{{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"}, {"cp", "-t", "1", "/tree", "/cp"}, {"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")}} {
+	for _, args := range [][]string{
+		{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"},
+		{"cp", "-t", "1", "/tree", "/cp"},
+		{"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")},
+	} {
 		p := newTerminal(t)
 		r.fs.hook = func(op, path string) error {
 			if op != "write" && (op != "read" || args[0] != "get") {
@@ -544,7 +552,7 @@ func TestProgressNeverGoesBack(t *testing.T) {
 			return nil
 		}
 		env := *r.env
-		env.out, env.err, env.terminal = &bytes.Buffer{}, p.File, true
+		env.out, env.err, env.errIsTerminal = &bytes.Buffer{}, p.File, true
 		if code := run(context.Background(), &env, args); code != 0 {
 			t.Errorf("dfs %s: exit %d", args[0], code)
 		}

@@ -29,9 +29,12 @@ import (
 	"dfs/master"
 )
 
-// daemonCommands are the commands that run servers.
+// daemonCommands returns the commands that set up and run servers.
 func daemonCommands(env *environ) []*cobra.Command {
-	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
+	return []*cobra.Command{
+		miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env),
+		loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env),
+	}
 }
 
 // server is a master, a chunkserver or a gateway of this process.
@@ -39,13 +42,13 @@ type server interface {
 	Start(ctx context.Context) error
 	Addr() string
 	Close() error
-	// wait returns nil when ctx ends, or why the server cannot go on.
+	// wait returns nil when ctx ends, or the error that has stopped the server.
 	wait(ctx context.Context) error
 }
 
 type masterServer struct {
 	*master.Master
-	backupDir string // "": no backups are made
+	backupDir string // "" disables backups
 }
 
 func (m masterServer) Start(ctx context.Context) error {
@@ -71,20 +74,20 @@ func (m masterServer) wait(ctx context.Context) error {
 type chunkServer struct {
 	*chunkserver.Server
 	disks  []*vfs.Disk
-	member *join.Membership // nil: it has no certificate
+	member *join.Membership // nil without a certificate
 	log    hclog.Logger
 
-	cancel  context.CancelFunc // ends the renewals
+	cancel  context.CancelFunc // stops certificate renewal
 	renewal sync.WaitGroup
 }
 
-// Start also keeps the certificate young.
+// Start starts the server and a goroutine that renews its certificate.
 func (s *chunkServer) Start(ctx context.Context) error {
 	if err := s.Server.Start(ctx); err != nil || s.member == nil {
 		return err
 	}
 	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	s.member.Through = s.Masters // those in the certificate's file are of the first day
+	s.member.Through = s.Masters // the addresses in the certificate's file date from the join
 	s.renewal.Go(func() {
 		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("the certificate could not be renewed", "error", err) })
 	})
@@ -100,7 +103,7 @@ func (s *chunkServer) wait(ctx context.Context) error {
 	}
 }
 
-// Close stops the server and gives its directories back.
+// Close stops the server and releases its directories.
 func (s *chunkServer) Close() error {
 	if s.cancel != nil {
 		s.cancel()
@@ -113,10 +116,10 @@ func (s *chunkServer) Close() error {
 	return errors.Join(errs...)
 }
 
-// logLevels are the levels as all commands have them.
+// logLevels lists the log levels for help and error messages.
 const logLevels = "off, error, warn, info, debug or trace"
 
-// logLevel reads a level.
+// logLevel parses a log level.
 func logLevel(text string) (hclog.Level, error) {
 	level := hclog.LevelFromString(text)
 	if level == hclog.NoLevel {
@@ -125,7 +128,7 @@ func logLevel(text string) (hclog.Level, error) {
 	return level, nil
 }
 
-// logger makes the log of a daemon on standard error.
+// logger returns a daemon's logger, which writes to standard error.
 func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 	level, err := logLevel(s.LogLevel)
 	if err != nil {
@@ -137,7 +140,7 @@ func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 		asJSON = true
 	case "text":
 	case "auto":
-		asJSON = !env.terminal
+		asJSON = !env.errIsTerminal
 	default:
 		return nil, fmt.Errorf("log format %q: want text, json or auto", s.LogFormat)
 	}
@@ -150,7 +153,7 @@ func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 
 func masterCommand(env *environ) *cobra.Command {
 	settings := defaultMaster()
-	l := newLayered("master", settings)
+	l := newLayeredConfig("master", settings)
 	c := &cobra.Command{
 		Use: "master", Short: "Run a master: it keeps the names and decides where data lives", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -165,14 +168,14 @@ func masterCommand(env *environ) *cobra.Command {
 				return err
 			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
-			collectSeldom(env)
-			rideOverStalls(env)
-			settings.configured, settings.existing = l.clusterSettings(), l.founded()
+			raiseGCPercent(env)
+			raiseMaxProcs(env)
+			settings.configured, settings.existing = l.clusterSettings(), l.dirFromInit()
 			m, err := newMaster(env, settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), m, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_master_", m.(masterServer)))
+			return serveWith(cmd.Context(), m, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_master_", m.(masterServer)))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -201,7 +204,9 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 		return nil, err
 	}
 	m, err := master.New(master.Config{
-		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster), Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir, Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
+		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
+		Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
 		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: version, Logger: log,
 	})
 	if err != nil {
@@ -212,7 +217,7 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 
 func chunkserverCommand(env *environ) *cobra.Command {
 	settings := defaultChunkserver()
-	l := newLayered("chunkserver", settings)
+	l := newLayeredConfig("chunkserver", settings)
 	c := &cobra.Command{
 		Use: "chunkserver", Short: "Run a chunkserver: it keeps the bytes", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -226,19 +231,19 @@ func chunkserverCommand(env *environ) *cobra.Command {
 			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.origin["listen"] == "default"); err != nil {
 				return err
 			}
-			collectSeldom(env)
+			raiseGCPercent(env)
 			s, err := newChunkserver(settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), s, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_chunkserver_", s.(*chunkServer)))
+			return serveWith(cmd.Context(), s, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", s.(*chunkServer)))
 		},
 	}
 	l.addFlags(c.Flags())
 	return c
 }
 
-// newChunkserver opens the data directories, which are made if need be, and constructs the server.
+// newChunkserver opens the data directories, creating missing ones, and constructs the server.
 func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
 	if err != nil {
@@ -280,7 +285,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 			return giveUp(fmt.Errorf("data directory: %w", err))
 		}
 		d, err := vfs.OS(dir)
-		if errors.Is(err, fs.ErrPermission) { // as a mount point that root has made with a strict umask
+		if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
 			return giveUp(fmt.Errorf("a disk of the chunkserver is not mounted, as it seems: %s cannot be read by the chunkserver's user. Mount it, and start again. "+
 				"If it is mounted, give the directory to that user, with chown", dir))
 		}
@@ -300,16 +305,17 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		opened, spare = append(opened, d), d
 		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
 	}
-	advertise, err := advertised(s.Advertise, s.Listen, known...)
+	advertise, err := advertisedAddr(s.Advertise, s.Listen, known...)
 	if err != nil {
 		return giveUp(err)
 	}
-	if !isHere(advertise) {
+	if !isLocalAddr(advertise) {
 		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare,
-		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity, Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
+		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
+		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: version, Logger: log,
 	})
 	if err != nil {
@@ -318,7 +324,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	return &chunkServer{Server: c, disks: opened, member: member, log: log}, nil
 }
 
-// networkOf returns what a daemon listens and dials on.
+// networkOf returns the network on which a daemon listens and dials.
 func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
 	if tlsDir == "" {
 		return rpc.TCP(), rpc.CheckListenAddr(listen)
@@ -331,7 +337,8 @@ func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
 	return rpc.TCPForTLS(), nil
 }
 
-// localSocket is where a chunkserver hands out the logs in its directories, "" for nowhere.
+// localSocket returns the socket on which a chunkserver passes replica log descriptors to local
+// readers, or "" if local reads are off.
 func localSocket(localReads string, dirs []string) (string, error) {
 	if localReads == "off" || len(dirs) == 0 {
 		return "", nil
@@ -371,16 +378,16 @@ func serve(ctx context.Context, s server, log hclog.Logger) error {
 		log.Info("stopped")
 	}
 	if err != nil && !interrupted(ctx) && log.IsError() {
-		return errors.Join(&exitError{exitFailed}, err) // the log has said why
+		return errors.Join(&exitError{exitFailed}, err) // the error is already in the log
 	}
 	return err
 }
 
-// portTries is how many ports are looked at before giving up.
+// portTries is the number of ports that nextFreePort tries.
 const portTries = 200
 
-// choosePort returns address if its port is free. If it is taken and may move, the next free port
-// is taken and said; otherwise that is an error.
+// choosePort returns address if its port is free. Otherwise, with mayMove, it picks the next free
+// port and logs a warning; without mayMove it returns an error.
 func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
 	if !mayMove {
 		if err := portFree(ctx, address); err != nil {
@@ -395,7 +402,8 @@ func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove b
 	return chosen, err
 }
 
-// nextFreePort looks for a free port from address on; avoid are ports that are promised to others.
+// nextFreePort returns the first free port at or above address. It skips the addresses in avoid,
+// which are reserved for other servers.
 func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
@@ -417,28 +425,28 @@ func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 	return "", fmt.Errorf("no free port from %s on", address)
 }
 
-// portsSocket is a name of Linux's abstract sockets: like ports, it exists once in a network
-// namespace, and is free again when its process ends.
+// portsSocket is a Linux abstract socket that serves as a lock. Like a port, it exists once per
+// network namespace, and the kernel frees it when its process exits.
 const portsSocket = "@dfs-ports"
 
 // lockPorts waits until no other command on this machine is between choosing ports and listening on
-// them. say is told when that takes a while.
+// them. It calls say if the wait is long.
 func lockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
 	var lc net.ListenConfig
 	var l net.Listener
-	err = awaitTurn(ctx, dfserr.IsAddressInUse, func() (err error) {
+	err = retryWhileBusy(ctx, dfserr.IsAddressInUse, func() (err error) {
 		l, err = lc.Listen(ctx, "unix", portsSocket)
 		return err
 	}, func() { say("waiting for another cluster on this machine to start") })
 	if err != nil {
 		return nil, fmt.Errorf("cannot reserve ports: %w", opCause(err))
 	}
-	return func() { l.Close() }, nil //nolint:errcheck // nobody connects to it
+	return func() { l.Close() }, nil // the socket has no connections
 }
 
-// awaitTurn calls take until it fails no more because somebody else has taken it. tell is called
-// once, when that lasts for a second.
-func awaitTurn(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
+// retryWhileBusy calls take until it succeeds, or fails with an error for which taken is false. It
+// calls tell once if the wait exceeds a second.
+func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
 	for begin, told := time.Now(), false; ; {
@@ -458,7 +466,7 @@ func awaitTurn(ctx context.Context, taken func(error) bool, take func() error, t
 	}
 }
 
-// portFree tries to listen.
+// portFree returns nil if it can listen on address.
 func portFree(ctx context.Context, address string) error {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
@@ -468,7 +476,7 @@ func portFree(ctx context.Context, address string) error {
 	return l.Close()
 }
 
-// opCause takes the wrapper off a network error.
+// opCause unwraps a net.OpError.
 func opCause(err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) {
@@ -477,8 +485,8 @@ func opCause(err error) error {
 	return err
 }
 
-// madeHere reports whether dir is missing, empty, or marked as made by this command.
-func madeHere(dir, mark string) (bool, error) {
+// emptyOrMarked reports whether dir is missing, is empty, or has an entry named mark.
+func emptyOrMarked(dir, mark string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil

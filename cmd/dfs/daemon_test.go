@@ -16,22 +16,22 @@ import (
 	"dfs/internal/dfs"
 )
 
-// stubborn is a server that cannot be closed, and may fail by itself.
-type stubborn struct{ failure, closing error }
+// unclosableServer is a server whose Close fails, and which may also fail while it runs.
+type unclosableServer struct{ failure, closing error }
 
-func (s stubborn) Start(context.Context) error { return nil }
-func (s stubborn) Addr() string                { return "" }
-func (s stubborn) Close() error                { return s.closing }
-func (s stubborn) wait(context.Context) error  { return s.failure }
+func (s unclosableServer) Start(context.Context) error { return nil }
+func (s unclosableServer) Addr() string                { return "" }
+func (s unclosableServer) Close() error                { return s.closing }
+func (s unclosableServer) wait(context.Context) error  { return s.failure }
 
-// TestServeSaysWhatWasNotClosed: a daemon that is told to stop ends with status 130 whatever comes
-// of it, so its log has to say it.
-func TestServeSaysWhatWasNotClosed(t *testing.T) {
+// TestServeLogsCloseErrors: an interrupted daemon always exits with status 130, so only its log can
+// report a failed Close.
+func TestServeLogsCloseErrors(t *testing.T) {
 	failure, closing := errors.New("it broke"), errors.New("the disk is gone")
 	for _, c := range []struct {
-		s    stubborn
+		s    unclosableServer
 		want error
-	}{{stubborn{nil, closing}, closing}, {stubborn{failure, closing}, failure}} {
+	}{{unclosableServer{nil, closing}, closing}, {unclosableServer{failure, closing}, failure}} {
 		var log strings.Builder
 		if err := serve(t.Context(), c.s, hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v", c.s, err)
@@ -42,7 +42,7 @@ func TestServeSaysWhatWasNotClosed(t *testing.T) {
 	}
 }
 
-// TestIDsInLogs: what is in one log can be looked for in another, whatever their formats.
+// TestIDsInLogs: ids have the same text in every log format, so that they can be searched for.
 func TestIDsInLogs(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out strings.Builder
@@ -50,7 +50,8 @@ func TestIDsInLogs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log.Named("store").With("server", dfs.ServerID(0x9bb9ca067c16d358)).Info("disk formatted", "cluster", dfs.ClusterID(0xc), "chunk", dfs.ChunkID(0xab), "replicas", 3)
+		log.Named("store").With("server", dfs.ServerID(0x9bb9ca067c16d358)).Info("disk formatted", "cluster",
+			dfs.ClusterID(0xc), "chunk", dfs.ChunkID(0xab), "replicas", 3)
 		for _, want := range []string{"9bb9ca067c16d358", "000000000000000c", "00000000000000ab"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("no %s in %s", want, out.String())
@@ -59,9 +60,9 @@ func TestIDsInLogs(t *testing.T) {
 	}
 }
 
-// TestMasterThatBeginsNothing: a master knows from its configuration that its directory had data,
-// also from one that earlier releases have written.
-func TestMasterThatBeginsNothing(t *testing.T) {
+// TestMasterRefusesEmptyDataDir: a master knows from its configuration that its directory had data,
+// even if an earlier release wrote the configuration.
+func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	r := newRig(t)
 	dir, config := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
 	if err := writeConfig(config, [][2]any{{"dir", dir}}); err != nil {
@@ -82,18 +83,18 @@ func TestMasterThatBeginsNothing(t *testing.T) {
 		}
 	}
 	settings := defaultMaster()
-	l := newLayered("master", settings)
-	if err := l.loadFile(config); err != nil || !l.founded() {
+	l := newLayeredConfig("master", settings)
+	if err := l.loadFile(config); err != nil || !l.dirFromInit() {
 		t.Errorf("%v", err)
 	}
 	l.origin["dir"] = "--dir"
-	if l.founded() {
+	if l.dirFromInit() {
 		t.Error("a directory that is named anew cannot become a cluster's")
 	}
 }
 
-// TestMountPointOfRoot: a mount point that root has made with umask 077 cannot be read by a daemon
-// with a user of its own. That says that the disk is not mounted.
+// TestMountPointOfRoot: a daemon's own user cannot read a mount point that root created with umask
+// 077. The daemon must report that the disk is not mounted.
 func TestMountPointOfRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("it takes root to be somebody else")
@@ -105,7 +106,7 @@ func TestMountPointOfRoot(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // for good: the thread, which is another user's, ends with the goroutine
+		runtime.LockOSThread() // never unlocked: the thread changes its user, and must exit with the goroutine
 		if _, err := unix.SetfsuidRetUid(65534); err != nil {
 			t.Error(err)
 			return

@@ -17,9 +17,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// destination resolves the last argument of mv, cp, put and ln, with the rules of HDFS: several
-// sources need an existing directory; one source needs a free name in an existing directory, or a
-// directory to go into, or overwrite.
+// destination resolves the last argument of mv, cp, put and ln by the rules of HDFS. Several
+// sources need an existing directory. A single source needs an existing directory, an unused name
+// in one, or overwrite.
 func (sh *shell) destination(ctx context.Context, arg string, sources int, overwrite bool) (operand, error) {
 	items, err := sh.expand(ctx, arg, true)
 	if err != nil {
@@ -52,7 +52,8 @@ func (sh *shell) destination(ctx context.Context, arg string, sources int, overw
 	return dst, nil
 }
 
-// targetIn is where a source called base goes: into dst if that is a directory, else to dst itself.
+// targetIn returns the target for a source named base: an entry of dst if dst is a directory, and
+// otherwise dst itself.
 func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operand, error) {
 	if !dst.isDir() {
 		return dst, nil
@@ -64,17 +65,17 @@ func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operan
 	return target, sh.fill(ctx, &target, false)
 }
 
-// A directory must not be copied or moved into itself. Names do not tell, since links may lead
-// there, and mounts; inodes do.
+// A directory must not be copied or moved into itself. Symbolic links and mounts can lead into it
+// under another path, so the check compares inodes.
 
-// itself is the error of a source that holds its target.
-func itself(src, target string) error {
+// intoItselfError returns the error for a source that contains its target.
+func intoItselfError(src, target string) error {
 	return &operandError{path: src, to: target, text: "is a subdirectory of itself", err: dfserr.ErrInvalid}
 }
 
-// above returns the inodes of the directories in which something at p is or would be, and of itself
-// if it is a directory.
-func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
+// ancestors returns the inodes of the directories above p, which need not exist, and p's own inode
+// if p is a directory.
+func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, error) {
 	info, err := sh.fs.Stat(ctx, p)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode.IsDir() {
 		p = parentOf(p)
@@ -87,29 +88,29 @@ func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
 		info, err = sh.fs.Stat(ctx, p)
 	}
 	if errors.Is(err, dfserr.ErrNameTooLong) {
-		err = nil // the tree is so deep that nothing more fits into it
+		err = nil // the tree is too deep for anything more to be created in it
 	}
 	return inodes, err
 }
 
-// holds reports whether a target is, or will be, at or below the directory with this inode.
-func (c *copying) holds(ctx context.Context, inode uint64, target operand) (bool, error) {
+// isInside reports whether target is, or will be, at or below the directory with this inode.
+func (c *copyJob) isInside(ctx context.Context, inode uint64, target operand) (bool, error) {
 	at := target.path
 	if !target.exists() {
-		at = parentOf(at) // that of many targets
+		at = parentOf(at) // many targets share a parent, so the cached result applies
 	}
-	if c.above.path != at {
-		inodes, err := c.sh.above(ctx, at)
+	if c.lastAncestors.path != at {
+		inodes, err := c.sh.ancestors(ctx, at)
 		if err != nil {
-			return false, about(target.shown, err)
+			return false, withPath(target.shown, err)
 		}
-		c.above.path, c.above.inodes = at, inodes
+		c.lastAncestors.path, c.lastAncestors.inodes = at, inodes
 	}
-	return c.above.inodes[inode], nil
+	return c.lastAncestors.inodes[inode], nil
 }
 
-// mounts knows which local files are the cluster's own, seen through a mount. Safe for concurrent
-// use.
+// mounts recognizes local files that belong to the cluster, because they are on a mount of it. It
+// is safe for concurrent use.
 type mounts struct {
 	master string // host:port
 
@@ -117,7 +118,8 @@ type mounts struct {
 	own map[uint64]bool // guarded by mu: by device
 }
 
-// inode returns the number in the cluster of a local file; 0: it is none of it.
+// inode returns a local file's inode number in the cluster, or 0 if the file is not on a mount of
+// the cluster.
 func (m *mounts) inode(info fs.FileInfo) uint64 {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -136,8 +138,8 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 	return st.Ino
 }
 
-// above is shell.above for a local path.
-func (m *mounts) above(path string) map[uint64]bool {
+// ancestors is shell.ancestors for a local path.
+func (m *mounts) ancestors(path string) map[uint64]bool {
 	inodes := map[uint64]bool{}
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {

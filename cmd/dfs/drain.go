@@ -11,20 +11,23 @@ import (
 	"dfs/internal/wording"
 )
 
-// `dfs admin drain`, and what it shares with `dfs admin rebalance`.
+// This file implements `dfs admin drain` and the parts that `dfs admin rebalance` shares.
 
 func drainVerb() *verb {
 	return &verb{
-		name: "drain", under: "admin", usage: "[-plan | -cancel] <server>", short: "Move every replica off a chunkserver, so that it can be taken away",
+		name: "drain", parent: "admin", usage: "[-plan | -cancel] <server>", short: "Move every replica off a chunkserver, so that it can be taken away",
 		long: `The command returns at once; 'dfs admin report' says what is left. The server gets no new replicas, also after a restart, and serves what it has until the last one is elsewhere.
 No replica is given up before its successor is complete. A server is named by its id or its address, as 'dfs admin report' prints them; the port can be left out where the machine has one.
 Exit status 1: it is not done; the message says why.`,
-		flags: []flagDef{{name: "plan", help: "change nothing, and say what it would come to"}, {name: "cancel", help: "let the server keep what it still has, and get replicas again"}},
-		min:   1, max: 1, printsJSON: true, run: runDrain,
+		flags: []flagDef{
+			{name: "plan", help: "change nothing, and say what it would come to"},
+			{name: "cancel", help: "let the server keep what it still has, and get replicas again"},
+		},
+		min: 1, max: 1, printsJSON: true, run: runDrain,
 	}
 }
 
-// moveAction reads -plan and -cancel.
+// moveAction parses -plan and -cancel.
 func (sh *shell) moveAction() (client.MoveAction, error) {
 	switch plan, cancel := sh.opts.on("plan"), sh.opts.on("cancel"); {
 	case plan && cancel:
@@ -48,7 +51,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	}
 	s, err := findServer(r.Servers, args[0])
 	if err != nil {
-		return about(args[0], err)
+		return withPath(args[0], err)
 	}
 	plan, refusal, err := sh.fs.DrainServer(ctx, s.Server, action)
 	switch {
@@ -58,10 +61,13 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.Server, s.Addr, refusal)
 	}
 	if err != nil {
-		return about(args[0], err)
+		return withPath(args[0], err)
 	}
 	if sh.json {
-		sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan)})
+		sh.printJSON(map[string]any{
+			"id": s.Server.String(), "address": s.Addr,
+			"draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan),
+		})
 		return nil
 	}
 	w := sh.out
@@ -82,7 +88,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// planText says how much is to move.
+// planText describes the amount of data to move.
 func planText(p client.MovePlan) string {
 	return fmt.Sprintf("%s in %s", humanSize(p.Bytes), wording.Count(p.Replicas, "replica"))
 }
@@ -91,7 +97,7 @@ func planJSON(p client.MovePlan) map[string]any {
 	return map[string]any{"replicas": p.Replicas, "bytes": p.Bytes, "targets": p.Targets, "fullest_percent": p.Fullest, "emptiest_percent": p.Emptiest}
 }
 
-// drainState says how far the draining of a chunkserver is.
+// drainState describes the progress of a chunkserver's drain.
 func drainState(s client.ServerReport, scanned bool) string {
 	switch {
 	case s.ChunksLeft < 0:

@@ -58,7 +58,8 @@ func newWorld(t *testing.T) *world {
 			w.env = append(w.env, v)
 		}
 	}
-	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"), "DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(w.dir, "etc"), "USER=tester")
+	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"),
+		"DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(w.dir, "etc"), "USER=tester")
 	return w
 }
 
@@ -166,7 +167,8 @@ func TestLocalCluster(t *testing.T) {
 	if code, _, errOut := w.dfs("local", "status", "--dir", dir); code != 1 || !strings.Contains(errOut, "no local cluster") {
 		t.Errorf("status of nothing: exit %d %s", code, errOut)
 	}
-	if code, _, errOut := w.dfs("local", "up", "--dir", dir, "--chunkservers", "1"); code != 0 || !strings.Contains(errOut, "warning: files over 4 K cannot be written") {
+	if code, _, errOut := w.dfs("local", "up", "--dir", dir, "--chunkservers", "1"); code != 0 ||
+		!strings.Contains(errOut, "warning: files over 4 K cannot be written") {
 		t.Errorf("up with one chunkserver: exit %d %s", code, errOut)
 	}
 	w.ok("local", "up", "--dir", dir, "--chunkservers", "3")
@@ -230,7 +232,7 @@ func TestLocalCluster(t *testing.T) {
 		t.Errorf("ls from a chunkserver: exit %d %s", code, errOut)
 	}
 
-	// A killed chunkserver is missed by nobody.
+	// Clients do not notice a killed chunkserver.
 	w.ok("local", "kill", "chunkserver2", "--dir", dir)
 	if n := first["chunkserver2"]; n.alive() {
 		t.Error("chunkserver2 lives after kill")
@@ -272,7 +274,7 @@ func TestLocalCluster(t *testing.T) {
 	}
 }
 
-// localDirectories tries what is no cluster's directory, and one that another command works on.
+// localDirectories tries a directory without a cluster, and one that another command has locked.
 func (w *world) localDirectories(dir string) {
 	w.t.Helper()
 	own := filepath.Join(dir, "master1")
@@ -286,17 +288,17 @@ func (w *world) localDirectories(dir string) {
 	held := must(disk.Lock(lockName))
 	defer held.Close()
 	cmd := w.command(context.Background(), "local", "status", "--dir", dir)
-	said := must(cmd.StderrPipe())
+	specified := must(cmd.StderrPipe())
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
-	if line, err := bufio.NewReader(said).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another dfs local") {
+	if line, err := bufio.NewReader(specified).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another dfs local") {
 		w.t.Errorf("while another holds the lock: %q, %v", line, err)
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		w.t.Fatal(err)
 	}
-	cmd.Wait() //nolint:errcheck // the status is looked at
+	cmd.Wait() // the test checks the status
 	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
 		w.t.Errorf("interrupted while waiting: exit %d", code)
 	}
@@ -327,7 +329,7 @@ func (w *world) startMini(args ...string) *runningMini {
 		}
 	})
 	if err := json.NewDecoder(out).Decode(&m.banner); err != nil {
-		m.cmd.Wait() //nolint:errcheck // what it said is shown
+		m.cmd.Wait() // the test prints its output
 		w.t.Fatalf("mini did not start: %v\n%s", err, m.errOut.String())
 	}
 	return m
@@ -412,7 +414,7 @@ func (w *world) interruptPut() {
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		w.t.Fatal(err)
 	}
-	cmd.Wait() //nolint:errcheck // the status is looked at
+	cmd.Wait() // the test checks the status
 	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
 		w.t.Errorf("interrupted put: exit %d", code)
 	}

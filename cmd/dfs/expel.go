@@ -16,16 +16,16 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
 		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
 	}
-	if role == "chunkserver" { // which is a member by its id
+	if role == "chunkserver" { // a chunkserver's member name is its id
 		r, err := sh.fs.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
-		switch found := serversCalled(r.Servers, name); len(found) {
+		switch found := matchServers(r.Servers, name); len(found) {
 		case 0:
 		case 1:
 			name = found[0].Server.String()
-		default: // a dead one must not be expelled in place of its successor
+		default: // do not risk expelling a dead server in place of its successor
 			return severalServers(found)
 		}
 	}
@@ -39,7 +39,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	if err := sh.fs.Expel(ctx, role, name); err != nil {
 		return err
 	}
-	if members, err = sh.fs.Members(ctx); err != nil { // again: nobody joins by its tokens any more
+	if members, err = sh.fs.Members(ctx); err != nil { // list again, now that its tokens admit no more members
 		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)
@@ -62,14 +62,15 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	case role == "admin" && unknown > 0:
 		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
 	case role == "chunkserver":
-		fmt.Fprintln(sh.out, "Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
+		fmt.Fprintln(sh.out,
+			"Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
 		fmt.Fprintln(sh.out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
 	}
 	return nil
 }
 
-// admittedBy returns who is a member by a token of another's, administrators first, and of how many
-// that is not known.
+// admittedBy returns the members that joined with one of maker's tokens, administrators first. It
+// also counts the members for which the token's maker is unknown.
 func admittedBy(maker string, members []client.Member) (admitted []client.Member, unknown int) {
 	for _, m := range members {
 		switch {
@@ -80,5 +81,5 @@ func admittedBy(maker string, members []client.Member) (admitted []client.Member
 			unknown++
 		}
 	}
-	return admitted, unknown // by role, and "admin" is the first
+	return admitted, unknown // members are sorted by role, and "admin" sorts first
 }

@@ -23,7 +23,7 @@ func javaFloat(v float32) string {
 	return s
 }
 
-// share prints n of all as HDFS's fsck does.
+// share formats n and its percentage of all, as HDFS's fsck does.
 func share(n, all int64) string {
 	if all == 0 {
 		return strconv.FormatInt(n, 10)
@@ -31,7 +31,7 @@ func share(n, all int64) string {
 	return fmt.Sprintf("%d (%s %%)", n, javaFloat(float32(n*100)/float32(all)))
 }
 
-// fsckOptions are read by hand: HDFS lets them stand before and after the path.
+// fsckOptions have their own parser, because HDFS accepts them before and after the path.
 type fsckOptions struct{ files, blocks, locations, listCorrupt bool }
 
 func parseFsck(args []string) (fsckOptions, string, error) {
@@ -76,7 +76,7 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if err != nil || !items[0].exists() {
-		sh.note("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
+		sh.notify("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
 		return nil
 	}
 	o := items[0]
@@ -87,11 +87,11 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	})
 	if err != nil {
-		return about(o.shown, err)
+		return withPath(o.shown, err)
 	}
-	strange, err := sh.foundData(ctx, o)
+	unnamed, err := sh.lostAndFound(ctx, o)
 	if err != nil {
-		return about(o.shown, err)
+		return withPath(o.shown, err)
 	}
 	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
 	verdict := "HEALTHY"
@@ -104,14 +104,14 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 			sh.printJSON(f)
 		}
 		end := map[string]any{"path": o.shown, "status": verdict, "totals": totals}
-		if len(strange) > 0 {
-			end["found"] = strange
+		if len(unnamed) > 0 {
+			end["found"] = unnamed
 		}
 		sh.printJSON(end)
 	case opts.listCorrupt:
 		sh.listCorrupt(o, found)
 	default:
-		from := "(auth:SIMPLE) from /127.0.0.1" // as HDFS has it
+		from := "(auth:SIMPLE) from /127.0.0.1" // the text that HDFS prints
 		if member := sh.fs.Member(); member != "" {
 			from = "(auth:CERTIFICATE) from " + member
 		}
@@ -122,8 +122,9 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 			}
 		}
 		sh.fsckFindings(found)
-		for _, dir := range slices.Sorted(maps.Keys(strange)) {
-			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n", dir, wording.Count(strange[dir], "file"))
+		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
+			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
+				dir, wording.Count(unnamed[dir], "file"))
 		}
 		sh.printf("\nStatus: %s\n", verdict)
 		if err := sh.fsckTotals(ctx, totals); err != nil {
@@ -139,9 +140,10 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// foundData returns the directories below the root in which a restored master has put data that had
-// no name in its backup, and the number of files in each.
-func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, error) {
+// lostAndFound returns the lost+found directories, with the number of files in each. A restored
+// master creates them for data that had no name in its backup. The result is empty unless o is the
+// root.
+func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, error) {
 	found := map[string]int{}
 	if o.path != "/" {
 		return found, nil
@@ -158,7 +160,7 @@ func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, erro
 		}
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		err = nil // they are root's
+		err = nil // the directories belong to root
 	}
 	return found, err
 }
@@ -185,7 +187,7 @@ func (sh *shell) fsckFindings(found []finding) {
 		default:
 			sh.printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
 		}
-		sh.printLeft(f.Left)
+		sh.printRemnants(f.Left)
 		if i+1 == len(found) || found[i+1].Path != f.Path {
 			sh.advise(found[:i+1])
 		}
@@ -199,7 +201,8 @@ func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
 		return err
 	}
 	w := sh.out
-	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n", t.LiveServers, t.Racks, t.Directories, t.Symlinks)
+	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n",
+		t.LiveServers, t.Racks, t.Directories, t.Symlinks)
 	sh.printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
 	if t.Chunks > 0 {
 		sh.printf(" (avg. block size %d B)", t.Bytes/t.Chunks)

@@ -17,7 +17,7 @@ import (
 	"dfs/internal/join"
 )
 
-// Where gateways listen unless they are told: for a cluster without certificates, and with.
+// These are the gateway's default ports, for a cluster without and with certificates.
 const (
 	gatewayPort      = "7440"
 	gatewayHTTPSPort = "7443"
@@ -44,7 +44,7 @@ func defaultGateway() *gatewaySettings {
 
 func gatewayCommand(env *environ) *cobra.Command {
 	settings := defaultGateway()
-	l := newLayered("gateway", settings)
+	l := newLayeredConfig("gateway", settings)
 	c := &cobra.Command{
 		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
 		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
@@ -55,7 +55,7 @@ func gatewayCommand(env *environ) *cobra.Command {
 
 It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), l.asInstalled(env, cmd.Flags())); err != nil {
+			if err := l.load(cmd.Flags(), l.installedLookup(env, cmd.Flags())); err != nil {
 				return err
 			}
 			log, err := env.logger("gateway", settings.logSettings)
@@ -67,8 +67,8 @@ It serves the users of that token: all but root, unless --uids or --root say oth
 			if err != nil {
 				return err
 			}
-			go shrinkAtRest(cmd.Context(), func() bool { return g.Transfers() == 0 })
-			return serveWith(cmd.Context(), g, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_gateway_", g))
+			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
+			return serveWith(cmd.Context(), g, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_gateway_", g))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -90,7 +90,8 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	}
 	where, err := findCluster(env, opts, nil)
 	dir := cmp.Or(s.TLSDir, env.loginDir())
-	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'", dir)
+	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
+		dir)
 	if errors.Is(err, errNoCluster) {
 		return nil, noLogin
 	}
@@ -104,10 +105,11 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 		return nil, noLogin
 	}
 	if err != nil {
-		return nil, env.unreachable(where, where.failed(err))
+		return nil, env.unreachable(where, where.dialError(err))
 	}
 	cfg := gateway.Config{
-		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log, AccessLog: s.AccessLog,
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names,
+		Version: version, Logger: log, AccessLog: s.AccessLog,
 		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
 	}
 	encrypted := cluster.Member() != ""
@@ -124,7 +126,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	return &gatewayServer{g, cluster, s.UserMetrics == "on"}, nil
 }
 
-// Addr is what the log says that it serves.
+// Addr returns the gateway's URL, for the log.
 func (g *gatewayServer) Addr() string { return g.URL() }
 
 func (g *gatewayServer) wait(ctx context.Context) error {
@@ -139,7 +141,7 @@ func (g *gatewayServer) wait(ctx context.Context) error {
 // Close stops serving, and ends the session.
 func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
 
-func (g *gatewayServer) figures(s sheet) error {
+func (g *gatewayServer) collectMetrics(s metricSink) error {
 	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
 	m := g.Metrics()
 	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))

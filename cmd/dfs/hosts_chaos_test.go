@@ -23,12 +23,12 @@ var (
 	freezes   = flag.Int("freezes", 0, "how often TestLeaderFrozen freezes the leader")
 )
 
-// lasts keeps a fault in place. It waits for no event: its length is the fault's size.
-func lasts(d time.Duration) { <-time.After(d) }
+// holdFault keeps a fault in place. It waits for no event: the duration is part of the fault.
+func holdFault(d time.Duration) { <-time.After(d) }
 
-// TestChaos freezes, kills and cuts off one machine after the other, while two mounts share an
-// SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or
-// doubled.
+// TestChaos freezes, kills and partitions one machine after another, while two mounts share an
+// SQLite database, a log and a locked counter. No call may fail, and no write may be lost or
+// duplicated.
 func TestChaos(t *testing.T) {
 	if *chaosFor == 0 {
 		t.Skip("make hosts runs it")
@@ -42,9 +42,9 @@ func TestChaos(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := newTrio(t, 1)
 	c.spares[0].login(c.h2)
-	mounts := []*mounting{c.mount, c.spares[0].mount()}
+	mounts := []*hostMount{c.mount, c.spares[0].mount()}
 	runs(t, c.mount.dir, `echo 0 > counter; : > lines; sqlite3 db 'CREATE TABLE log(who, n); CREATE TABLE total(n); INSERT INTO total VALUES(0)'`)
-	var loads []*labour
+	var loads []*workload
 	for who, m := range mounts {
 		l := newLabour(m)
 		l.start("rows", fmt.Sprintf(`sqlite3 -cmd '.timeout 170000' db "BEGIN IMMEDIATE; INSERT INTO log VALUES(%d, $n); UPDATE total SET n = n + 1; COMMIT"; sleep 0.05`, who))
@@ -63,7 +63,7 @@ func TestChaos(t *testing.T) {
 		c.h2.awaitMasters(c.machines()...)
 		c.h2.awaitChunkservers(3)
 		for _, l := range loads {
-			l.goesOn()
+			l.awaitProgress()
 		}
 	}
 
@@ -88,7 +88,8 @@ func TestChaos(t *testing.T) {
 			t.Errorf("mount %d has appended %d lines, and the file has %d", who, len(want), len(appended))
 		}
 	}
-	if got, want := runs(t, c.mount.dir, "sqlite3 db 'PRAGMA integrity_check; SELECT n FROM total'; cat counter"), fmt.Sprintf("ok\n%d\n%d\n", rows, counted); got != want {
+	if got, want := runs(t, c.mount.dir,
+		"sqlite3 db 'PRAGMA integrity_check; SELECT n FROM total'; cat counter"), fmt.Sprintf("ok\n%d\n%d\n", rows, counted); got != want {
 		t.Errorf("integrity, total and counter are %q, want %q", got, want)
 	}
 	t.Logf("%d faults, %d transactions, %d lines, %d locked increments", faults, rows, len(lines)-1, counted)
@@ -96,29 +97,29 @@ func TestChaos(t *testing.T) {
 	c.sameState()
 }
 
-// inject does one random thing to a machine, undoes it, and says what it was.
+// inject applies a random fault to a machine, undoes it, and returns its description.
 func (c *trio) inject(h *host, rng *rand.Rand) string {
 	d := time.Duration(300+rng.IntN(5000)) * time.Millisecond
 	switch rng.IntN(6) {
 	case 0:
 		h.signal(syscall.SIGSTOP)
-		lasts(d)
+		holdFault(d)
 		h.signal(syscall.SIGCONT)
 		return fmt.Sprint("frozen for ", d)
 	case 1:
 		h.unplug()
-		lasts(d)
+		holdFault(d)
 		h.plug()
 		return fmt.Sprint("cut off for ", d)
 	case 2:
 		powerOff(h)
-		lasts(d)
+		holdFault(d)
 		powerOn(h)
 		return fmt.Sprint("switched off for ", d)
 	case 3:
 		other := slices.DeleteFunc(c.machines(), func(o *host) bool { return o == h })[rng.IntN(2)]
 		ip(c.t, "-n", h.ns, "route", "add", "blackhole", other.addr)
-		lasts(d)
+		holdFault(d)
 		ip(c.t, "-n", h.ns, "route", "del", "blackhole", other.addr)
 		return fmt.Sprintf("cut off from %s for %v", other.addr, d)
 	case 4:
@@ -126,14 +127,14 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 		return fmt.Sprint("given the lead: ", err)
 	}
 	server := h.servers[rng.IntN(len(h.servers))]
-	_ = server.end(syscall.SIGKILL) // that is what it ends of
-	lasts(d)
+	_ = server.end(syscall.SIGKILL) // the error only reports the kill
+	holdFault(d)
 	server.start()
 	return fmt.Sprintf("%s killed for %v", strings.Fields(server.line)[1], d)
 }
 
-// TestLeaderFrozen freezes the leader for longer than an election takes, while commands wait in it.
-// A resumed leader used to store them under its successor's term.
+// TestLeaderFrozen freezes the leader for longer than an election takes, while it has commands
+// queued. A resumed leader used to store them under its successor's term.
 func TestLeaderFrozen(t *testing.T) {
 	if *freezes == 0 {
 		t.Skip("make hosts runs it")
@@ -166,7 +167,7 @@ func TestLeaderFrozen(t *testing.T) {
 		if err := leader.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		lasts(1500 * time.Millisecond)
+		holdFault(1500 * time.Millisecond)
 		if err := leader.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}

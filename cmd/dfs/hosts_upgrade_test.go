@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-var upgradeFrom = flag.String("upgrade-from", "", "a commit whose servers TestUpgrade replaces by this build's; empty: it is skipped, for building them takes a while")
+var upgradeFrom = flag.String("upgrade-from", "",
+	"a commit whose servers TestUpgrade replaces by this build's; empty: it is skipped, for building them takes a while")
 
 // buildOld builds the dfs of a commit.
 func buildOld(t *testing.T, commit string) string {
@@ -36,8 +37,8 @@ func TestUpgrade(t *testing.T) {
 	first, user := hosts[0], hosts[4]
 	newCluster(t, hosts[:4])
 	user.login(first)
-	l := beginLabour(user.mount())
-	l.goesOn()
+	l := beginWorkload(user.mount())
+	l.awaitProgress()
 	for _, h := range hosts[:4] {
 		h.program = ""
 		for _, d := range h.servers { // the first host's are the master and a chunkserver
@@ -46,7 +47,7 @@ func TestUpgrade(t *testing.T) {
 			}
 			d.start()
 			first.healthy()
-			l.goesOn()
+			l.awaitProgress()
 		}
 	}
 	user.program = ""

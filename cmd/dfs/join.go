@@ -22,7 +22,7 @@ import (
 )
 
 func joinCommand(env *environ) *cobra.Command {
-	j := joining{env: env}
+	j := joiner{env: env}
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "join ADDRESS TOKEN", Short: "Make this machine a chunkserver, or a master, of a cluster", Args: cobra.ExactArgs(2),
@@ -49,7 +49,7 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 				encodeJSON(env.out, map[string]any{"server": j.id.String(), "command": command}, "")
 				return nil
 			}
-			prose(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
+			printWrapped(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
 			return nil
 		},
 	}
@@ -61,24 +61,24 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 	return c
 }
 
-// joining makes this machine a chunkserver.
-type joining struct {
-	site
+// joiner makes this machine a chunkserver.
+type joiner struct {
+	installDirs
 	env       *environ
 	advertise string
-	replace   string // chunkserver whose place this machine takes; "": nobody's
+	replace   string // the chunkserver that this machine replaces; "" if none
 	id        dfs.ServerID
 
-	masterID   string // of the master that it becomes
-	masterOnly bool   // it becomes a master, and no chunkserver
+	masterID   string // the id of the new master
+	masterOnly bool   // join as a master without a chunkserver
 }
 
 // chunkserver gets a certificate, writes the configuration, and returns the command that starts the
 // chunkserver.
-func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
+func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
 	name := j.file("chunkserver")
 	data := filepath.Join(j.data, "chunks")
-	known, err := knownIn(data)
+	known, err := identityIn(data)
 	if err != nil {
 		return "", err
 	}
@@ -90,7 +90,7 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
 	}
 	listen := anyAddress(hostOf(masters[0]), chunkserverPort)
-	advertise, err := advertised(j.advertise, listen, masters...)
+	advertise, err := advertisedAddr(j.advertise, listen, masters...)
 	if err != nil {
 		return "", err
 	}
@@ -101,35 +101,43 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 	if err != nil {
 		return "", err
 	}
-	j.env.warnOfClock(member)
+	j.env.warnOfClockSkew(member)
 	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), chunkserverFile)); err != nil {
 		return "", fmt.Errorf("certificate: %w", err)
 	}
-	keys := [][2]any{{"dirs", []string{data}}, {"listen", listen}, {"masters", member.Masters}, {"tls_dir", j.tlsDir("chunkserver")}, {"http_listen", "127.0.0.1:7490"}}
+	keys := [][2]any{
+		{"dirs", []string{data}},
+		{"listen", listen},
+		{"masters", member.Masters},
+		{"tls_dir", j.tlsDir("chunkserver")},
+		{"http_listen", "127.0.0.1:7490"},
+	}
 	keys = append(keys, deploymentKey(member)...)
-	if j.advertise != "" { // otherwise each start looks for the address anew: the machine may get another
+	if j.advertise != "" { // otherwise each start detects the address, which may change
 		keys = append(keys, [2]any{"advertise", advertise})
 	}
 	if rack != "" {
 		keys = append(keys, [2]any{"rack", rack})
 	}
-	err = j.give("dfs", data, j.tlsDir("chunkserver"))
-	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
+	err = j.chownTo("dfs", data, j.tlsDir("chunkserver"))
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(name, keys)
 	}
 	if err == nil {
 		err = os.Remove(j.keyFile())
 	}
-	return j.site.command("chunkserver"), err
+	return j.installDirs.command("chunkserver"), err
 }
 
-// keyFile has the key of a machine that joins, until it has.
-func (j *joining) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
+// keyFile returns the file that holds this machine's private key until the join completes.
+func (j *joiner) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
 
-// member gets a certificate for the chunkserver whose data a directory has, or for a new one. rack
-// is that of the one that is replaced.
-func (j *joining) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
-	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user passes it
+// member gets a certificate for the chunkserver whose data is in the data directory, or for a new
+// one. With --replace, rack is the rack of the replaced chunkserver.
+func (j *joiner) member(
+	ctx context.Context, masters []string, token auth.Token, data string, known store.Identity,
+) (m *join.Membership, rack string, err error) {
+	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user must be able to traverse it
 	if err == nil {
 		err = os.MkdirAll(data, 0o700)
 	}
@@ -145,7 +153,7 @@ func (j *joining) member(ctx context.Context, masters []string, token auth.Token
 	}
 	if j.replace == "" {
 		if known.Server != 0 {
-			key.Meets = func(master auth.Identity) error { return mayReturn(data, known.Cluster, master.Cluster) }
+			key.Meets = func(master auth.Identity) error { return checkSameCluster(data, known.Cluster, master.Cluster) }
 		}
 		j.id = cmp.Or(known.Server, dfs.ServerID(key.Server()))
 		m, err = key.Join(ctx, nil, masters, token, j.id.String())
@@ -157,18 +165,19 @@ func (j *joining) member(ctx context.Context, masters []string, token auth.Token
 	return m, rack, noMaster(masters, err)
 }
 
-// mayReturn refuses a chunkserver whose data are of another cluster than the one that answers: it
-// could not start there.
-func mayReturn(data string, had, answers dfs.ClusterID) error {
+// checkSameCluster refuses a chunkserver whose data belongs to a cluster other than the master's,
+// because it could not start there.
+func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 	if had == answers {
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrNoAccess, "%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
+	return dfserr.Errorf(dfserr.ErrNoAccess,
+		"%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
 		data, had, answers)
 }
 
-// knownIn returns whose data a directory has: a chunkserver's, or nobody's.
-func knownIn(dir string) (store.Identity, error) {
+// identityIn returns the identity of the chunkserver whose data is in dir, or zero if dir has none.
+func identityIn(dir string) (store.Identity, error) {
 	disk, err := vfs.OS(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return store.Identity{}, nil
@@ -198,14 +207,16 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if err != nil {
 				return err
 			}
-			env.warnOfClock(member)
-			if err := env.keepLogin(member); err != nil {
+			env.warnOfClockSkew(member)
+			if err := env.saveLogin(member); err != nil {
 				return err
 			}
 			who := member.Holder.Identity()
 			_, until := member.Holder.Validity()
 			if asJSON {
-				encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339)}, "")
+				encodeJSON(env.out, map[string]any{
+					"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339),
+				}, "")
 				return nil
 			}
 			next := "dfs ls /, or dfs mount -d DIRECTORY"
@@ -215,7 +226,7 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if member.Holder.Users().Gateway {
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
-			prose(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
+			printWrapped(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},
 	}
@@ -224,17 +235,17 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 	return c
 }
 
-// login becomes a member by a token or, with a file that has the CA's key, by that.
+// login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
 func (env *environ) login(ctx context.Context, args []string, keyFile string) (*join.Membership, error) {
 	if keyFile == "" {
 		masters, token, err := env.tokenArgs(ctx, args, auth.Client, auth.Admin, auth.Monitor)
 		if err != nil {
 			return nil, err
 		}
-		if err := tryDir(env.configDir); err != nil {
+		if err := checkWritableDir(env.configDir); err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
-		key, err := join.KeptKey(env.newcomerFile())
+		key, err := join.KeptKey(env.pendingKeyFile())
 		if err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
@@ -257,8 +268,8 @@ func (env *environ) login(ctx context.Context, args []string, keyFile string) (*
 	return m, noMaster(masters, err)
 }
 
-// noMaster says in a few words that nothing runs where a newcomer has asked. Other errors are
-// returned as they are.
+// noMaster shortens the error for a refused connection during a join or login. It returns other
+// errors unchanged.
 func noMaster(masters []string, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
@@ -266,7 +277,7 @@ func noMaster(masters []string, err error) error {
 	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
 }
 
-// tokenArgs reads a master's address and a token for one of the roles.
+// tokenArgs parses the master addresses and a token, which must be for one of the roles.
 func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
 	masters, err := parseMasters(args[0])
 	if err != nil {
@@ -293,15 +304,15 @@ func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.
 	return nil, token, errors.New("this token is for who uses files: use it with 'dfs login'")
 }
 
-// clockError is how far clocks may be apart before a person should know.
-const clockError = time.Minute
+// maxClockSkew is the largest offset from the master's clock that causes no warning.
+const maxClockSkew = time.Minute
 
-func (env *environ) warnOfClock(m *join.Membership) {
-	if d := m.ClockBehind.Round(time.Second); d.Abs() > clockError {
+func (env *environ) warnOfClockSkew(m *join.Membership) {
+	if d := m.ClockBehind.Round(time.Second); d.Abs() > maxClockSkew {
 		word := "behind"
 		if d < 0 {
 			word = "ahead of"
 		}
-		prose(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+		printWrapped(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
 	}
 }

@@ -18,25 +18,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// greeter is a master that only counts who shows it a token.
-type greeter struct {
+// fakeJoinServer is a master that only counts the tokens presented to it.
+type fakeJoinServer struct {
 	dfsv1.UnimplementedMembersServer
 	asked int
 }
 
-func (g *greeter) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
+func (g *fakeJoinServer) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
 	g.asked++
 	return nil, errors.New("nobody gets in")
 }
 
-// greets serves a greeter of a cluster, and returns a token for chunkservers.
-func greets(t *testing.T, cluster dfs.ClusterID) (g *greeter, address, token string) {
+// startFakeJoinServer serves a fakeJoinServer for a cluster, and returns a chunkserver token.
+func startFakeJoinServer(t *testing.T, cluster dfs.ClusterID) (g *fakeJoinServer, address, token string) {
 	t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
 	master := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Master, ID: "m"}, time.Now(), time.Hour))
 	lis := must((&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0"))
 	s := rpc.NewServer(rpc.ServerOptions{TLS: master.Server(), Guard: auth.NewGuard(master, false)})
-	g = &greeter{}
+	g = &fakeJoinServer{}
 	dfsv1.RegisterMembersServer(s, g)
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(lis) }()
@@ -59,11 +59,11 @@ func hasChunks(t *testing.T, dir string, cluster dfs.ClusterID) {
 	}
 }
 
-// TestJoinWithDisksOfAnother: a chunkserver with data of a cluster that is gone could not start in
-// another one. The token is not used up for it, and what is said leads out.
+// TestJoinWithDisksOfAnother: a chunkserver with data of a former cluster could not start in a new
+// one. The join must not consume the token, and the error must tell how to proceed.
 func TestJoinWithDisksOfAnother(t *testing.T) {
 	r := newRig(t)
-	g, address, token := greets(t, 2)
+	g, address, token := startFakeJoinServer(t, 2)
 	etc, data := filepath.Join(r.dir, "etc"), filepath.Join(r.dir, "var")
 	chunks, config := filepath.Join(data, "chunks"), filepath.Join(etc, "chunkserver.toml")
 	join := []string{"join", "--config-dir", etc, "--data-dir", data, address, token}
@@ -78,7 +78,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 		if code, _, errOut := r.run(join...); code != exitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)
 		}
-		_ = os.Remove(config) // as the first says
+		_ = os.Remove(config) // as the first error advises
 	}
 	if err := errors.Join(os.RemoveAll(chunks), os.Mkdir(chunks, 0o700)); err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	}
 }
 
-// TestInterruptedAtToken: who is asked for a token can leave with Ctrl-C.
+// TestInterruptedAtToken: Ctrl-C ends the prompt for a token.
 func TestInterruptedAtToken(t *testing.T) {
 	for _, line := range []string{"login 127.0.0.1:1 -", "join 127.0.0.1:1 -"} {
 		r := newRig(t)
@@ -107,7 +107,7 @@ func TestInterruptedAtToken(t *testing.T) {
 	}
 }
 
-// TestNoMasterYet: newcomers often come before the master has been started, and are told so.
+// TestNoMasterYet: machines often join before the master has started, and the error must say so.
 func TestNoMasterYet(t *testing.T) {
 	r := newRig(t)
 	ca := must(auth.NewCA(1, time.Now()))

@@ -15,12 +15,15 @@ import (
 	"dfs/master"
 )
 
-// The second and third master of a cluster on several machines.
+// This file adds the second and third master of a multi-machine cluster.
 
-// asMaster makes this machine a master and, unless it is one or shall not be one, a chunkserver.
-func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
+// asMaster makes this machine a master. It also makes it a chunkserver, unless it already is one or
+// masterOnly is set.
+func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
-		return &usageError{text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
+		return &usageError{
+			text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
+		}
 	}
 	ca, command, err := j.master(ctx, masters, token)
 	if err != nil {
@@ -41,27 +44,30 @@ func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Tok
 		encodeJSON(j.env.out, map[string]any{"master": j.masterID, "commands": commands}, "")
 		return nil
 	}
-	prose(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
+	printWrapped(j.env.out,
+		"Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n",
+		j.masterID, strings.Join(commands, "\n  "))
 	return nil
 }
 
-// master gets the key of the cluster's authority, lays out the data directory, writes the
-// configuration, and returns the command that starts the master.
-func (j *joining) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
+// master fetches the CA's key, initializes the data directory, writes the configuration, and
+// returns the command that starts the master.
+func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
 	name, data, tls := j.file("master"), filepath.Join(j.data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {
 		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
 	}
-	kept := filepath.Join(tls, "joining.key") // as long as this command has not come to its end
+	kept := filepath.Join(tls, "joining.key") // exists until the join completes
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
-			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory", data, cluster), err)
+			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory",
+				data, cluster), err)
 		}
 	}
 	if err := j.prepare(); err != nil {
 		return nil, "", err
 	}
-	if err := tryDir(tls); err != nil { // before the token is used
+	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
 		return nil, "", fmt.Errorf("configuration: %w", err)
 	}
 	key, err := join.KeptKey(kept)
@@ -73,18 +79,25 @@ func (j *joining) master(ctx context.Context, masters []string, token auth.Token
 	if err != nil {
 		return nil, "", noMaster(masters, err)
 	}
-	j.env.warnOfClock(member)
+	j.env.warnOfClockSkew(member)
 	if ca, err = auth.ParseCA(member.Authority); err != nil {
 		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
 	}
 	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.data, "backups")
-	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700), master.Join(data, cluster, key.Server()))
+	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),
+		master.Join(data, cluster, key.Server()))
 	if err == nil {
-		err = j.give("dfs-master", data, tls, backups)
+		err = j.chownTo("dfs-master", data, tls, backups)
 	}
-	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
 		err = writeConfig(name, append([][2]any{
-			{"dir", data}, {"cluster", cluster.String()}, {"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)}, {"masters", member.Masters}, {"tls_dir", tls}, {"backup_dir", backups}, {"http_listen", "127.0.0.1:7480"},
+			{"dir", data},
+			{"cluster", cluster.String()},
+			{"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)},
+			{"masters", member.Masters},
+			{"tls_dir", tls},
+			{"backup_dir", backups},
+			{"http_listen", "127.0.0.1:7480"},
 		}, deploymentKey(member)...))
 	}
 	if err == nil {

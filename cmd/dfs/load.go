@@ -10,9 +10,9 @@ import (
 	"dfs/internal/wording"
 )
 
-// What `dfs admin report` says of load, moves and growth.
+// This file prints the load, pending copies and growth for `dfs admin report`.
 
-// shownClients is how many of the busiest the text names.
+// shownClients is the number of busiest clients that the text report lists.
 const shownClients = 3
 
 func (sh *shell) reportLoad(r *client.ClusterReport) {
@@ -20,7 +20,7 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 	if l == nil {
 		return
 	}
-	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadWords(&l.Load), l.Looks, l.Changes)
+	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
 	var busiest, refused []string
 	for _, c := range l.Clients[:min(len(l.Clients), shownClients)] {
 		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, wording.Rate(c.Read+c.Written), c.Calls))
@@ -48,7 +48,7 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 	}
 }
 
-func loadWords(l *client.Load) string {
+func loadText(l *client.Load) string {
 	s := fmt.Sprintf("%s read, %s written, %s copied", wording.Rate(l.Read), wording.Rate(l.Written), wording.Rate(l.Copied))
 	if w := l.SmallWrite; w.PerSecond > 0 {
 		s += fmt.Sprintf("; a small write takes %.1f ms, one in 100 %.1f ms", millis(w.Median), millis(w.P99))
@@ -58,7 +58,7 @@ func loadWords(l *client.Load) string {
 
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// loadJSON is the documented form of a chunkserver's load; nil: it is not known.
+// loadJSON returns the documented JSON form of a chunkserver's load, or nil if it is unknown.
 func loadJSON(l *client.Load) map[string]any {
 	if l == nil {
 		return nil

@@ -17,41 +17,41 @@ import (
 	"dfs/internal/join"
 )
 
-// loginDir is where certificates for this user's programs are kept.
+// loginDir returns the directory that holds this user's certificates.
 func (env *environ) loginDir() string { return filepath.Join(env.configDir, "login") }
 
-// newcomerFile has the key of a login that has not come to its end.
-func (env *environ) newcomerFile() string { return filepath.Join(env.loginDir(), "newcomer.key") }
+// pendingKeyFile returns the file that holds the private key of an unfinished login.
+func (env *environ) pendingKeyFile() string { return filepath.Join(env.loginDir(), "newcomer.key") }
 
-// keepLogin notes a certificate, and its cluster as the current one. The key goes last: until then
-// whoever repeats a login that was cut short is the same newcomer.
-func (env *environ) keepLogin(m *join.Membership) error {
+// saveLogin stores a certificate and makes its cluster the current one. It removes the pending key
+// last, so that the retry of an interrupted login presents the same key.
+func (env *environ) saveLogin(m *join.Membership) error {
 	if err := m.Save(join.FileIn(env.loginDir(), m)); err != nil {
 		return fmt.Errorf("certificate: %w", err)
 	}
 	if err := env.setCurrent(m.Masters); err != nil {
 		return err
 	}
-	if err := os.Remove(env.newcomerFile()); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(env.pendingKeyFile()); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// loggedIn reports whether the user has a login for a cluster at the address of one of the masters,
-// host:port,host:port.
+// loggedIn reports whether the user has a login for a cluster at one of the comma-separated master
+// addresses.
 func (env *environ) loggedIn(masters string) bool {
 	kept, err := join.Kept(env.loginDir(), strings.Split(masters, ","))
 	return err == nil && len(kept) > 0
 }
 
-// sayWhich says in a line on standard error which cluster a command goes to, where that may not be
-// the one that is expected: rm -r must not empty another without a word. A user who has read it in
-// a terminal is not told again.
-func (env *environ) sayWhich(ctx context.Context, t target) {
+// announceCluster names a command's cluster on standard error if it may not be the one that the
+// user expects: rm -r must not silently empty the wrong cluster. A notice of a changed cluster
+// stops once it has appeared on a terminal.
+func (env *environ) announceCluster(ctx context.Context, t target) {
 	at := strings.Join(t.masters, ",")
-	if t.empty != "" {
-		prose(env.err, "dfs: %s is empty and does not count: this is the cluster at %s (from %s)\n", t.empty, at, t.source)
+	if t.emptySource != "" {
+		printWrapped(env.err, "dfs: %s is empty and does not count: this is the cluster at %s (from %s)\n", t.emptySource, at, t.source)
 		return
 	}
 	if text, err := os.ReadFile(env.endedFile()); err == nil && (t.source == env.currentFile() || t.source == env.runDir) {
@@ -59,9 +59,9 @@ func (env *environ) sayWhich(ctx context.Context, t target) {
 		if ended == at {
 			next = "one that had this address earlier"
 		}
-		prose(env.err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
-		if env.terminal {
-			_ = os.Remove(env.endedFile()) // else it is said again
+		printWrapped(env.err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
+		if env.errIsTerminal {
+			_ = os.Remove(env.endedFile()) // on failure the notice only repeats
 		}
 		return
 	}
@@ -75,15 +75,18 @@ func (env *environ) sayWhich(ctx context.Context, t target) {
 	}
 	if given := m.Instead(ctx, nil, t.runDir, t.masters); given != nil {
 		old := m.Holder.Identity().Cluster
-		prose(env.err, "dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n", at, given.Holder.Identity().Cluster, old, old)
+		printWrapped(env.err,
+			"dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n",
+			at, given.Holder.Identity().Cluster, old, old)
 		return
 	}
 	if m.Path() == kept[0].Path() {
 		return
 	}
-	prose(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at, m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
-	if env.terminal {
-		_ = m.Prefer() // else it is said again
+	printWrapped(env.err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at,
+		m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
+	if env.errIsTerminal {
+		_ = m.Prefer() // on failure the notice only repeats
 	}
 }
 
@@ -106,16 +109,16 @@ Mounts and programs that run go on until they end. To end the access itself, als
 				who, at := m.Holder.Identity(), strings.Join(m.Masters, ",")
 				if !env.loggedIn(at) && !join.StartedOpen(env.loginDir(), m.Masters) {
 					env.dropCurrent(cmd.Context(), m.Masters)
-					_ = os.Remove(env.endedFile()) // the last line says which one is current now
+					_ = os.Remove(env.endedFile()) // the last line of output names the new current cluster
 				}
 				if asJSON {
 					encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "removed": m.Path()}, "")
 					continue
 				}
-				prose(env.out, "Logged out of cluster %s at %s, where this was %s %s: removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
+				printWrapped(env.out, "Logged out of cluster %s at %s, where this was %s %s: removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
 			}
 			if next, err := findCluster(env, options{}, nil); err == nil && !asJSON {
-				prose(env.out, "Commands go to the cluster at %s now (from %s)\n", strings.Join(next.masters, ","), next.source)
+				printWrapped(env.out, "Commands go to the cluster at %s now (from %s)\n", strings.Join(next.masters, ","), next.source)
 			}
 			return nil
 		},
@@ -124,8 +127,8 @@ Mounts and programs that run go on until they end. To end the access itself, als
 	return c
 }
 
-// loginsFor returns the login for a cluster that is named by its id, all for an address, or without
-// either that for the current cluster.
+// loginsFor returns the login for a cluster id, all logins for an address, or, without arguments,
+// the login for the current cluster.
 func (env *environ) loginsFor(ctx context.Context, args []string) ([]*join.Membership, error) {
 	if len(args) == 0 {
 		current, err := findCluster(env, options{}, nil)
@@ -155,7 +158,7 @@ func (env *environ) loginsFor(ctx context.Context, args []string) ([]*join.Membe
 	return all, err
 }
 
-// runCurrent says which cluster is meant, and why.
+// runCurrent prints which cluster commands use, and why.
 func runCurrent(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err

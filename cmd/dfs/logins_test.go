@@ -17,20 +17,20 @@ import (
 	"dfs/internal/rpc"
 )
 
-// loginTo keeps a login for a cluster, as dfs login does.
+// loginTo stores a login for a cluster, as dfs login does.
 func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership {
 	r.t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
 	h := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))
 	m := &join.Membership{Masters: masters, Holder: h}
-	if err := r.env.keepLogin(m); err != nil {
+	if err := r.env.saveLogin(m); err != nil {
 		r.t.Fatal(err)
 	}
 	return m
 }
 
-// TestEndOfCurrentCluster: commands that go to another cluster than the last one say so, until
-// somebody has read it.
+// TestEndOfCurrentCluster: after the current cluster changes, commands print a notice until it has
+// appeared on a terminal.
 func TestEndOfCurrentCluster(t *testing.T) {
 	r := newRig(t)
 	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"})
@@ -52,12 +52,13 @@ func TestEndOfCurrentCluster(t *testing.T) {
 	if code, _, errOut := r.run("--masters", "192.0.2.1", "ls", "/"); code != 0 || errOut != "" {
 		t.Errorf("to whoever names the cluster it is said, too: exit %d %s", code, errOut)
 	}
-	r.env.terminal = true
+	r.env.errIsTerminal = true
 	says(line)
 	says("")
 }
 
-// TestEarlierLogin: where another cluster answers than that of the last login, commands say so.
+// TestEarlierLogin: commands print a notice if the cluster that answers is not that of the last
+// login.
 func TestEarlierLogin(t *testing.T) {
 	r := newRig(t)
 	ca := must(auth.NewCA(1, time.Now()))
@@ -70,21 +71,25 @@ func TestEarlierLogin(t *testing.T) {
 		s.Stop()
 		<-done
 	}()
-	own := &join.Membership{Masters: []string{lis.Addr().String()}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
-	if err := errors.Join(r.env.keepLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
+	own := &join.Membership{
+		Masters: []string{lis.Addr().String()},
+		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
+	}
+	if err := errors.Join(r.env.saveLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
 		t.Fatal(err)
 	}
 	r.loginTo(2, own.Masters...)
 	want := "dfs: at " + own.Masters[0] + " is cluster 0000000000000001 again, of an earlier login, and not 0000000000000002\n"
 	for i, line := range []string{want, want, ""} {
-		r.env.terminal = i > 0
+		r.env.errIsTerminal = i > 0
 		if code, _, errOut := r.run("rm", "-r", "-f", "/nothing"); code != 0 || errOut != line {
 			t.Errorf("exit %d, it says %q, want %q", code, errOut, line)
 		}
 	}
 }
 
-// TestEmptyMasters: as programs take empty variables, and as the first release did.
+// TestEmptyMasters: an empty value counts as not given, as in other programs and in the first
+// release.
 func TestEmptyMasters(t *testing.T) {
 	r := newRig(t)
 	current := "127.0.0.1:7400 (from " + r.env.currentFile() + ")\n"
@@ -101,10 +106,10 @@ func TestEmptyMasters(t *testing.T) {
 	}
 }
 
-// TestLogout ends one login, and says which cluster is current then.
+// TestLogout checks that logout ends one login and names the new current cluster.
 func TestLogout(t *testing.T) {
 	r := newRig(t)
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // somebody may listen there
+	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	first, second, third := r.loginTo(1, "192.0.2.1:7400"), r.loginTo(2, "192.0.2.2:7400"), r.loginTo(3, "192.0.2.2:7400")
 	fourth := r.loginTo(4, "192.0.2.4:7400")
 	for _, c := range []struct {
@@ -114,7 +119,10 @@ func TestLogout(t *testing.T) {
 		ending []*join.Membership
 	}{
 		{"192.0.2.9", 1, `no login for 192\.0\.2\.9`, nil},
-		{"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400, where this was client ws1: removed .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`, []*join.Membership{fourth}},
+		{
+			"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400, where this was client ws1: removed .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`,
+			[]*join.Membership{fourth},
+		},
 		{"0000000000000001", 0, `cluster 0000000000000001 .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`, []*join.Membership{first}},
 		{"192.0.2.2", 0, `^(Logged out of cluster 000000000000000[23] .*\n){2}$`, []*join.Membership{second, third}},
 		{"", 1, `no cluster is known`, nil},
@@ -131,7 +139,7 @@ func TestLogout(t *testing.T) {
 	}
 }
 
-// TestCurrent says which cluster is meant, and by whom.
+// TestCurrent checks that dfs current names the selected cluster and the reason.
 func TestCurrent(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct{ args, says string }{
@@ -152,8 +160,8 @@ func TestCurrent(t *testing.T) {
 	}
 }
 
-// TestTokenNotUsedUp: what would have nowhere to be kept is not asked for. Nobody listens at the
-// address, which would be said next.
+// TestTokenNotUsedUp: login requests no certificate that it could not store. Nothing listens at the
+// address, so a request would produce a different error.
 func TestTokenNotUsedUp(t *testing.T) {
 	r := newRig(t)
 	file := r.local("file", "")
@@ -171,27 +179,30 @@ func TestTokenNotUsedUp(t *testing.T) {
 	}
 }
 
-// TestLoginCutShort: until a login is wholly kept, the newcomer has its key: the same token lets it
-// in again.
-func TestLoginCutShort(t *testing.T) {
+// TestInterruptedLogin: the pending key remains until the login is fully stored, so the same token
+// works for a retry.
+func TestInterruptedLogin(t *testing.T) {
 	r := newRig(t)
-	if _, err := join.KeptKey(r.env.newcomerFile()); err != nil {
+	if _, err := join.KeptKey(r.env.pendingKeyFile()); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(os.Remove(r.env.currentFile()), os.MkdirAll(filepath.Join(r.env.currentFile(), "x"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	ca := must(auth.NewCA(1, time.Now()))
-	m := &join.Membership{Masters: []string{"192.0.2.1:7400"}, Holder: must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))}
-	if err := r.env.keepLogin(m); err == nil {
+	m := &join.Membership{
+		Masters: []string{"192.0.2.1:7400"},
+		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
+	}
+	if err := r.env.saveLogin(m); err == nil {
 		t.Fatal("the current cluster is noted in a directory")
 	}
-	if _, err := os.Stat(r.env.newcomerFile()); err != nil {
+	if _, err := os.Stat(r.env.pendingKeyFile()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestSecondClusterAtOneAddress: trials come and go, and nobody has to clean up behind them.
+// TestSecondClusterAtOneAddress: successive trial clusters at one address need no manual cleanup.
 func TestSecondClusterAtOneAddress(t *testing.T) {
 	w := newWorld(t)
 	for _, name := range []string{"first", "second"} {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestFirstDay is what a person types who makes a cluster of three machines and uses it from a
-// fourth: each command that is printed is typed as it stands.
+// TestFirstDay sets up a cluster of three machines and uses it from a fourth. It runs each printed
+// command verbatim.
 func TestFirstDay(t *testing.T) {
 	for name, network := range map[string]string{"IPv4": ipv4, "IPv6": ipv6} {
 		t.Run(name, func(t *testing.T) { firstDay(t, newHosts(t, 5, network)) })
@@ -21,7 +21,7 @@ func TestFirstDay(t *testing.T) {
 
 func firstDay(t *testing.T, hosts []*host) {
 	first, user, stranger := hosts[0], hosts[3], hosts[4]
-	join := first.found()
+	join := first.initCluster()
 	for _, h := range hosts[1:3] {
 		h.join(join)
 	}
@@ -48,7 +48,8 @@ func firstDay(t *testing.T, hosts []*host) {
 	for i := range 5 {
 		name := fmt.Sprint("/near", i)
 		second.must("dfs put " + second.file("content", string(content)) + " " + name)
-		if out := second.must("dfs fileinfo " + name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, chunkserverPort)) + ` .*primary`).MatchString(out) {
+		if out := second.must("dfs fileinfo " +
+			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, chunkserverPort)) + ` .*primary`).MatchString(out) {
 			t.Errorf("written on %s, and the first replica is elsewhere:\n%s", second.addr, out)
 		}
 	}
@@ -78,12 +79,12 @@ func firstDay(t *testing.T, hosts []*host) {
 			t.Errorf("%s: %v", c.line, err)
 		}
 	}
-	// A chunkserver that others do not reach is told so, and gets no data.
+	// A chunkserver that its peers cannot reach gets a warning, and no data.
 	nobody := netip.MustParseAddr(stranger.addr).Next().String()
 	stranger.must(join, append(stranger.dirs(), "--advertise", nobody)...)
 	unreachable := stranger.daemon("dfs chunkserver --config " + filepath.Join(stranger.dir, "etc", "chunkserver.toml"))
 	eventually(t, func() error {
-		if text := unreachable.said(); !strings.Contains(text, "open the port, or correct 'advertise'") {
+		if text := unreachable.logText(); !strings.Contains(text, "open the port, or correct 'advertise'") {
 			return fmt.Errorf("the log of an unreachable chunkserver says %s", text)
 		}
 		return nil
@@ -96,7 +97,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		t.Errorf("after it was expelled: %v", err)
 	}
 
-	// The administrator's files are gone, and the master's are there.
+	// The administrator's login is lost, but the master's files remain.
 	stranger.must("dfs login --ca-key " + filepath.Join(first.dir, "var/tls/master/ca.pem") + " " + first.addr + " ann")
 	if out := stranger.must("dfs admin members"); !regexp.MustCompile(`admin +ann +since`).MatchString(out) {
 		t.Errorf("members:\n%s", out)

@@ -17,22 +17,22 @@ import (
 	"dfs/internal/wording"
 )
 
-// progress is how far a copy is, and its bar where standard error is a terminal. Safe for
-// concurrent use.
+// progress tracks a copy, and holds its progress bar if standard error is a terminal. It is safe
+// for concurrent use.
 type progress struct {
-	bars    *mpb.Progress
-	bar     *mpb.Bar // nil: nobody looks
-	files   atomic.Int64
-	perhaps atomic.Int64 // files of which it is not known whether they were stored
-	steps   atomic.Int64 // grows with every file and piece of one
+	bars      *mpb.Progress
+	bar       *mpb.Bar // nil without a terminal
+	files     atomic.Int64
+	uncertain atomic.Int64 // files that may or may not have been stored
+	steps     atomic.Int64 // grows with every file and every write
 }
 
-// showProgress shows a bar on a terminal until the function that it returns is called; messages
-// appear above it. What there is to copy is added up while the copying goes on. The bar begins to
-// fill when that is known, so that it never goes back.
-func (c *copying) showProgress(ctx context.Context, sources []source) (stop func()) {
+// showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
+// above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
+// total is known, so that it never moves backwards.
+func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
 	sh, p := c.sh, &c.progress
-	if !sh.env.terminal {
+	if !sh.env.errIsTerminal {
 		return func() {}
 	}
 	p.bars = mpb.New(mpb.WithOutput(sh.env.err), mpb.WithWidth(80))
@@ -41,7 +41,7 @@ func (c *copying) showProgress(ctx context.Context, sources []source) (stop func
 		mpb.PrependDecorators(decor.Any(func(s decor.Statistics) string { return p.text(sh.as, s.Current, s.Total) }, decor.WC{W: 38, C: decor.DindentRight})),
 		mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f", decor.WC{W: 12}), decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 7})),
 	)
-	sh.setTalk(p.bars)
+	sh.setMessages(p.bars)
 	ctx, cancel := context.WithCancel(ctx)
 	var survey sync.WaitGroup
 	survey.Go(func() {
@@ -52,13 +52,13 @@ func (c *copying) showProgress(ctx context.Context, sources []source) (stop func
 	return func() {
 		cancel()
 		survey.Wait()
-		p.bar.Abort(true) // a bar that is completed is full, whatever was copied
+		p.bar.Abort(true) // completing the bar would fill it, however little was copied
 		p.bars.Wait()
-		sh.setTalk(sh.env.err)
+		sh.setMessages(sh.env.err)
 	}
 }
 
-// text says how far a copy is; total is 0 until it is known.
+// text describes the progress of a copy. total is 0 until it is known.
 func (p *progress) text(verb string, current, total int64) string {
 	done := verb
 	if n := p.files.Load(); n > 0 {
@@ -71,9 +71,9 @@ func (p *progress) text(verb string, current, total int64) string {
 	return done + fmt.Sprintf("/ % .1f ", decor.SizeB1024(max(total, current)))
 }
 
-// stored says what there is of a copy that was interrupted.
+// stored describes what an interrupted copy has stored.
 func (p *progress) stored() string {
-	files, perhaps := p.files.Load(), p.perhaps.Load()
+	files, perhaps := p.files.Load(), p.uncertain.Load()
 	switch {
 	case files+perhaps == 0:
 		return "nothing was stored"
@@ -85,13 +85,13 @@ func (p *progress) stored() string {
 	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
 }
 
-// hush is how long a copy may stand still before somebody is told why.
-const hush = 3 * time.Second
+// stallTimeout is how long a copy may make no progress before the user gets an explanation.
+const stallTimeout = 3 * time.Second
 
-// explainWaits says what an upload waits for that does not get on, until ctx ends.
-func (c *copying) explainWaits(ctx context.Context) {
-	said := ""
-	for pause := hush; ; {
+// reportStalls prints why an upload is stalled, until ctx ends.
+func (c *copyJob) reportStalls(ctx context.Context) {
+	specified := ""
+	for pause := stallTimeout; ; {
 		before := c.progress.steps.Load()
 		select {
 		case <-ctx.Done():
@@ -99,20 +99,20 @@ func (c *copying) explainWaits(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		if c.progress.steps.Load() != before {
-			pause = hush
+			pause = stallTimeout
 			continue
 		}
-		pause = min(2*pause, time.Minute) // it may be the source that is slow
-		if why := c.sh.waitsFor(ctx); why != "" && why != said && ctx.Err() == nil {
-			said = why
-			c.sh.note("%s: waiting: %s", c.sh.as, why)
+		pause = min(2*pause, time.Minute) // back off, since the source may be the slow part
+		if why := c.sh.stallReason(ctx); why != "" && why != specified && ctx.Err() == nil {
+			specified = why
+			c.sh.notify("%s: waiting: %s", c.sh.as, why)
 		}
 	}
 }
 
-// waitsFor says what keeps the cluster from taking new data; empty: nothing that is known.
-func (sh *shell) waitsFor(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, hush)
+// stallReason returns why the cluster accepts no new data, or "" if no reason is known.
+func (sh *shell) stallReason(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	r, err := sh.fs.ClusterReport(ctx)
 	switch {
@@ -128,8 +128,8 @@ func (sh *shell) waitsFor(ctx context.Context) string {
 	return health.RefusesData(r)
 }
 
-// sizeOf adds up the bytes of files at and below sources. What cannot be looked at is for the
-// copying to tell.
+// sizeOf sums the sizes of the files at and below sources. It ignores errors, which the copy itself
+// reports.
 func sizeOf(ctx context.Context, sources []source) int64 {
 	total := int64(0)
 	for _, src := range sources {
@@ -145,8 +145,8 @@ func sizeOf(ctx context.Context, sources []source) int64 {
 	return total
 }
 
-// remoteSources are those of the operands that exist.
-func (c *copying) remoteSources(items []operand) []source {
+// remoteSources returns a source for each operand that exists.
+func (c *copyJob) remoteSources(items []operand) []source {
 	var sources []source
 	for _, o := range items {
 		if o.exists() {
@@ -156,11 +156,11 @@ func (c *copying) remoteSources(items []operand) []source {
 	return sources
 }
 
-// setTalk redirects messages.
-func (sh *shell) setTalk(w io.Writer) {
+// setMessages redirects messages.
+func (sh *shell) setMessages(w io.Writer) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.talk = w
+	sh.messages = w
 }
 
 // moved counts bytes that were copied.
@@ -177,7 +177,7 @@ func (p *progress) finished() {
 	p.steps.Add(1)
 }
 
-// progressWriter counts what passes.
+// progressWriter counts written bytes as progress.
 type progressWriter struct {
 	ctx context.Context
 	w   io.Writer
@@ -190,7 +190,7 @@ func (w progressWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Skip makes a hole, or where that cannot be writes zeros.
+// Skip leaves a hole, or writes zeros if the writer cannot make holes.
 func (w progressWriter) Skip(n int64) error {
 	err := skip(w.ctx, w.w, n)
 	if err == nil {

@@ -11,11 +11,11 @@ import (
 	"dfs/internal/dfs"
 )
 
-// How the long-lived processes set Go's runtime up. Its own variables, GOMEMLIMIT, GOGC and
-// GOMAXPROCS, go before all of this.
+// This file tunes the Go runtime for long-lived processes. The variables GOMEMLIMIT, GOGC and
+// GOMAXPROCS take precedence.
 
-// limitMemory sets the heap size above which the collector works harder, until ctx ends. It is
-// soft: a process that needs more takes more.
+// limitMemory sets the heap size above which the collector works harder, and adjusts it until ctx
+// ends. The limit is soft: a process that needs more takes more.
 func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	if limit <= 0 || env.getenv("GOMEMLIMIT") != "" {
 		return
@@ -38,25 +38,25 @@ func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	}()
 }
 
-// heapLimit leaves room above what is in use, up to half as much as the limit again: close to it
-// the collector would run all the time, and take half of the processors.
+// heapLimit raises the limit to leave headroom above the live heap, up to 1.5 times limit. With a
+// live heap near the limit, the collector would run constantly and take half of the CPUs.
 func heapLimit(limit, live int64) int64 { return min(max(limit, live+live/2), limit+limit/2) }
 
-// collectSeldom lets the heap grow to four times what is in use, instead of twice, before garbage
-// is collected. What is in use is little, and collecting it for every few megabytes of messages was
-// a tenth of the work.
-func collectSeldom(env *environ) {
+// raiseGCPercent lets the heap grow to four times the live heap, instead of twice, between
+// collections. The live heap is small, and collecting after every few megabytes of messages took a
+// tenth of the CPU time.
+func raiseGCPercent(env *environ) {
 	if env.getenv("GOGC") == "" {
 		debug.SetGCPercent(300)
 	}
 }
 
-// restMemory is the heap that a process may keep from the system while it has nothing to do.
-const restMemory = 32 * dfs.MiB
+// idleMemory is the heap size that an idle process may keep.
+const idleMemory = 32 * dfs.MiB
 
-// shrinkAtRest gives memory back while idle says so, until ctx ends. The runtime by itself takes
-// many minutes for that when nothing is allocated.
-func shrinkAtRest(ctx context.Context, idle func() bool) {
+// releaseMemoryWhenIdle returns memory to the operating system while idle reports true, until ctx
+// ends. Without allocations, the runtime takes many minutes to do so.
+func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 	tick := time.NewTicker(10 * time.Second)
 	defer tick.Stop()
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
@@ -67,8 +67,8 @@ func shrinkAtRest(ctx context.Context, idle func() bool) {
 			return
 		}
 		isIdle := idle()
-		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > restMemory {
-			runtime.GC() // pools let go at the second collection
+		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > idleMemory {
+			runtime.GC() // a sync.Pool frees its items only at the second collection
 			debug.FreeOSMemory()
 		}
 		wasIdle = isIdle
@@ -78,22 +78,21 @@ func shrinkAtRest(ctx context.Context, idle func() bool) {
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
-// shareMachine makes a mount a light guest on the machine whose programs use it: half of the
-// processors are theirs. On few processors it also does more with less, because threads that have
-// nothing to do do not wake one another.
-func shareMachine(ctx context.Context, env *environ) {
+// tuneMountRuntime limits a mount's memory, and leaves half of the CPUs to the programs that use
+// it. With few CPUs this also makes the mount more efficient, because idle threads do not wake one
+// another.
+func tuneMountRuntime(ctx context.Context, env *environ) {
 	limitMemory(ctx, env, mountMemory)
-	collectSeldom(env)
+	raiseGCPercent(env)
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))
 	}
 }
 
-// rideOverStalls lets a master on a small machine run more of Go's threads than that has
-// processors. When Badger merges tables, several of them wait for the disk in msync and page
-// faults, where Go takes them for busy, and for up to 10 ms each nothing else would run: calls took
-// a second.
-func rideOverStalls(env *environ) {
+// raiseMaxProcs gives a master on a small machine a GOMAXPROCS above its CPU count. During Badger's
+// compactions several threads block in msync and page faults, where the scheduler counts them as
+// running. Each then blocked other goroutines for up to 10 ms, and calls took a second.
+func raiseMaxProcs(env *environ) {
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))
 	}

@@ -7,7 +7,7 @@ import (
 	"dfs/client"
 )
 
-// Each step begins with what the one before has left.
+// Each step starts from the result of the previous one.
 func TestACLCommands(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "/d")
@@ -46,7 +46,7 @@ func TestRefusalsNameFlags(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "-p", "/d/e")
 	r.ok("put", r.local("f", "text"), "/d/e/f")
-	masters, err := r.env.noted()
+	masters, err := r.env.recordedClusters()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// setrepPoll is how often setrep -w looks.
+// setrepPoll is the polling interval of setrep -w.
 const setrepPoll = 500 * time.Millisecond
 
 func runSetrep(ctx context.Context, sh *shell, args []string) error {
@@ -52,20 +52,20 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if live < n {
-		sh.note("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.as, n, live)
+		sh.notify("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.as, n, live)
 	}
 	if !sh.opts.on("w") {
 		return nil
 	}
 	if live < n {
-		return &exitError{exitFailed} // nobody knows how long that would take
+		return &exitError{exitFailed} // the wait could last indefinitely
 	}
 	for _, o := range changed {
 		if !sh.json {
 			sh.printf("Waiting for %s ...", o.shown)
 		}
 		if err := sh.waitReplicated(ctx, o, n); err != nil {
-			return about(o.shown, err)
+			return withPath(o.shown, err)
 		}
 		if !sh.json {
 			fmt.Fprintln(sh.out, " done")
@@ -74,7 +74,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// liveServers counts the chunkservers that answer.
+// liveServers counts the live chunkservers.
 func (sh *shell) liveServers(ctx context.Context) (int, error) {
 	report, err := sh.fs.ClusterReport(ctx)
 	if err != nil {

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// TestNamesOnATerminal: what users call their files does not reach an administrator's terminal as
-// orders to it. Programs get the bytes as they are.
+// TestNamesOnATerminal: control sequences in file names must not reach an administrator's terminal.
+// Programs get the raw bytes.
 func TestNamesOnATerminal(t *testing.T) {
 	for _, screen := range []bool{true, false} {
 		r := newRig(t)
-		r.env.screen = screen
+		r.env.outIsTerminal = screen
 		const name = "report\x1b]0;title\x07\x1b[8m\n\xc2\x9b2J\xff"
 		r.place("/d/", "", time.Time{})
 		r.place("/d/"+name, "x", time.Time{})
@@ -41,7 +41,7 @@ func TestNamesOnATerminal(t *testing.T) {
 				t.Errorf("screen %v: dfs %s prints %q", screen, args[0], out)
 			}
 		}
-		// What goes wrong is told to people in either case, in one line.
+		// In both cases an error message is one printable line.
 		if _, _, errOut := r.run("cat", "/none/"+name); strings.Count(errOut, "\n") != 1 || strings.Contains(errOut, "\x1b") {
 			t.Errorf("an error says %q", errOut)
 		}
@@ -57,14 +57,15 @@ func TestJSONOnATerminal(t *testing.T) {
 	}
 }
 
-// TestNamesInFsck: a name has one line in what fsck prints, and says nothing there that the master
-// has not said.
+// TestNamesInFsck: a file name stays on one line of fsck's output, so that it cannot forge
+// findings.
 func TestNamesInFsck(t *testing.T) {
 	r := newRig(t)
 	r.fs.found = []finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
 	r.fs.fsck.MissingChunks, r.fs.fsck.Chunks, r.fs.fsck.Files = 1, 1, 1
 	_, out, _ := r.run("admin", "fsck", "/")
-	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") || !strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
+	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") ||
+		!strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
 		t.Errorf("a file's name says that all is well:\n%s", out)
 	}
 	r.fs.report.Servers[0].Rack = "r1\nMissing blocks: 0"
@@ -73,8 +74,9 @@ func TestNamesInFsck(t *testing.T) {
 	}
 }
 
-// TestFsckSaysWho: on a cluster with certificates the report names that with which it was made.
-func TestFsckSaysWho(t *testing.T) {
+// TestFsckNamesCertificate: on a cluster with certificates, the report names the caller's
+// certificate.
+func TestFsckNamesCertificate(t *testing.T) {
 	r := newRig(t)
 	r.fs.member = "admin/ann"
 	if out := r.ok("fsck", "/"); !strings.HasPrefix(out, "FSCK started by root (auth:CERTIFICATE) from admin/ann for path / at ") {
@@ -82,8 +84,7 @@ func TestFsckSaysWho(t *testing.T) {
 	}
 }
 
-// TestProseOnATerminal: lines are broken between words where a terminal would break them anywhere.
-// Commands stay whole.
+// TestProseOnATerminal: long lines wrap between words, and commands stay on one line.
 func TestProseOnATerminal(t *testing.T) {
 	p := newTerminal(t)
 	command := "  dfs join 10.77.1.4 " + strings.Repeat("x", 150)
@@ -94,7 +95,8 @@ func TestProseOnATerminal(t *testing.T) {
 			t.Errorf("%d columns: %s", len(line)-1, line)
 		}
 	}
-	if strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(text), " ") || !strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
+	if strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(text), " ") ||
+		!strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
 		t.Errorf("%s", got)
 	}
 	if got := wrapped(&strings.Builder{}, text); got != text {

@@ -54,11 +54,11 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	case len(args) > 1:
 		name = args[1]
 	}
-	users, said, err := usersFor(sh.opts)
+	users, specified, err := usersFor(sh.opts)
 	if err != nil {
 		return err
 	}
-	if said && (role != "client" || joins != 1) {
+	if specified && (role != "client" || joins != 1) {
 		return usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
 	}
 	members, err := sh.fs.Members(ctx)
@@ -66,7 +66,7 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	var token string
-	if said {
+	if specified {
 		token, err = sh.fs.MakeClientToken(ctx, name, users, life)
 	} else {
 		token, err = sh.fs.MakeToken(ctx, role, name, life, joins)
@@ -85,28 +85,29 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	}
 	if holder >= 0 {
-		sh.note("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+		sh.notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
 			role, name, members[holder].Since.In(sh.env.zone).Format(time.DateTime))
 	}
 	if users.Gateway {
-		sh.note("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+		sh.notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
 	}
 	if users.Path != "" {
 		if _, err := sh.fs.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
-			sh.note("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+			sh.notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
 		}
 	}
-	if !sh.env.screen {
+	if !sh.env.outIsTerminal {
 		fmt.Fprintln(sh.out, call+token)
 		return nil
 	}
 	fmt.Fprint(sh.out, wrapped(sh.env.out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
-		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n", until.In(sh.env.zone).Format(time.DateTime), call, token)))
+		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n",
+		until.In(sh.env.zone).Format(time.DateTime), call, token)))
 	return nil
 }
 
-// joinAddresses returns the addresses for a newcomer's command line: all masters, the leader first.
-// For a single master it is the address by which this machine knows it.
+// joinAddresses returns the addresses for a join or login command: all masters, the leader first.
+// For a single master it returns the address by which this machine knows it.
 func (sh *shell) joinAddresses(ctx context.Context) string {
 	masters, err := sh.fs.ListMasters(ctx)
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.at.masters) == 1 && sh.at.loginDir == "" {
@@ -123,7 +124,7 @@ func (sh *shell) joinAddresses(ctx context.Context) string {
 	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
 }
 
-// parseLife reads how long a token is to be good, also in days.
+// parseLife parses a token's lifetime: a Go duration, or a number of days such as 7d.
 func parseLife(text string) (time.Duration, error) {
 	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
 		return time.Duration(days) * 24 * time.Hour, nil
@@ -135,7 +136,6 @@ func parseLife(text string) (time.Duration, error) {
 	return life, nil
 }
 
-// revoke ends a token.
 func (sh *shell) revoke(ctx context.Context, id string) error {
 	t, err := sh.fs.RevokeToken(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -158,18 +158,18 @@ func (sh *shell) revoke(ctx context.Context, id string) error {
 	return nil
 }
 
-// usersFor reads on whose behalf a client is to ask, and for what; said is false when that is left
-// to the master.
-func usersFor(opts map[string]string) (users client.Users, said bool, err error) {
-	users, said, err = idsFor(opts)
+// usersFor parses the options that limit the users, groups, path and access of a client. specified
+// is false if there are none, so that the master's default applies.
+func usersFor(opts map[string]string) (users client.Users, specified bool, err error) {
+	users, specified, err = idsFor(opts)
 	groups, some := opts["gids"]
 	_, readOnly := opts["read-only"]
 	path, below := opts["path"]
 	_, gateway := opts["gateway"]
 	if err != nil || !some && !readOnly && !below && !gateway {
-		return users, said, err
+		return users, specified, err
 	}
-	if !said {
+	if !specified {
 		users = client.AllButRoot()
 	}
 	if some {
@@ -187,8 +187,8 @@ func usersFor(opts map[string]string) (users client.Users, said bool, err error)
 	return users, true, nil
 }
 
-// idsFor reads who the users of a client are.
-func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
+// idsFor parses --root, --user and --uids.
+func idsFor(opts map[string]string) (users client.Users, specified bool, err error) {
 	_, root := opts["root"]
 	name, one := opts["user"]
 	ids, some := opts["uids"]
@@ -196,7 +196,7 @@ func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
 	case root && (one || some) || one && some:
 		return users, false, usagef("only one of --root, --user and --uids can be given")
 	case one:
-		who, err := personCalled(name)
+		who, err := lookupUser(name)
 		return client.Users{Only: &who}, true, err
 	case some:
 		var ok bool
@@ -208,7 +208,7 @@ func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
 	return users, root, nil
 }
 
-// uidRange reads the ids of users as in "1000-1999". Root is in none.
+// uidRange parses a range of user ids such as "1000-1999". The range must not include root.
 func uidRange(text string) (first, last uint32, ok bool) {
 	low, high, _ := strings.Cut(text, "-")
 	from, err1 := strconv.ParseUint(strings.TrimSpace(low), 10, 32)
@@ -216,8 +216,8 @@ func uidRange(text string) (first, last uint32, ok bool) {
 	return uint32(from), uint32(to), err1 == nil && err2 == nil && from != 0 && from <= to
 }
 
-// personCalled returns the ids of a user, by name or number, as this machine knows them.
-func personCalled(name string) (client.Caller, error) {
+// lookupUser returns the ids of a local user, given by name or number.
+func lookupUser(name string) (client.Caller, error) {
 	names := accounts.System()
 	if uid, ok := names.UID(name); ok {
 		if groups := names.GroupsOf(uid); len(groups) > 0 {
@@ -227,8 +227,8 @@ func personCalled(name string) (client.Caller, error) {
 	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
 }
 
-// readToken reads a token from standard input. A person ends it with the line: a token that was cut
-// into several goes on until it is whole, or a line is empty.
+// readToken reads a token from standard input. A pasted token may span several lines, so it reads
+// until the token parses, the input ends, or the user enters an empty line.
 func (env *environ) readToken(ctx context.Context) (string, error) {
 	f, ok := env.in.(*os.File)
 	asks := ok && isTerminal(f)
@@ -239,7 +239,7 @@ func (env *environ) readToken(ctx context.Context) (string, error) {
 		}
 		line, err := lines.ReadString('\n')
 		if asks && ctx.Err() != nil {
-			fmt.Fprintln(env.err) // the shell's prompt gets a line of its own
+			fmt.Fprintln(env.err) // start the shell's prompt on a new line
 		}
 		text += line
 		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {

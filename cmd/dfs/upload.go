@@ -21,49 +21,49 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// filesInFlight is how many files a copy works on at a time unless -t says otherwise. An upload has
-// smallFactor times as many under way while most of them are small: such a file is one request, and
-// the master answers many of them together.
+// filesInFlight is the number of files that a copy handles concurrently, unless -t overrides it. An
+// upload allows smallFactor times as many while most of them are small: a small file takes one
+// request, and the master batches many such requests.
 const (
 	filesInFlight = 16
 	smallFactor   = 4
 )
 
-// cleanUpTime bounds what a copy does after it was interrupted: removing its temporary names.
-const cleanUpTime = 5 * time.Second
+// cleanupTimeout bounds the removal of a temporary file after an interrupt.
+const cleanupTimeout = 5 * time.Second
 
-// copying is one put, get or cp. Files are copied by its group; directories are made by the
-// goroutine that walks.
-type copying struct {
-	sh       *shell
-	group    *errgroup.Group
-	progress progress
-	waits    sync.WaitGroup // explains them
-	force    bool
-	keep     preserved
-	tree     bool          // a directory is being downloaded
-	large    chan struct{} // full while as many files that are not small are being uploaded as may be at a time
-	mounts   *mounts
-	above    struct { // what holds was asked about last
+// copyJob is one put, get or cp. The goroutines of group copy the files, and the goroutine that
+// walks the source creates the directories.
+type copyJob struct {
+	sh            *shell
+	group         *errgroup.Group
+	progress      progress
+	stallReporter sync.WaitGroup // the goroutine of reportStalls
+	force         bool
+	keep          preserved
+	tree          bool          // a directory is being downloaded
+	large         chan struct{} // semaphore that limits concurrent uploads of large files
+	mounts        *mounts
+	lastAncestors struct { // caches the last lookup of isInside
 		path   string
 		inodes map[uint64]bool
 	}
-	// into has the directories, by inode, that the copy has come to other than from their parents:
-	// it may meet them as a source.
-	into     map[uint64]bool
-	moves    bool       // what was stored is to be removed here
-	mu       sync.Mutex // guards finished, into and stored
-	finished []func(context.Context) error
-	stored   []localSource // if moves
+	// targetDirs holds the inodes of destination directories, other than the subdirectories that an
+	// upload creates. The walk may meet them as sources.
+	targetDirs map[uint64]bool
+	moves      bool       // the local sources are removed after they are stored
+	mu         sync.Mutex // guards finalizers, targetDirs and stored
+	finalizers []func(context.Context) error
+	stored     []localSource // if moves
 }
 
-// preserved says what of the source's attributes is kept.
+// preserved selects the source attributes that a copy preserves.
 type preserved struct{ times, owner, mode bool }
 
-// startCopying prepares a copy with the options of the verb. The returned context is for the
-// copying itself: it ends when the cluster fails, and with wait. upload says that files are copied
-// into the cluster.
-func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copying, context.Context, error) {
+// startCopying prepares a copy with the verb's options. The copy must run under the returned
+// context, which ends on a fatal error or in wait. upload means that the destination is the
+// cluster.
+func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copyJob, context.Context, error) {
 	workers := filesInFlight
 	if text, ok := sh.opts["t"]; ok {
 		n, err := strconv.Atoi(text)
@@ -77,20 +77,20 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 	if upload {
 		g.SetLimit(smallFactor * workers)
 	}
-	c := &copying{
+	c := &copyJob{
 		sh: sh, group: g, force: sh.opts.on("f"), keep: keep, large: make(chan struct{}, workers),
-		into: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
+		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
 	}
 	sh.copied = &c.progress
 	if upload {
-		c.waits.Go(func() { c.explainWaits(work) })
+		c.stallReporter.Go(func() { c.reportStalls(work) })
 	}
 	return c, work, nil
 }
 
-// spawn copies one file in the group. A failure of the file is reported and the rest goes on; a
-// failure of the whole cluster ends the copy.
-func (c *copying) spawn(one func() error) {
+// spawn copies one file in the group. It reports a failure of that file and lets the others
+// continue. A fatal error ends the whole copy.
+func (c *copyJob) spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
 		if err != nil && fatal(err) {
@@ -101,7 +101,7 @@ func (c *copying) spawn(one func() error) {
 	})
 }
 
-// fatal reports whether going on with other files is pointless.
+// fatal reports whether err makes it pointless to continue with other files.
 func fatal(err error) bool {
 	for _, s := range []error{dfserr.ErrUnavailable, dfserr.ErrTooFewReplicas, dfserr.ErrUnknownSession, dfserr.ErrNoSpace, dfserr.ErrReadOnly} {
 		if errors.Is(err, s) {
@@ -111,14 +111,15 @@ func fatal(err error) bool {
 	return errors.Is(err, context.Canceled)
 }
 
-// wait joins the copies, then gives directories the attributes they are to have, the deepest first.
-func (c *copying) wait(ctx context.Context) error {
-	err := c.group.Wait() // it ends the context of the copying
-	c.waits.Wait()
+// wait joins the file copies, and then runs the finalizers, which set the attributes of
+// directories, in reverse order.
+func (c *copyJob) wait(ctx context.Context) error {
+	err := c.group.Wait() // this also cancels the copy's context
+	c.stallReporter.Wait()
 	if err != nil {
 		return err
 	}
-	for _, finish := range slices.Backward(c.finished) {
+	for _, finish := range slices.Backward(c.finalizers) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -127,15 +128,15 @@ func (c *copying) wait(ctx context.Context) error {
 	return nil
 }
 
-// later notes what is to be done when everything is there.
-func (c *copying) later(f func(context.Context) error) {
+// addFinalizer registers a function that wait runs after all files are copied.
+func (c *copyJob) addFinalizer(f func(context.Context) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.finished = append(c.finished, f)
+	c.finalizers = append(c.finalizers, f)
 }
 
-// inodeOf returns the number of a source in the cluster; 0: it is not in it.
-func (c *copying) inodeOf(src source) uint64 {
+// inodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
+func (c *copyJob) inodeOf(src source) uint64 {
 	switch s := src.(type) {
 	case remoteSource:
 		return uint64(s.o.info.Inode)
@@ -145,29 +146,29 @@ func (c *copying) inodeOf(src source) uint64 {
 	return 0
 }
 
-// goesInto notes a directory that is written to, by its inode; 0: it is not in the cluster.
-func (c *copying) goesInto(inode uint64) {
+// recordTargetDir records a destination directory. Inode 0 means that it is not in the cluster.
+func (c *copyJob) recordTargetDir(inode uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if inode != 0 {
-		c.into[inode] = true
+		c.targetDirs[inode] = true
 	}
 }
 
-// notInto returns an error for a source directory that is being written to: copying it would never
-// end.
-func (c *copying) notInto(src source) error {
+// checkNotTargetDir returns an error for a source directory that is also a destination, because
+// copying it would never end.
+func (c *copyJob) checkNotTargetDir(src source) error {
 	inode := c.inodeOf(src)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.into[inode] {
+	if c.targetDirs[inode] {
 		return failuref(src.Shown(), "is where the copies go; it was skipped")
 	}
 	return nil
 }
 
-// keepStored notes a local file, link or directory that is in the cluster now, for moves.
-func (c *copying) keepStored(src source) {
+// recordStored records a local source that is now in the cluster, so that a move can remove it.
+func (c *copyJob) recordStored(src source) {
 	s, ok := src.(localSource)
 	if !ok || !c.moves || s.throughLink() {
 		return
@@ -177,10 +178,10 @@ func (c *copying) keepStored(src source) {
 	c.stored = append(c.stored, s)
 }
 
-// temporaryMark is in the name of a file that is being written, as HDFS has it.
+// temporaryMark is part of the name of a file that is being written, as in HDFS.
 const temporaryMark = "._COPYING_"
 
-// temporaryName is a name beside base that nobody else uses, at most dfs.NameMax bytes long.
+// temporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
 func temporaryName(base string) string {
 	var random [6]byte
 	rand.Read(random[:]) //nolint:errcheck // crypto/rand never fails
@@ -191,9 +192,9 @@ func temporaryName(base string) string {
 	return base + suffix
 }
 
-// upload copies src to target, a path of the cluster, with everything below it. fresh says that
-// nothing can be there yet.
-func (c *copying) upload(ctx context.Context, src source, target operand, fresh bool) error {
+// upload copies src recursively to target in the cluster. fresh means that this copy created the
+// parent directory, so target cannot exist yet.
+func (c *copyJob) upload(ctx context.Context, src source, target operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -212,28 +213,28 @@ func (c *copying) upload(ctx context.Context, src source, target operand, fresh 
 }
 
 // uploadDir copies a directory.
-func (c *copying) uploadDir(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadDir(ctx context.Context, src source, target operand, fresh bool) error {
 	d := c.makeDir(ctx, target, fresh)
 	if d.err != nil {
 		return d.err
 	}
-	c.goesInto(uint64(d.info.Inode))
+	c.recordTargetDir(uint64(d.info.Inode))
 	return c.fillDir(ctx, src, d)
 }
 
 // madeDir is a directory of the cluster that a copy fills.
 type madeDir struct {
 	operand
-	made bool // it was not there before
+	made bool // the copy created it
 	err  error
 }
 
-// makeDir makes a directory, or finds the one that is there. A link that has the name is not
-// followed.
-func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
-	ctx = c.sh.found(ctx, target)
-	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up
-	// with.
+// makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
+// that name.
+func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
+	ctx = c.sh.pinnedContext(ctx, target)
+	// The owner must be able to write into the directory until the copy is complete, whatever its
+	// final mode.
 	const perm = 0o777
 	info, err := c.sh.fs.Mkdir(ctx, target.path, perm)
 	made := err == nil
@@ -242,7 +243,7 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		switch {
 		case err != nil:
 		case info.Mode.IsDir():
-			c.goesInto(uint64(info.Inode))
+			c.recordTargetDir(uint64(info.Inode))
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
 		case !c.force:
@@ -255,22 +256,23 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		}
 	}
 	target.info = &info
-	return madeDir{target, made, about(target.shown, err)}
+	return madeDir{target, made, withPath(target.shown, err)}
 }
 
-// linkInTheWay is the error of a symbolic link where a copy is to go, below what was named.
+// linkInTheWay returns the error for a symbolic link at a destination below the path from the
+// command line.
 func linkInTheWay(shown string) error {
 	return failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
 }
 
-// makeDirs makes the directories among items, which are below target, at the same time.
-func (c *copying) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
+// makeDirs concurrently creates a directory in target for each directory among items.
+func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
 	g.SetLimit(cap(c.large))
 	for i, item := range items {
 		if item.Info().mode.IsDir() {
-			if out[i].err = c.notInto(item); out[i].err != nil {
+			if out[i].err = c.checkNotTargetDir(item); out[i].err != nil {
 				continue
 			}
 			g.Go(func() error {
@@ -283,14 +285,14 @@ func (c *copying) makeDirs(ctx context.Context, items []source, target operand, 
 	return out
 }
 
-// fillDir copies what a directory holds into target.
-func (c *copying) fillDir(ctx context.Context, src source, target madeDir) error {
-	if err := c.notInto(src); err != nil {
+// fillDir copies the entries of a directory into target.
+func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error {
+	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
 	items, err := src.List(ctx, c.sh.fail)
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	dirs := c.makeDirs(ctx, items, target.operand, target.made)
 	for i, item := range items {
@@ -310,23 +312,23 @@ func (c *copying) fillDir(ctx context.Context, src source, target madeDir) error
 		}
 		c.sh.fail(err)
 	}
-	c.keepStored(src)
+	c.recordStored(src)
 	if c.keep != (preserved{}) {
-		c.later(func(ctx context.Context) error { return c.keepAttributes(ctx, src, target.operand, target.path) })
+		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.operand, target.path) })
 	}
 	return nil
 }
 
-func (c *copying) uploadLink(ctx context.Context, src source, target operand) error {
+func (c *copyJob) uploadLink(ctx context.Context, src source, target operand) error {
 	to, err := src.Target()
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
-	into := c.sh.found(ctx, target)
+	into := c.sh.pinnedContext(ctx, target)
 	err = c.sh.fs.Symlink(into, to, target.path)
 	if errors.Is(err, fs.ErrExist) && c.force {
-		// Made beside the old one and moved over it, so that the name is never missing.
-		temp := target.beside()
+		// Create the link under a temporary name and rename it, so that the name always exists.
+		temp := target.tempSibling()
 		if err = c.sh.fs.Symlink(into, to, temp); err == nil {
 			if err = c.sh.fs.Rename(into, temp, target.path, true); err != nil {
 				c.discard(into, temp)
@@ -334,38 +336,37 @@ func (c *copying) uploadLink(ctx context.Context, src source, target operand) er
 		}
 	}
 	if err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	c.progress.finished()
-	c.keepStored(src)
-	return c.keepAttributes(ctx, src, target, target.path)
+	c.recordStored(src)
+	return c.preserveAttributes(ctx, src, target, target.path)
 }
 
 // uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
 // any other is written under a temporary name and renamed when it is complete and the source is
 // known not to have changed.
-func (c *copying) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
-		return about(src.Shown(), err)
+		return withPath(src.Shown(), err)
 	}
 	defer f.Close()
 	var begin []byte
 	ended := false
 	if src.Info().size <= dfs.InlineMax {
-		// What was said to be small may have grown, and of a stream nothing is known before its end
-		// was seen.
+		// A file that was small may have grown, and a stream's size is unknown until its end.
 		begin = make([]byte, dfs.InlineMax+1)
 		n, err := io.ReadFull(f, begin)
 		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !ended {
-			return about(src.Shown(), err)
+			return withPath(src.Shown(), err)
 		}
 	}
 	if ended {
 		err = c.uploadSmall(ctx, src, f, begin, target)
 	}
-	if !ended || c.force && errors.Is(err, fs.ErrExist) { // what is replaced is replaced in one way, whatever its size
+	if !ended || c.force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
 		err = c.uploadLarge(ctx, src, f, begin, target, fresh)
 	}
 	if err != nil {
@@ -375,46 +376,47 @@ func (c *copying) uploadFile(ctx context.Context, src source, target operand, fr
 	if opened, ok := f.(*localFile); ok {
 		s := src.(localSource)
 		s.info = opened.was
-		c.keepStored(s)
+		c.recordStored(s)
 	}
 	return nil
 }
 
-// filePerm is the mode that a new file gets.
-func (c *copying) filePerm(src source) fs.FileMode {
+// filePerm returns the mode for a new file.
+func (c *copyJob) filePerm(src source) fs.FileMode {
 	if c.keep.mode {
 		return src.Info().mode.Perm()
 	}
 	return c.sh.newPerm(0o666)
 }
 
-func (c *copying) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
+func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.sh.fs.WriteSmall(c.sh.found(ctx, target), target.path, data, c.filePerm(src)); err != nil {
+	if err := c.sh.fs.WriteSmall(c.sh.pinnedContext(ctx, target), target.path, data, c.filePerm(src)); err != nil {
 		if ctx.Err() != nil {
-			c.progress.perhaps.Add(1) // the master may have got it
+			c.progress.uncertain.Add(1) // the master may have received the request
 		}
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	c.progress.moved(int64(len(data)))
-	return c.keepAttributes(ctx, src, target, target.path)
+	return c.preserveAttributes(ctx, src, target, target.path)
 }
 
-// uploadLarge is uploadFile for a file of any size. begin was read from it.
-func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
+// uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
+// caller has already read from f.
+func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
 	select {
 	case c.large <- struct{}{}:
 		defer func() { <-c.large }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	into := c.sh.found(ctx, target)
-	if !fresh { // find out before the bytes travel; the rename at the end decides
+	into := c.sh.pinnedContext(ctx, target)
+	if !fresh { // fail before the transfer if possible; the final rename is the real check
 		now := operand{shown: target.shown, path: target.path, in: target.in}
 		if err := c.sh.fill(ctx, &now, false); err != nil {
 			return err
@@ -429,74 +431,74 @@ func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 			return failure(target.shown, fs.ErrExist)
 		}
 	}
-	temp := target.beside()
+	temp := target.tempSibling()
 	w, err := c.sh.fs.Create(into, temp, c.filePerm(src), !src.Info().sparse)
 	if err != nil {
 		c.discard(into, temp)
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
-	landing := false // the file is getting its name, or has it
+	renaming := false // the final rename has started
 	defer func() {
 		if err != nil {
 			w.Abandon()
-			if there := c.discard(into, temp); !there && landing && ctx.Err() != nil {
-				c.progress.finished() // only the answer was not awaited
+			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
+				c.progress.finished() // the rename succeeded, and only its reply was missed
 			}
 		}
 	}()
 	out := progressWriter{ctx, w, &c.progress}
 	var total int64
 	if len(begin) > 0 {
-		total, err = pour(ctx, out, &named{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
+		total, err = copyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
 	} else {
 		total, err = transfer(ctx, out, f, src.Shown())
 	}
 	if err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
 	if s, ok := w.(syncer); ok && c.moves {
-		// Soon there is no other copy.
+		// The local source is about to be removed, which leaves this as the only copy.
 		if err := s.Sync(); err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 	}
 	if c.keep == (preserved{}) {
-		landing = true
-		return about(target.shown, w.CloseAs(target.path, c.force))
+		renaming = true
+		return withPath(target.shown, w.CloseAs(target.path, c.force))
 	}
 	if err := w.Close(); err != nil {
-		return about(target.shown, err)
+		return withPath(target.shown, err)
 	}
-	if err := c.keepAttributes(ctx, src, target, temp); err != nil {
+	if err := c.preserveAttributes(ctx, src, target, temp); err != nil {
 		return err
 	}
-	landing = true
-	return about(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
+	renaming = true
+	return withPath(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
 }
 
-// discard removes a temporary name, also after an interrupt, and reports whether it was there, as
-// far as is known.
-func (c *copying) discard(ctx context.Context, temp string) (there bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTime)
+// discard removes a temporary file, even after an interrupt. It returns false if the file was
+// already gone.
+func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := c.sh.fs.Remove(ctx, temp)
 	if err != nil && !isGone(err) {
-		c.sh.note("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.as, temp, describe(err))
+		c.sh.notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.as, temp, describe(err))
 	}
 	return !isGone(err)
 }
 
-// keepAttributes gives at, which is or becomes target, the attributes of src that the options ask
-// for.
-func (c *copying) keepAttributes(ctx context.Context, src source, target operand, at string) error {
-	ctx, info := c.sh.found(ctx, target), src.Info()
+// preserveAttributes copies the attributes that the options select from src to the path at, which
+// is target or will be renamed to it.
+func (c *copyJob) preserveAttributes(ctx context.Context, src source, target operand, at string) error {
+	ctx, info := c.sh.pinnedContext(ctx, target), src.Info()
 	if c.keep.owner {
 		now, err := c.sh.fs.Lstat(ctx, at)
 		if err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
 			if err := c.sh.fs.Chown(ctx, at, info.uid, info.gid); err != nil {
@@ -504,19 +506,19 @@ func (c *copying) keepAttributes(ctx context.Context, src source, target operand
 			}
 		}
 	}
-	if info.mode&fs.ModeSymlink != 0 { // it has no mode of its own
-		if k, ok := c.sh.fs.(linkKeeper); ok && c.keep.times {
-			return about(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
+	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
+		if k, ok := c.sh.fs.(symlinkTimesSetter); ok && c.keep.times {
+			return withPath(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
 		}
 		return nil
 	}
 	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.at.umask) != 0) {
 		if err := c.sh.fs.Chmod(ctx, at, bitsMode(modeBits(info.mode))); err != nil {
-			return about(target.shown, err)
+			return withPath(target.shown, err)
 		}
 	}
 	if c.keep.times {
-		return about(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
+		return withPath(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
 	}
 	return nil
 }

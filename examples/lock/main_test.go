@@ -12,14 +12,14 @@ import (
 	"dfs/internal/suite"
 )
 
-// Each number is given once, and stays with the writer that was told it.
+// Each number is handed out once, and the file records the writer that received it.
 func TestNumbersAreGivenOnce(t *testing.T) {
 	suite.Long(t)
 	var mu sync.Mutex
 	given, failed := map[string]int64{}, 0
 	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
 		who := fmt.Sprint("writer-", w.ID)
-		number, err := draw(ctx, w.Client, "/tickets", who, func(context.Context) { w.Strike() })
+		number, err := draw(ctx, w.Client, "/tickets", who, func(context.Context) { w.InjectFault() })
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil {

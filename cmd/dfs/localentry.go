@@ -14,32 +14,33 @@ import (
 	"dfs/internal/vfs"
 )
 
-// place is a name of this machine that a copy writes to. What was named on the command line is a
-// path like any other. Below that, it is a name in a directory that is held open: no symbolic link
-// leads the copy elsewhere, also when names change meanwhile. (An os.Root follows links that stay
-// inside, and cannot hold a directory that may be written and not read.)
-type place struct {
+// localEntry is a local destination of a copy. One from the command line is an ordinary path. Below
+// that, it is a name in an open directory, so that no symbolic link can redirect the copy, even if
+// names change concurrently. (An os.Root follows links that stay inside it, and cannot open a
+// directory that is writable but not readable.)
+type localEntry struct {
 	dir   *localDir // nil: name is a path
 	name  string
 	shown string
 }
 
-func namedPlace(path string) place { return place{name: path, shown: path} }
+func entryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
 
 // localDir is a directory that is held open while a copy fills it.
 type localDir struct {
 	file  *os.File // with O_PATH
 	shown string
 	users atomic.Int64
-	end   func() error // what is to be done when everything is in it; nil: nothing
+	end   func() error // runs when the directory is complete; may be nil
 }
 
-// within is the place of a name in the directory.
-func (d *localDir) within(name string) place {
-	return place{dir: d, name: name, shown: filepath.Join(d.shown, name)}
+// within returns the entry for a name in the directory.
+func (d *localDir) within(name string) localEntry {
+	return localEntry{dir: d, name: name, shown: filepath.Join(d.shown, name)}
 }
 
-// use has the directory stay open until done is called as often, and once more.
+// use takes a reference to the directory. It closes after one call of done for each use, plus one
+// for the initial reference.
 func (d *localDir) use() {
 	if d != nil {
 		d.users.Add(1)
@@ -62,15 +63,15 @@ func (d *localDir) chmod(mode fs.FileMode) error {
 	return unix.Fchmodat(int(d.file.Fd()), ".", modeBits(mode), 0)
 }
 
-// at is the directory as system calls have it.
-func (p place) at() int {
+// at returns the directory descriptor for the *at system calls.
+func (p localEntry) at() int {
 	if p.dir == nil {
 		return unix.AT_FDCWD
 	}
 	return int(p.dir.file.Fd())
 }
 
-func (p place) open(flags int, perm fs.FileMode) (*os.File, error) {
+func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
 	var fd int
 	err := vfs.Again(func() (err error) {
 		fd, err = unix.Openat(p.at(), p.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
@@ -82,15 +83,15 @@ func (p place) open(flags int, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), p.shown), nil
 }
 
-// stat describes what has the name. A link is followed only where it was named.
-func (p place) stat() (fs.FileInfo, error) {
+// stat describes the entry. It follows a symbolic link only for a path from the command line.
+func (p localEntry) stat() (fs.FileInfo, error) {
 	if p.dir == nil {
 		return os.Stat(p.name)
 	}
 	return p.lstat()
 }
 
-func (p place) lstat() (fs.FileInfo, error) {
+func (p localEntry) lstat() (fs.FileInfo, error) {
 	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, err
@@ -99,8 +100,8 @@ func (p place) lstat() (fs.FileInfo, error) {
 	return f.Stat()
 }
 
-// openDir opens a directory that is there.
-func (p place) openDir() (*localDir, error) {
+// openDir opens an existing directory.
+func (p localEntry) openDir() (*localDir, error) {
 	flags := unix.O_PATH | unix.O_DIRECTORY
 	if p.dir != nil {
 		flags |= unix.O_NOFOLLOW
@@ -115,9 +116,9 @@ func (p place) openDir() (*localDir, error) {
 	return &localDir{file: f, shown: p.shown}, nil
 }
 
-// makeDir makes a directory, or opens the one that is there. Below what was named, a link that has
-// the name is replaced, or without replace an error.
-func (p place) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
+// makeDir creates a directory or opens the existing one. A symbolic link in its place, below the
+// path from the command line, is removed if replace is set and is an error otherwise.
+func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
 	err := vfs.Again(mkdir)
 	if errors.Is(err, fs.ErrExist) {
@@ -144,9 +145,9 @@ func (p place) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	return p.openDir()
 }
 
-// mayReplace returns an error if a file or link must not take the place of what is there. Whoever
-// has a device there means it, and not its name.
-func (p place) mayReplace(there fs.FileMode, replace bool) error {
+// mayReplace returns an error if a file or link must not replace an existing entry of the given
+// mode. A device is never replaced: a user who has one there means the device, not its name.
+func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	switch {
 	case there.IsDir():
 		return failure(p.shown, dfserr.ErrIsDir)
@@ -160,24 +161,24 @@ func (p place) mayReplace(there fs.FileMode, replace bool) error {
 	return nil
 }
 
-// remove takes away a name that is not a directory's.
-func (p place) remove() error {
+// remove unlinks an entry that is not a directory.
+func (p localEntry) remove() error {
 	return vfs.Again(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
 }
 
-func (p place) symlink(target string) error {
+func (p localEntry) symlink(target string) error {
 	return vfs.Again(func() error { return unix.Symlinkat(target, p.at(), p.name) })
 }
 
-// beside is a temporary name in the same directory.
-func (p place) beside() place {
+// tempSibling returns an entry with a temporary name in the same directory.
+func (p localEntry) tempSibling() localEntry {
 	name := temporaryName(filepath.Base(p.name))
-	return place{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
+	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
 }
 
-// rename gives what is at p, a temporary name, the name of to; without replace it fails if that has
-// come into being meanwhile. A file system that has no such rename gets a look before the move.
-func (p place) rename(to place, replace bool) error {
+// rename moves the temporary entry p to to. Without replace it fails if to has appeared in the
+// meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
+func (p localEntry) rename(to localEntry, replace bool) error {
 	move := func(flags uint) error {
 		return vfs.Again(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
 	}
@@ -193,13 +194,13 @@ func (p place) rename(to place, replace bool) error {
 	return move(0)
 }
 
-// chown changes the owner, of a link that of the link itself.
-func (p place) chown(uid, gid int) error {
+// chown changes the owner without following a symbolic link.
+func (p localEntry) chown(uid, gid int) error {
 	return vfs.Again(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
-// date sets the times, of a link those of the link itself.
-func (p place) date(atime, mtime time.Time) error {
+// setTimes sets the times without following a symbolic link.
+func (p localEntry) setTimes(atime, mtime time.Time) error {
 	times := make([]unix.Timespec, 2)
 	for i, t := range []time.Time{atime, mtime} {
 		var err error

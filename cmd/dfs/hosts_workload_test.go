@@ -13,19 +13,19 @@ import (
 	"time"
 )
 
-// someone is an ordinary user's number.
-const someone = 4711
+// ordinaryUID is the id of an unprivileged user.
+const ordinaryUID = 4711
 
-// program is a shell script, in a directory, of an ordinary user. The shell goes there, and not the
-// process that is to become it, during whose first steps all of this one may stand still: a mount
-// on a bad line needs this one.
+// program returns a command that runs a shell script in dir as an ordinary user. The shell changes
+// the directory itself. A chdir between fork and exec could stall this whole process, which a mount
+// on a lossyLink needs in order to answer.
 func program(dir, script string) *exec.Cmd {
 	cmd := exec.Command("sh", "-euc", `cd "$0"; `+script, dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: someone, Gid: someone}, Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: ordinaryUID, Gid: ordinaryUID}, Setpgid: true}
 	return cmd
 }
 
-// runs has an ordinary user run a script to its end.
+// runs runs a script to completion as an ordinary user.
 func runs(t *testing.T, dir, script string) string {
 	t.Helper()
 	out, err := output(script, program(dir, script))
@@ -35,38 +35,38 @@ func runs(t *testing.T, dir, script string) string {
 	return out
 }
 
-// labour is what an ordinary user's programs do on a mount while something happens to the cluster:
-// they make files, add lines to one, and write a few large ones anew and anew. No error may reach
-// them, and what they were told is done may not be lost.
-type labour struct {
-	mount *mounting
+// workload is a set of unprivileged programs that use a mount during faults. They create files,
+// append lines to one, and repeatedly rewrite a few large ones. They must see no error, and no
+// acknowledged write may be lost.
+type workload struct {
+	mount *hostMount
 	local string // a directory that is not on the mount
-	block []byte // what is in the large files
-	all   map[string]*labourer
+	block []byte // the contents of the large files
+	all   map[string]*worker
 }
 
-// labourer is one of the programs. It prints a number when a piece of its work is done.
-type labourer struct {
-	cmd  *exec.Cmd
-	said string // a file with the numbers
+// worker is one of the programs. It prints a number after each completed step.
+type worker struct {
+	cmd        *exec.Cmd
+	outputFile string // receives the numbers
 }
 
-// largeFiles is how many there are.
+// largeFiles is the number of large files in a workload.
 const largeFiles = 4
 
-func newLabour(m *mounting) *labour {
-	return &labour{mount: m, local: openDir(m.host.t), all: map[string]*labourer{}}
+func newLabour(m *hostMount) *workload {
+	return &workload{mount: m, local: openDir(m.host.t), all: map[string]*worker{}}
 }
 
 // start runs a program that repeats a script, with $n counting from 1.
-func (l *labour) start(what, script string) {
+func (l *workload) start(what, script string) {
 	t := l.mount.host.t
 	t.Helper()
-	w := &labourer{
-		cmd:  program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
-		said: filepath.Join(l.local, what),
+	w := &worker{
+		cmd:        program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
+		outputFile: filepath.Join(l.local, what),
 	}
-	out, err := os.Create(w.said)
+	out, err := os.Create(w.outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func (l *labour) start(what, script string) {
 	if err := w.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	out.Close() //nolint:errcheck // the program has it
+	out.Close() // the program has its own descriptor
 	l.all[what] = w
 	t.Cleanup(func() {
 		if w.cmd.ProcessState == nil { // the test has failed before stop
@@ -83,7 +83,7 @@ func (l *labour) start(what, script string) {
 	})
 }
 
-func beginLabour(m *mounting) *labour {
+func beginWorkload(m *hostMount) *workload {
 	t := m.host.t
 	t.Helper()
 	l := newLabour(m)
@@ -102,55 +102,55 @@ func beginLabour(m *mounting) *labour {
 	return l
 }
 
-// done returns what a program has said.
-func (w *labourer) done() []string {
-	text, err := os.ReadFile(w.said)
+// done returns the program's output so far.
+func (w *worker) done() []string {
+	text, err := os.ReadFile(w.outputFile)
 	if err != nil {
 		return []string{err.Error()}
 	}
 	return strings.Fields(string(text))
 }
 
-// lastSaid returns the end of that: where something is wrong, what.
-func (w *labourer) lastSaid() string {
-	said := w.done()
-	return strings.Join(said[max(0, len(said)-20):], " ")
+// lastOutput returns the end of that output, which includes any error message.
+func (w *worker) lastOutput() string {
+	specified := w.done()
+	return strings.Join(specified[max(0, len(specified)-20):], " ")
 }
 
-// goesOn waits until every program has got further.
-func (l *labour) goesOn() {
+// awaitProgress waits until every program has made progress.
+func (l *workload) awaitProgress() {
 	t := l.mount.host.t
 	t.Helper()
 	for what, w := range l.all {
 		before := len(w.done())
 		eventually(t, func() error {
-			if now := w.done(); len(now) < before+2 { // one may have been nearly done
-				return fmt.Errorf("%s stand still after %d: %s", what, len(now), w.lastSaid())
+			if now := w.done(); len(now) < before+2 { // one step may have been nearly complete
+				return fmt.Errorf("%s stand still after %d: %s", what, len(now), w.lastOutput())
 			}
 			return nil
 		})
 	}
 }
 
-// stop has the programs end; none may have failed.
-func (l *labour) stop() {
+// stop ends the programs, and checks that none has failed.
+func (l *workload) stop() {
 	t := l.mount.host.t
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(l.local, "stop"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	for what, w := range l.all {
-		late := time.AfterFunc(longest, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait says so
+		late := time.AfterFunc(eventuallyTimeout, func() { _ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL) }) // Wait reports the kill
 		if err := w.cmd.Wait(); err != nil {
-			t.Errorf("%s: %v after %d: %s", what, err, len(w.done()), w.lastSaid())
+			t.Errorf("%s: %v after %d: %s", what, err, len(w.done()), w.lastOutput())
 		}
 		late.Stop()
 	}
 }
 
-// end stops the programs of beginLabour, and looks at what they have left behind with a new mount,
-// which remembers nothing.
-func (l *labour) end() {
+// end stops the programs of beginWorkload, and verifies their files through a new mount with empty
+// caches.
+func (l *workload) end() {
 	t := l.mount.host.t
 	t.Helper()
 	l.stop()
