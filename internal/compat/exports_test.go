@@ -1,0 +1,38 @@
+package compat
+
+import (
+	"os"
+	"testing"
+)
+
+// TestExports does for the other top-level packages what TestAPI does for the SDK. TestProtocol
+// covers the generated code of proto.
+func TestExports(t *testing.T) {
+	now := exports(t)
+	for name, was := range kept(t, ".exports") {
+		mustKeep(t, name, was, now)
+	}
+}
+
+// TestKeepExports records what a release exports. It runs in the sources of the release.
+func TestKeepExports(t *testing.T) {
+	if *keepAs == "" {
+		t.Skip("makes a file for the releases to come")
+	}
+	if err := os.WriteFile(*keepAs+".exports", []byte(exports(t).String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// exports returns the API of those packages. It leaves out what the SDK's API has already.
+func exports(t *testing.T) facts {
+	all, ofSDK := facts{}, apiOf(load(t, sdk))
+	for _, pkg := range []string{"master", "chunkserver", "fusefs", "gateway", "testcluster"} {
+		for name, text := range apiOf(load(t, "dfs/"+pkg)) {
+			if ofSDK[name] != text {
+				all[pkg+": "+name] = text
+			}
+		}
+	}
+	return all
+}
