@@ -83,7 +83,7 @@ func (f *File) SetGroup(ctx context.Context, gid uint32) error {
 func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEntry) error {
 	acl, err := c.newACL(ctx, entries)
 	if err == nil {
-		err = bare(c.Setxattr(ctx, path, name, []byte(acl), XattrSet))
+		err = stripPath(c.Setxattr(ctx, path, name, []byte(acl), XattrSet))
 	}
 	return pathErr("setacl", path, err)
 }
@@ -100,7 +100,7 @@ func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 		entries = append(slices.Clip(entries), mask)
 	}
 	acl, err := namespace.NewACL(entries)
-	return acl, cmp.Or(err, c.need(ctx, "ACLs"))
+	return acl, cmp.Or(err, c.requireLevel(ctx, "ACLs"))
 }
 
 // Flags are those of chattr(1) that regular files and directories have.
@@ -116,7 +116,7 @@ const (
 
 // SetFlags sets the flags of what a path leads to, in place of those that it has.
 func (c *Client) SetFlags(ctx context.Context, path string, flags Flags) error {
-	if err := c.need(ctx, "flags"); err != nil {
+	if err := c.requireLevel(ctx, "flags"); err != nil {
 		return pathErr("chattr", path, err)
 	}
 	return c.setAttr(ctx, "chattr", path, false, func(r *dfsv1.SetAttrRequest) { r.Flags = new(uint32(flags)) })

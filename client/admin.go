@@ -150,13 +150,13 @@ func (c *Client) locate(ctx context.Context, path string, inode dfs.InodeID, fir
 
 // inspect asks the chunkservers about every replica.
 func (c *Client) inspect(ctx context.Context, all []ChunkInfo) {
-	room := make(chan struct{}, statsAtOnce)
+	slots := make(chan struct{}, statsAtOnce)
 	var wg sync.WaitGroup
 	for i := range all {
 		for j := range all[i].Replicas {
-			room <- struct{}{}
+			slots <- struct{}{}
 			wg.Go(func() {
-				defer func() { <-room }()
+				defer func() { <-slots }()
 				c.inspectReplica(ctx, &all[i], &all[i].Replicas[j])
 			})
 		}
@@ -492,7 +492,7 @@ func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
-	ready, err := c.masters.Await(ctx, masters.Told)
+	ready, err := c.masters.Await(ctx, masters.Committed)
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}

@@ -102,8 +102,8 @@ func attrOf(a metacache.Attr) Attr {
 	}
 }
 
-// described is attrOf for the result of a call.
-func described(a metacache.Attr, err error) (Attr, error) {
+// attrResult is attrOf for the result of a call.
+func attrResult(a metacache.Attr, err error) (Attr, error) {
 	if err != nil {
 		return Attr{}, err
 	}

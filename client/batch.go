@@ -155,7 +155,7 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
 		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, MaxBatch)
 	}
-	if err := c.need(ctx, "batches"); err != nil {
+	if err := c.requireLevel(ctx, "batches"); err != nil {
 		return err
 	}
 	r := &dfsv1.BatchRequest{Conditions: make([]*dfsv1.Condition, len(b.conditions)), Changes: make([]*dfsv1.BatchChange, len(b.changes)), MinIndex: c.masters.Seen()}
@@ -195,7 +195,7 @@ func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.File
 
 // createUnnamed completes and makes a request.
 func (c *Client) createUnnamed(ctx context.Context, who *dfsv1.Caller, shown string, r *dfsv1.CreateRequest) (*File, Attr, error) {
-	if err := c.need(ctx, "files without a name"); err != nil {
+	if err := c.requireLevel(ctx, "files without a name"); err != nil {
 		return nil, Attr{}, err
 	}
 	f, a, err := c.files.CreateUnnamed(ctx, who, r)
@@ -226,17 +226,17 @@ func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.
 			c.Replace, c.GetCreate().Data = true, head.Bytes()
 			return nil
 		})
-		return pathErr("put", name, bare(c.Commit(ctx, &b)))
+		return pathErr("put", name, stripPath(c.Commit(ctx, &b)))
 	}
 	f, err := c.CreateUnnamed(ctx, dir, perm)
 	if err != nil {
-		return pathErr("put", name, bare(err))
+		return pathErr("put", name, stripPath(err))
 	}
 	f = f.WithContext(ctx)
 	defer func() { _ = f.Close() }() // what is published is synced
 	if _, err := f.ReadFrom(io.MultiReader(&head, r)); err != nil {
-		return pathErr("put", name, bare(err))
+		return pathErr("put", name, stripPath(err))
 	}
 	b.Publish(f, name)
-	return pathErr("put", name, bare(c.Commit(ctx, &b)))
+	return pathErr("put", name, stripPath(c.Commit(ctx, &b)))
 }

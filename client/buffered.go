@@ -63,7 +63,7 @@ func (f *File) bufferedAt(off int64) *BufferedWriter {
 func (w *BufferedWriter) detach() {
 	w.mu.Lock()
 	w.ended = true
-	if w.stream.GiveUp() || w.n > 0 {
+	if w.stream.Abandon() || w.n > 0 {
 		w.err = dfserr.Errorf(dfserr.ErrClosed, "before all was acknowledged")
 	}
 	w.mu.Unlock()
@@ -120,11 +120,11 @@ func (w *BufferedWriter) Write(p []byte) (int, error) {
 	defer w.mu.Unlock()
 	n := 0
 	for n < len(p) {
-		room, err := w.roomLocked()
+		free, err := w.freeLocked()
 		if err != nil {
 			return n, pathErr("write", w.f.name, err)
 		}
-		c := copy(room, p[n:])
+		c := copy(free, p[n:])
 		n += c
 		w.n += c
 	}
@@ -142,11 +142,11 @@ func (w *BufferedWriter) ReadFrom(r io.Reader) (int64, error) {
 	defer w.mu.Unlock()
 	total := int64(0)
 	for {
-		room, err := w.roomLocked()
+		free, err := w.freeLocked()
 		if err != nil {
 			return total, pathErr("write", w.f.name, err)
 		}
-		n, err := r.Read(room)
+		n, err := r.Read(free)
 		w.n += n
 		total += int64(n)
 		if err == io.EOF {
@@ -194,8 +194,8 @@ func (w *BufferedWriter) limit() int {
 
 func (w *BufferedWriter) appends() bool { return w.f.flag&os.O_APPEND != 0 }
 
-// roomLocked returns the free part of the frame being filled, sending it first when there is none.
-func (w *BufferedWriter) roomLocked() ([]byte, error) {
+// freeLocked returns the free part of the frame being filled, sending it first when there is none.
+func (w *BufferedWriter) freeLocked() ([]byte, error) {
 	if w.err != nil {
 		return nil, w.err
 	}
@@ -249,7 +249,7 @@ func (w *BufferedWriter) reapLocked(ctx context.Context, all bool) error {
 // takes after that cannot be written where it belongs.
 func (w *BufferedWriter) failLocked(err error) error {
 	w.err = err
-	w.stream.GiveUp()
+	w.stream.Abandon()
 	return w.f.open.Failed(context.Background(), err)
 }
 

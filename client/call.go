@@ -14,12 +14,12 @@ import (
 
 // ask makes a call that may be repeated, once the masters know of all that was changed behind.
 func ask[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q) (R, error) {
-	return masters.Ask(ctx, c.masters, masters.Told, method, req)
+	return masters.Ask(ctx, c.masters, masters.Committed, method, req)
 }
 
 // mutate makes a change by path then. Each attempt puts its header into the request's.
 func mutate[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q, header **dfsv1.MutationHeader) error {
-	return c.pending.ByPath(ctx, c.caller, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
+	return c.pending.ByPath(ctx, c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
 		*header = h
 		_, err := method(m, ctx, req)
 		return err
@@ -34,8 +34,8 @@ func pathErr(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: path, Err: dfserr.ForOS(err)}
 }
 
-// bare takes the path off an error of pathErr.
-func bare(err error) error {
+// stripPath takes the path off an error of pathErr.
+func stripPath(err error) error {
 	if pe, ok := err.(*fs.PathError); ok {
 		return pe.Err
 	}
@@ -47,11 +47,11 @@ func ref(ctx context.Context, path string, noFollow bool) (*dfsv1.Ref, error) {
 	if err := checkPath(path); err != nil {
 		return nil, err
 	}
-	if r := within(ctx, path); r != nil {
+	if r := pinnedDir(ctx, path); r != nil {
 		return r, nil
 	}
 	if dir, base, err := dfs.SplitDirBase(path); err == nil {
-		if r := within(ctx, dir); r != nil {
+		if r := pinnedDir(ctx, dir); r != nil {
 			r.Path = []byte(base)
 			return r, nil
 		}
@@ -77,7 +77,7 @@ func parentRef(ctx context.Context, path string) (*dfsv1.Ref, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	r := within(ctx, dir)
+	r := pinnedDir(ctx, dir)
 	if r == nil {
 		r = &dfsv1.Ref{Path: []byte(dir)}
 	}

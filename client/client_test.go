@@ -943,7 +943,7 @@ func TestSync(t *testing.T) {
 
 // A Sync covers what was written also while, and after, the close of another descriptor settles the
 // file's tail, which takes the Writers away.
-func TestSyncWhileSettling(t *testing.T) {
+func TestSyncWhileFinalizing(t *testing.T) {
 	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
@@ -1016,10 +1016,10 @@ func TestRecordWaitsForRecord(t *testing.T) {
 	})
 }
 
-// TestSyncHabit has a file whose writes are each followed by a Sync ask for that with the write. A
+// TestSyncPrediction has a file whose writes are each followed by a Sync ask for that with the write. A
 // Sync that is to cover what others have written asks the primary nevertheless, as does one whose
 // write was acknowledged without it.
-func TestSyncHabit(t *testing.T) {
+func TestSyncPrediction(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		var syncs, wished int64
 		step := func(what string, wantSyncs, wantWished int64) {

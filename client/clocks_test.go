@@ -15,7 +15,7 @@ import (
 
 // Two mounts whose hosts' clocks are two seconds apart, neither of them right, write in turn.
 // Everything is dated as it happened, whether the master does it or a mount.
-func TestClocksApart(t *testing.T) {
+func TestClockSkew(t *testing.T) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
 		ctx, who := context.Background(), client.Caller{}

@@ -63,7 +63,7 @@ func count(n int, what string) string {
 // on its way without being asked for.
 func (c *Client) Pending() Pending {
 	s := c.pending.Status()
-	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.Trouble(), Lost: len(s.Lost), Bytes: s.Bytes}
+	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes}
 }
 
 // Flush returns when all that the calls of a client with Config.CacheNames have done is on stable
@@ -101,7 +101,7 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	}
 	ctx, cancel := c.tasks.Op(ctx)
 	defer cancel()
-	c.tellAccesses()
+	c.reportAccesses()
 	lost := c.awaitAll(ctx)
 	c.masters.Stop() // not before: what is on its way may have to ask where to go
 	c.endSession(ctx, c.locks.Stop())
@@ -113,8 +113,8 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	return lost
 }
 
-// tellAccesses tells the masters of access times that they do not know yet.
-func (c *Client) tellAccesses() {
+// reportAccesses tells the masters of access times that they do not know yet.
+func (c *Client) reportAccesses() {
 	ctx, cancel := context.WithTimeout(c.tasks.Life, closeTimeout)
 	defer cancel()
 	c.masters.Accesses.Stop(ctx)
@@ -128,7 +128,7 @@ func (c *Client) awaitAll(ctx context.Context) error {
 		log.Warn("closing waits until the cluster has everything that was done", "pending", c.Pending().String())
 	})
 	defer notice.Stop()
-	if err := c.pending.Await(ctx, masters.Arrived); err != nil {
+	if err := c.pending.Await(ctx, masters.Flushed); err != nil {
 		p := c.Pending()
 		for _, inode := range c.pending.Written() {
 			log.Error("bytes that were written are given up: the client is closed and their chunkservers do not take them", "inode", inode)
@@ -144,11 +144,11 @@ func (c *Client) awaitAll(ctx context.Context) error {
 // endSession ends the session at the master, so that others need not wait until it lapses. Only for
 // its locks may they be waiting, so without any the master is given a moment.
 func (c *Client) endSession(ctx context.Context, locks bool) {
-	patience := closeTimeout
+	timeout := closeTimeout
 	if e := c.masters.Session(); e != nil && locks {
-		patience = e.TTL
+		timeout = e.TTL
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	c.masters.End(ctx)
 }

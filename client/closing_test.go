@@ -35,7 +35,7 @@ func TestSessionEndIsRepeated(t *testing.T) {
 }
 
 // That there is no room is said once, and not again by the close that follows.
-func TestFullDiskIsToldOnce(t *testing.T) {
+func TestFullDiskIsReportedOnce(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		b.Before = func(method string, _ any) error {
 			if method == "AddChunk" {

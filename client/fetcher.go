@@ -12,7 +12,7 @@ import (
 type fetcher struct{ c *Client }
 
 func (f fetcher) Go(do func())                     { f.c.tasks.Go(do) }
-func (f fetcher) Edition(inode dfs.InodeID) uint64 { return f.c.tree.Edition(inode) }
+func (f fetcher) DataVersion(inode dfs.InodeID) uint64 { return f.c.tree.DataVersion(inode) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {
 	return !f.c.tree.Listed(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)

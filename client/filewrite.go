@@ -29,7 +29,7 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) { return f.writeAt(p, o
 // An error may be that of an earlier write. It stays with every File of this client that has the
 // file open for writing: later writes, Sync and Close return it.
 func (f *File) WriteBehindAt(p []byte, off int64) (int, error) {
-	return f.writeAt(p, off, f.open.WriteBehind)
+	return f.writeAt(p, off, f.open.WriteBack)
 }
 
 func (f *File) writeAt(p []byte, off int64, write func(context.Context, []byte, int64) (int, error)) (int, error) {

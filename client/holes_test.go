@@ -11,9 +11,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestEachDataOfStrangers asks chunkservers that do not say what they hold: chunks that exist count
+// TestEachDataWithoutReadPlans asks chunkservers that do not say what they hold: chunks that exist count
 // as full, and the rest of the file as holes.
-func TestEachDataOfStrangers(t *testing.T) {
+func TestEachDataWithoutReadPlans(t *testing.T) {
 	run(t, func(t *testing.T, _ *fake.Cluster, c *client.Client) {
 		ctx := t.Context()
 		f := must[*client.File](t)(c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize}))

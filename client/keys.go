@@ -72,7 +72,7 @@ func keyOf(k *dfsv1.KeyInfo) Key {
 	key := Key{
 		ID: k.GetId(), Kind: KeyKind(k.GetKind()), Name: k.GetName(), UID: k.GetUid(), GID: k.GetGid(), Path: string(k.GetPath()), ReadOnly: k.GetReadOnly(),
 		Made: time.Unix(0, k.GetMadeNs()), Ends: time.Unix(0, k.GetEndsNs()), Left: time.Duration(k.GetLeftMs()) * time.Millisecond,
-		MadeOn: calledByPeople(k.GetMaker()), Of: k.GetOf(), users: k.GetUsers(),
+		MadeOn: displayName(k.GetMaker()), Of: k.GetOf(), users: k.GetUsers(),
 	}
 	if may, err := auth.ParseUsers(key.users); k.GetProxy() && err == nil {
 		key.FirstUID, key.LastUID = may.First, may.Last

@@ -138,9 +138,9 @@ func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil {
 		return err
 	}
-	landed := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
+	writeErr := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
 	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // all the same: its next holder waits for what is on its way
-	return cmp.Or(landed, err)
+	return cmp.Or(writeErr, err)
 }
 
 // ReleaseLocks gives up everything of one kind that an owner has locked of the file, also when the
@@ -154,7 +154,7 @@ func (f *file) releaseLocks(ctx context.Context, kind LockKind, owner uint64) er
 		return nil
 	}
 	s := LockSpec{Kind: kind, Owner: owner, Last: LastByte}
-	return cmp.Or(f.flushUnderLocks(ctx, kind, owner, true), f.c.pending.Await(ctx, masters.Landed, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
+	return cmp.Or(f.flushUnderLocks(ctx, kind, owner, true), f.c.pending.Await(ctx, masters.Replicated, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
 }
 
 // unlocked gives up the locks of this File itself, after its close; the error of that comes first.

@@ -169,12 +169,12 @@ func (c *Client) RevokeToken(ctx context.Context, id string) (token Token, err e
 func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
 	users, err := usersOf(x.GetUsers())
 	return Token{
-		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()), Left: int(x.GetLeft()), MadeBy: calledByPeople(x.GetMaker()), Members: x.GetJoined(),
+		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()), Left: int(x.GetLeft()), MadeBy: displayName(x.GetMaker()), Members: x.GetJoined(),
 	}, err
 }
 
-// calledByPeople turns "admin/ann", as masters keep it, into "admin ann".
-func calledByPeople(member string) string { return strings.Replace(member, "/", " ", 1) }
+// displayName turns "admin/ann", as masters keep it, into "admin ann".
+func displayName(member string) string { return strings.Replace(member, "/", " ", 1) }
 
 // Members returns all members, by role and name.
 func (c *Client) Members(ctx context.Context) (members []Member, err error) {
@@ -183,7 +183,7 @@ func (c *Client) Members(ctx context.Context) (members []Member, err error) {
 		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master says less
 		err = errors.Join(err, uerr)
 		members = append(members, Member{
-			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()), Expelled: x.GetExpelled(), Users: users, AdmittedBy: calledByPeople(x.GetAdmittedBy()),
+			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()), Expelled: x.GetExpelled(), Users: users, AdmittedBy: displayName(x.GetAdmittedBy()),
 		})
 	}
 	return members, err

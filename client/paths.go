@@ -169,7 +169,7 @@ func (c *Client) create(ctx context.Context, path string, mode uint32, fill func
 	}
 	var reply *dfsv1.OpenReply
 	// It may cut off an existing file, to which bytes are on their way.
-	err = c.pending.ByPath(ctx, c.caller, masters.Arrived, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	err = c.pending.ByPath(ctx, c.caller, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		req := c.createRequest(parent, name, mode)
 		if req.Header = h; fill != nil {
 			fill(req)
@@ -529,7 +529,7 @@ func (c *Client) Truncate(ctx context.Context, path string, size int64) error {
 		err = checkLength(size)
 	}
 	for err == nil {
-		if err = c.files.TruncatePath(ctx, c.caller, masters.Arrived, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
+		if err = c.files.TruncatePath(ctx, c.caller, masters.Flushed, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
 			break
 		}
 		err = ctx.Err() // the file was removed after it had been found by its name, which is another's by now, or nobody's

@@ -89,7 +89,7 @@ func TestSyncInterrupted(t *testing.T) {
 
 // Bytes that could not be synced are an error of every File that was open, one for reading
 // included, and it stays.
-func TestSyncErrorIsTold(t *testing.T) {
+func TestSyncErrorIsReported(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")
 		must[int](t)(f.Write(make([]byte, 5000)))

@@ -32,9 +32,9 @@ type Contents struct {
 // content is what one file holds; Contents.mu guards it.
 type content struct {
 	inode   dfs.InodeID
-	maker   any    // writes it, from the beginning on; nil: it is closed, or was read
+	creator   any    // writes it, from the beginning on; nil: it is closed, or was read
 	lease   uint64 // as of when it was made
-	edition uint64 // that was read; 0: it was made
+	dataVersion uint64 // that was read; 0: it was made
 	data    []byte
 	at      *list.Element
 }
@@ -43,8 +43,8 @@ type content struct {
 type Leases interface {
 	// Serial stays the same while nobody else can have changed an inode.
 	Serial(dfs.InodeID) uint64
-	// Edition stays the same while nobody at all can have.
-	Edition(dfs.InodeID) uint64
+	// DataVersion stays the same while nobody at all can have.
+	DataVersion(dfs.InodeID) uint64
 }
 
 // NewContents returns an empty one.
@@ -55,13 +55,13 @@ func NewContents(leases Leases) *Contents {
 // Made begins with a file that was made just now, through a handle that is open for writing.
 func (t *Contents) Made(inode dfs.InodeID, handle any) {
 	if lease := t.leases.Serial(inode); lease != 0 {
-		t.add(&content{inode: inode, maker: handle, lease: lease})
+		t.add(&content{inode: inode, creator: handle, lease: lease})
 	}
 }
 
 // put takes the bytes of an edition of a file.
-func (t *Contents) put(inode dfs.InodeID, edition uint64, data []byte) {
-	t.add(&content{inode: inode, edition: edition, data: data})
+func (t *Contents) put(inode dfs.InodeID, dataVersion uint64, data []byte) {
+	t.add(&content{inode: inode, dataVersion: dataVersion, data: data})
 }
 
 func (t *Contents) add(e *content) {
@@ -82,10 +82,10 @@ func (t *Contents) has(inode dfs.InodeID) bool {
 	return t.files[inode] != nil
 }
 
-// good reports whether the bytes are still those of the file.
-func (t *Contents) good(e *content) bool {
-	if e.edition != 0 {
-		return e.edition == t.leases.Edition(e.inode)
+// valid reports whether the bytes are still those of the file.
+func (t *Contents) valid(e *content) bool {
+	if e.dataVersion != 0 {
+		return e.dataVersion == t.leases.DataVersion(e.inode)
 	}
 	return e.lease == t.leases.Serial(e.inode)
 }
@@ -117,7 +117,7 @@ func (t *Contents) dropLocked(e *content) {
 func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.files[inode]; e != nil && (e.maker != handle || off != int64(len(e.data))) {
+	if e := t.files[inode]; e != nil && (e.creator != handle || off != int64(len(e.data))) {
 		t.dropLocked(e)
 	}
 }
@@ -130,7 +130,7 @@ func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 	if e == nil {
 		return
 	}
-	if e.maker != handle || off != int64(len(e.data)) || off+int64(len(p)) > contentMax {
+	if e.creator != handle || off != int64(len(e.data)) || off+int64(len(p)) > contentMax {
 		t.dropLocked(e)
 		return
 	}
@@ -143,8 +143,8 @@ func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.files[inode]; e != nil && e.maker == handle {
-		if e.maker = nil; !ok {
+	if e := t.files[inode]; e != nil && e.creator == handle {
+		if e.creator = nil; !ok {
 			t.dropLocked(e)
 		}
 	}
@@ -156,7 +156,7 @@ func (t *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err erro
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.files[inode]
-	if e == nil || !t.good(e) {
+	if e == nil || !t.valid(e) {
 		return 0, nil, false
 	}
 	t.recent.MoveToFront(e.at)

@@ -11,7 +11,7 @@ import (
 type leases map[dfs.InodeID]uint64
 
 func (l leases) Serial(inode dfs.InodeID) uint64  { return l[inode] }
-func (l leases) Edition(inode dfs.InodeID) uint64 { return l[inode] }
+func (l leases) DataVersion(inode dfs.InodeID) uint64 { return l[inode] }
 
 // What was just written is read from memory until anything else happens to the file, and the memory
 // is bounded also when the files are empty.

@@ -30,7 +30,7 @@ type Neighbours struct {
 	mu     sync.Mutex
 	last   dfs.InodeID                   // guarded by mu: of the file that was begun last
 	run    int                           // guarded by mu: how many were begun before it, each close to the one before
-	coming map[dfs.InodeID]chan struct{} // guarded by mu: being read ahead; closed when that is over
+	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: being read ahead; closed when that is over
 	tried  map[dfs.InodeID]struct{}      // guarded by mu: read ahead, or about to be, in this run
 }
 
@@ -47,7 +47,7 @@ type Files interface {
 
 // NewNeighbours returns one that reads into contents.
 func NewNeighbours(files Files, contents *Contents) *Neighbours {
-	return &Neighbours{files: files, contents: contents, coming: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
+	return &Neighbours{files: files, contents: contents, inFlight: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
 }
 
 // Begun is called before somebody reads the first bytes of a file. It returns when those are not on
@@ -63,13 +63,13 @@ func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 		}
 		n.last = inode
 	}
-	for len(n.coming) < nearAtOnce && n.nextLocked() {
+	for len(n.inFlight) < nearAtOnce && n.nextLocked() {
 	}
-	coming := n.coming[inode]
+	inFlight := n.inFlight[inode]
 	n.mu.Unlock()
-	if coming != nil {
+	if inFlight != nil {
 		select {
-		case <-coming:
+		case <-inFlight:
 		case <-ctx.Done():
 		}
 	}
@@ -83,7 +83,7 @@ func (n *Neighbours) nextLocked() bool {
 	}
 	for d := range dfs.InodeID(1 << min(n.run, nearBits)) {
 		for _, inode := range []dfs.InodeID{n.last + d + 1, n.last - d - 1} {
-			if _, tried := n.tried[inode]; tried || n.coming[inode] != nil || n.contents.has(inode) {
+			if _, tried := n.tried[inode]; tried || n.inFlight[inode] != nil || n.contents.has(inode) {
 				continue
 			}
 			if size := n.files.Size(inode); size > 0 && size <= nearMax {
@@ -91,7 +91,7 @@ func (n *Neighbours) nextLocked() bool {
 					clear(n.tried)
 				}
 				n.tried[inode] = struct{}{}
-				n.coming[inode] = make(chan struct{})
+				n.inFlight[inode] = make(chan struct{})
 				n.files.Go(func() { n.read(inode, size) })
 				return true
 			}
@@ -102,14 +102,14 @@ func (n *Neighbours) nextLocked() bool {
 
 // read reads a whole file.
 func (n *Neighbours) read(inode dfs.InodeID, size int64) {
-	if edition := n.contents.leases.Edition(inode); edition != 0 {
+	if dataVersion := n.contents.leases.DataVersion(inode); dataVersion != 0 {
 		if data, ok := n.files.Read(inode, size); ok {
-			n.contents.put(inode, edition, data)
+			n.contents.put(inode, dataVersion, data)
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	close(n.coming[inode])
-	delete(n.coming, inode)
+	close(n.inFlight[inode])
+	delete(n.inFlight, inode)
 	n.nextLocked()
 }

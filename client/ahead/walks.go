@@ -26,7 +26,7 @@ type Walks[U any] struct {
 
 	mu     sync.Mutex
 	next   []step                        // guarded by mu: what was found, in the order in which a walk comes to it
-	coming map[dfs.InodeID]chan struct{} // guarded by mu: being listed ahead; closed when that is over
+	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: being listed ahead; closed when that is over
 }
 
 // step is a directory that a walk may come to.
@@ -49,19 +49,19 @@ type Dirs[U any] interface {
 
 // NewWalks returns one that knows of no walk.
 func NewWalks[U any](dirs Dirs[U]) *Walks[U] {
-	return &Walks[U]{dirs: dirs, coming: map[dfs.InodeID]chan struct{}{}}
+	return &Walks[U]{dirs: dirs, inFlight: map[dfs.InodeID]chan struct{}{}}
 }
 
 // Await waits for the listing of a directory that is under way, and reports whether there was one.
 func (w *Walks[U]) Await(ctx context.Context, dir dfs.InodeID) bool {
 	w.mu.Lock()
-	coming := w.coming[dir]
+	inFlight := w.inFlight[dir]
 	w.mu.Unlock()
-	if coming == nil {
+	if inFlight == nil {
 		return false
 	}
 	select {
-	case <-coming:
+	case <-inFlight:
 	case <-ctx.Done():
 	}
 	return true
@@ -75,7 +75,7 @@ func (w *Walks[U]) Listed(who U, dir dfs.InodeID, found []dfs.InodeID) {
 	at := w.atLocked(dir)
 	w.foundLocked(0, at+1, found)
 	if at >= 0 {
-		w.goOnLocked(who)
+		w.prefetchLocked(who)
 	}
 }
 
@@ -96,16 +96,16 @@ func (w *Walks[U]) foundLocked(from, to int, found []dfs.InodeID) {
 	}
 }
 
-// goOnLocked begins to list what comes next, as far as that is not known.
-func (w *Walks[U]) goOnLocked(who U) {
+// prefetchLocked begins to list what comes next, as far as that is not known.
+func (w *Walks[U]) prefetchLocked(who U) {
 	for i := range min(len(w.next), walkAhead) {
-		if len(w.coming) >= walkAtOnce {
+		if len(w.inFlight) >= walkAtOnce {
 			return
 		}
 		s := &w.next[i]
-		if dir := s.dir; !s.asked && w.coming[dir] == nil && w.dirs.Unlisted(who, dir) {
+		if dir := s.dir; !s.asked && w.inFlight[dir] == nil && w.dirs.Unlisted(who, dir) {
 			s.asked = true
-			w.coming[dir] = make(chan struct{})
+			w.inFlight[dir] = make(chan struct{})
 			w.dirs.Go(func() { w.list(who, dir) })
 		}
 	}
@@ -116,12 +116,12 @@ func (w *Walks[U]) list(who U, dir dfs.InodeID) {
 	below, ok := w.dirs.List(who, dir)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	close(w.coming[dir])
-	delete(w.coming, dir)
+	close(w.inFlight[dir])
+	delete(w.inFlight, dir)
 	at := w.atLocked(dir)
 	if !ok || at < 0 {
 		return // who lists it finds out, or has done so already
 	}
 	w.foundLocked(at+1, at+1, below)
-	w.goOnLocked(who)
+	w.prefetchLocked(who)
 }

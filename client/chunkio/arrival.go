@@ -33,14 +33,14 @@ type arrival struct {
 	s      *server
 	begun  int64     // bytes that had come from the server before
 	seen   int64     // the same at the last look
-	beside int64     // the most that was asked of it at a time meanwhile, with this read
+	maxAsked int64     // the most that was asked of it at a time meanwhile, with this read
 	at     time.Time // of the last look that found something new
 }
 
 // expect begins to follow the answer to a read of n bytes that is about to be sent.
 func (x *IO) expect(r Replica, s *server, n int64) arrival {
 	seen := x.pool.Traffic(r.Addr, r.Server).Received
-	return arrival{x: x, r: r, s: s, begun: seen, seen: seen, beside: n}
+	return arrival{x: x, r: r, s: s, begun: seen, seen: seen, maxAsked: n}
 }
 
 // look returns how many bytes have come since the last look, 0 when the answer cannot be among
@@ -49,8 +49,8 @@ func (a *arrival) look() int64 {
 	now := a.x.pool.Traffic(a.r.Addr, a.r.Server).Received
 	came := now - a.seen
 	a.seen = now
-	a.beside = max(a.beside, a.s.asked.Load())
-	if now-a.begun >= arrivalShare*a.beside {
+	a.maxAsked = max(a.maxAsked, a.s.asked.Load())
+	if now-a.begun >= arrivalShare*a.maxAsked {
 		return 0
 	}
 	if came > 0 {
@@ -59,8 +59,8 @@ func (a *arrival) look() int64 {
 	return came
 }
 
-// patience ends a read when nothing of the answer has come for AckTimeout.
-type patience struct {
+// readTimer ends a read when nothing of the answer has come for AckTimeout.
+type readTimer struct {
 	end func(error)
 
 	mu     sync.Mutex
@@ -73,7 +73,7 @@ type patience struct {
 func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.OpTimeout)
 	ctx, end := context.WithCancelCause(ctx)
-	p := &patience{end: end, answer: x.expect(r, s, n)}
+	p := &readTimer{end: end, answer: x.expect(r, s, n)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timer = time.AfterFunc(x.cfg.AckTimeout, p.look)
@@ -84,7 +84,7 @@ func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.
 	}
 }
 
-func (p *patience) look() {
+func (p *readTimer) look() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wait := p.answer.x.cfg.AckTimeout

@@ -139,9 +139,9 @@ type IO struct {
 	logs logs   // of chunkservers on this host
 
 	planner planner
-	kept    keptPlans
+	plans    planCache
 	local   localCounts
-	vigil   *rpc.Vigil // of the chunkservers that are waited for
+	detector   *rpc.Vigil // of the chunkservers that are waited for
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -181,8 +181,8 @@ func New(cfg Config) *IO {
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	x.logs = logs{x: x, m: map[logKey]*openLog{}}
 	x.planner = planner{x: x, m: map[planKey]*planning{}}
-	x.kept.m = map[stretchKey]*stretch{}
-	x.vigil = rpc.NewVigil(x.greet)
+	x.plans.m = map[stretchKey]*stretch{}
+	x.detector = rpc.NewVigil(x.probe)
 	return x
 }
 
@@ -193,7 +193,7 @@ func (x *IO) Close() {
 	x.mu.Unlock()
 	x.cancel()
 	x.wg.Wait()
-	x.vigil.Close()
+	x.detector.Close()
 	x.logs.close()
 }
 

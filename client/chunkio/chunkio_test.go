@@ -240,9 +240,9 @@ func TestReadAllCorrupt(t *testing.T) {
 	})
 }
 
-// TestReadDamagedElsewhere: a range that no replica has whole is put together, and a replica with
+// TestReadPartlyCorruptReplicas: a range that no replica has whole is put together, and a replica with
 // damage is asked last.
-func TestReadDamagedElsewhere(t *testing.T) {
+func TestReadPartlyCorruptReplicas(t *testing.T) {
 	run(t, chunkio.Config{HedgeAfter: -1}, func(t *testing.T, b *bench) {
 		const n = 100*dfs.BlockSize + 10
 		data := b.fill(t, n)

@@ -16,20 +16,20 @@ const gatherFor = 10 * time.Millisecond
 
 // gatherLocked decides whether the queue, to whose end s has just come, is to leave.
 func (st *stream) gatherLocked(s *sending) {
-	since := time.Since(st.leftAt)
+	since := time.Since(st.drainedAt)
 	switch {
-	case st.goes:
+	case st.sendNow:
 	case !s.gather, s.data.Len() > dfs.SmallTogether, since >= gatherFor, len(st.queue) >= dfs.MaxTogether:
-		st.goes = true
+		st.sendNow = true
 	case len(st.queue) == 1:
 		time.AfterFunc(gatherFor-since, st.hurry)
 	}
 }
 
-// togetherLocked returns how many of the queue leave in one frame, at least one.
-func (st *stream) togetherLocked() int {
+// batchLenLocked returns how many of the queue leave in one frame, at least one.
+func (st *stream) batchLenLocked() int {
 	n := 0
-	for st.joins && n < min(len(st.queue), dfs.MaxTogether) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE && st.queue[n].data.Len() <= dfs.SmallTogether {
+	for st.batching && n < min(len(st.queue), dfs.MaxTogether) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE && st.queue[n].data.Len() <= dfs.SmallTogether {
 		n++
 	}
 	return max(1, n)
@@ -38,8 +38,8 @@ func (st *stream) togetherLocked() int {
 // hurry has what is queued leave now.
 func (st *stream) hurry() {
 	st.mu.Lock()
-	kept := !st.goes && len(st.queue) > 0
-	st.goes = st.goes || kept
+	kept := !st.sendNow && len(st.queue) > 0
+	st.sendNow = st.sendNow || kept
 	st.mu.Unlock()
 	if kept {
 		st.wakeUp()

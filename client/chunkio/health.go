@@ -15,7 +15,7 @@ import (
 // Reading preferences: what is remembered about a chunkserver between reads.
 const (
 	badFor      = 5 * time.Second        // a server that failed is asked last for so long
-	maxDamaged  = 4096                   // damaged replicas remembered of one server
+	maxCorrupt  = 4096                   // damaged replicas remembered of one server
 	smallRead   = 64 * dfs.KiB           // reads up to this are judged apart from larger ones
 	hedgeShare  = 0.05                   // hedged reads per read, in the long run
 	hedgeBurst  = 8                      // hedged reads that may come at once
@@ -29,13 +29,13 @@ const (
 type server struct {
 	badUntil atomic.Int64 // Unix nanoseconds
 	asked    atomic.Int64 // bytes that reads under way are for
-	untold   atomic.Int64 // bytes of reads from its logs that it has not been told of, for its figures
+	unreported   atomic.Int64 // bytes of reads from its logs that it has not been told of, for its figures
 	socket   localSocket
 
 	mu      sync.Mutex
 	addr    string                      // guarded by mu: as last heard
 	latency [2]latency                  // guarded by mu: of small and of large reads
-	damaged map[dfs.ChunkID]dfs.Version // guarded by mu: replicas that had bad bytes, at most maxDamaged
+	corrupt map[dfs.ChunkID]dfs.Version // guarded by mu: replicas that had bad bytes, at most maxDamaged
 }
 
 // latency follows mean and mean deviation of a duration, as TCP does of round trips (Jacobson
@@ -87,22 +87,22 @@ func (s *server) bad() bool {
 	return until != 0 && time.Now().UnixNano() < until
 }
 
-// foundDamaged notes that a replica has bad bytes.
-func (s *server) foundDamaged(l *Location) {
+// markCorrupt notes that a replica has bad bytes.
+func (s *server) markCorrupt(l *Location) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.damaged == nil || len(s.damaged) >= maxDamaged {
-		s.damaged = map[dfs.ChunkID]dfs.Version{}
+	if s.corrupt == nil || len(s.corrupt) >= maxCorrupt {
+		s.corrupt = map[dfs.ChunkID]dfs.Version{}
 	}
-	s.damaged[l.Chunk] = l.Version
+	s.corrupt[l.Chunk] = l.Version
 }
 
-// isDamaged reports whether that was noted of a replica; one that was made anew since is of another
+// isCorrupt reports whether that was noted of a replica; one that was made anew since is of another
 // version.
-func (s *server) isDamaged(l *Location) bool {
+func (s *server) isCorrupt(l *Location) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v, ok := s.damaged[l.Chunk]
+	v, ok := s.corrupt[l.Chunk]
 	return ok && v == l.Version
 }
 
@@ -146,8 +146,8 @@ func (x *IO) takeHedge() bool {
 	return true
 }
 
-// met notes where a server is that is about to be called.
-func (x *IO) met(r Replica) *server {
+// recordAddr notes where a server is that is about to be called.
+func (x *IO) recordAddr(r Replica) *server {
 	s := x.server(r.Server)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,8 +155,8 @@ func (x *IO) met(r Replica) *server {
 	return s
 }
 
-// greet asks a chunkserver whether it is there, on a connection that nothing else uses.
-func (x *IO) greet(ctx context.Context, id dfs.ServerID) error {
+// probe asks a chunkserver whether it is there, on a connection that nothing else uses.
+func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 	s := x.server(id)
 	s.mu.Lock()
 	addr := s.addr
@@ -183,7 +183,7 @@ func (x *IO) order(l *Location) []Replica {
 		r := l.Replicas[(start+i)%n]
 		switch s := x.server(r.Server); {
 		case r.Addr == "":
-		case !r.Alive || s.bad() || s.isDamaged(l) || x.vigil.Avoid(r.Server):
+		case !r.Alive || s.bad() || s.isCorrupt(l) || x.detector.Avoid(r.Server):
 			later = append(later, r)
 		case r.Server == near && near != 0:
 			out = slices.Insert(out, 0, r)

@@ -13,9 +13,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestGreet: a chunkserver that proves its id is asked by that id. Asked as anybody else it would
+// TestProbe: a chunkserver that proves its id is asked by that id. Asked as anybody else it would
 // not be heard, and a failed handshake says nothing of whether it is alive.
-func TestGreet(t *testing.T) {
+func TestProbe(t *testing.T) {
 	ca, err := auth.NewCA(1, time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -46,8 +46,8 @@ func TestGreet(t *testing.T) {
 		s.Stop()
 		<-done
 	}()
-	x.met(Replica{Server: id, Addr: lis.Addr().String()})
-	if err := x.greet(t.Context(), id); !errors.Is(err, dfserr.ErrUnsupported) {
+	x.recordAddr(Replica{Server: id, Addr: lis.Addr().String()})
+	if err := x.probe(t.Context(), id); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("want the server's own answer, got: %v", err)
 	}
 }

@@ -20,14 +20,14 @@ import (
 // a read to be right: whatever fails is read again in the ordinary way, and counted.
 
 const (
-	// planPatience is how long an answer may take before the read goes the ordinary way, which asks
+	// planTimeout is how long an answer may take before the read goes the ordinary way, which asks
 	// a second server when one is slow; where that never does (Config.HedgeAfter), it is
 	// AckTimeout.
-	planPatience = 250 * time.Millisecond
+	planTimeout = 250 * time.Millisecond
 	// A server whose logs cannot be had is not asked again for so long: because it is on another
 	// host or hands out none; because something is short or slow.
-	farFor   = 10 * time.Second
-	tiredFor = time.Second
+	remoteBackoff   = 10 * time.Second
+	busyBackoff = time.Second
 	// verifyStep is how much is read before it is verified, while the processor's cache still has
 	// it.
 	verifyStep = 256 * dfs.KiB
@@ -59,21 +59,21 @@ type localSocket struct {
 	mu      sync.Mutex
 	process fdpass.Process // guarded by mu; zero: not known
 	path    string         // guarded by mu
-	restAt  time.Time      // guarded by mu: not used before then
+	retryAt  time.Time      // guarded by mu: not used before then
 }
 
 // usable reports whether the server may be asked now.
 func (s *localSocket) usable(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !now.Before(s.restAt)
+	return !now.Before(s.retryAt)
 }
 
-// rest keeps the server from being asked for d.
-func (s *localSocket) rest(d time.Duration) {
+// backOff keeps the server from being asked for d.
+func (s *localSocket) backOff(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.restAt = time.Now().Add(d)
+	s.retryAt = time.Now().Add(d)
 }
 
 func (s *localSocket) known() (fdpass.Process, string) {
@@ -112,21 +112,21 @@ const localMin = 32 * dfs.KiB
 // edition is a number that was learnt after the read had begun, and is the same only as long as
 // nobody changes the file; 0: there is none. What earlier reads of the same edition were told of
 // the replica counts for this one, too.
-func (x *IO) ReadLocal(ctx context.Context, l Location, edition uint64, off int64, dst []byte) (info ReadInfo, ok bool) {
+func (x *IO) ReadLocal(ctx context.Context, l Location, dataVersion uint64, off int64, dst []byte) (info ReadInfo, ok bool) {
 	if !x.cfg.Local || !dfs.CheckRange(off, int64(len(dst)), l.ChunkSize) {
 		return info, false
 	}
 	small := len(dst) < localMin
-	if small && edition == 0 {
+	if small && dataVersion == 0 {
 		return info, false
 	}
-	q := localRead{x: x, l: &l, edition: edition, small: small}
+	q := localRead{x: x, l: &l, dataVersion: dataVersion, small: small}
 	info, err := q.read(ctx, off, dst)
 	switch {
 	case err == nil:
 		x.local.reads.Add(1)
 		x.local.bytes.Add(int64(info.Len))
-		q.s.untold.Add(int64(info.Len))
+		q.s.unreported.Add(int64(info.Len))
 		return info, true
 	case !errors.Is(err, errNotLocal):
 		x.local.fallbacks.Add(1)
@@ -139,7 +139,7 @@ func (x *IO) ReadLocal(ctx context.Context, l Location, edition uint64, off int6
 type localRead struct {
 	x       *IO
 	l       *Location
-	edition uint64 // of the file; 0: not known
+	dataVersion uint64 // of the file; 0: not known
 	small   bool   // it is not worth a plan of its own
 	r       Replica
 	s       *server // that has r
@@ -159,7 +159,7 @@ func (q *localRead) read(ctx context.Context, off int64, dst []byte) (info ReadI
 		}
 		n := max(0, min(int64(len(dst)-info.Len), p.off+p.len-at))
 		if err := q.follow(ctx, p, at, dst[info.Len:][:n]); err != nil {
-			q.x.kept.drop(stretchOf(q.l, q.r, at))
+			q.x.plans.drop(stretchOf(q.l, q.r, at))
 			return info, err
 		}
 		info.Len += int(n)
@@ -226,28 +226,28 @@ func (x *IO) plan(ctx context.Context, l *Location, r Replica, s *server, off, n
 		return nil, err
 	}
 	process, _ := s.socket.known()
-	patience := planPatience
+	timeout := planTimeout
 	if x.cfg.HedgeAfter < 0 {
-		patience = x.cfg.AckTimeout
+		timeout = x.cfg.AckTimeout
 	}
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	x.met(r)
+	x.recordAddr(r)
 	var reply *dfsv1.ReadPlanReply
-	err = x.vigil.Try(limited, r.Server, func(ctx context.Context) (err error) {
+	err = x.detector.Try(limited, r.Server, func(ctx context.Context) (err error) {
 		reply, err = dfsv1.NewChunkClient(cc).ReadPlan(ctx, &dfsv1.ReadPlanRequest{
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Offset: off, Length: min(n, dfs.MaxPlan), Process: process[:], Permit: []byte(r.Permit),
-			ReadBytes: new(s.untold.Swap(0)),
+			ReadBytes: new(s.unreported.Swap(0)),
 		})
 		return err
 	})
 	switch {
 	case err == nil:
 	case errors.Is(err, dfserr.ErrUnsupported):
-		s.socket.rest(farFor)
+		s.socket.backOff(remoteBackoff)
 		return nil, errNotLocal
 	case (limited.Err() != nil || rpc.IsSilent(err)) && ctx.Err() == nil:
-		s.socket.rest(tiredFor)
+		s.socket.backOff(busyBackoff)
 		return nil, err
 	default:
 		x.readFailed(ctx, l, r, s, err)
@@ -255,7 +255,7 @@ func (x *IO) plan(ctx context.Context, l *Location, r Replica, s *server, off, n
 	}
 	p := planOf(reply, off)
 	s.socket.learn(reply)
-	if !p.sound(n) {
+	if !p.valid(n) {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: the plan for %d bytes at %d makes no sense", l.Chunk, n, off)
 	}
 	return p, nil
@@ -268,11 +268,11 @@ func planOf(reply *dfsv1.ReadPlanReply, off int64) *plan {
 	}
 }
 
-// SoundPlan checks a chunkserver's answer against the question, which was for n bytes at off.
-func SoundPlan(reply *dfsv1.ReadPlanReply, off, n int64) bool { return planOf(reply, off).sound(n) }
+// ValidPlan checks a chunkserver's answer against the question, which was for n bytes at off.
+func ValidPlan(reply *dfsv1.ReadPlanReply, off, n int64) bool { return planOf(reply, off).valid(n) }
 
-// sound checks an answer against the question, which was for n bytes.
-func (p *plan) sound(n int64) bool {
+// valid checks an answer against the question, which was for n bytes.
+func (p *plan) valid(n int64) bool {
 	if p.len < 0 || p.len > n || p.len == 0 && p.off < p.chunkLength {
 		return false
 	}
@@ -341,7 +341,7 @@ func (x *extentReader) read(off, end int64) (int64, error) {
 		start, stop := x.pieceStart(off), x.pieceEnd(off+1)
 		if start < off || stop > end { // a piece that the range or the extent cuts
 			to := min(end, stop)
-			if err := x.cut(start, stop, off, to); err != nil {
+			if err := x.readPartial(start, stop, off, to); err != nil {
 				return off, err
 			}
 			off = to
@@ -369,8 +369,8 @@ func (x *extentReader) read(off, end int64) (int64, error) {
 // blocks recycles the buffers for pieces that are cut.
 var blocks = sync.Pool{New: func() any { return new([dfs.BlockSize]byte) }}
 
-// cut reads the piece [start, stop) and keeps [from, to) of it.
-func (x *extentReader) cut(start, stop, from, to int64) error {
+// readPartial reads the piece [start, stop) and keeps [from, to) of it.
+func (x *extentReader) readPartial(start, stop, from, to int64) error {
 	bp := blocks.Get().(*[dfs.BlockSize]byte)
 	defer blocks.Put(bp)
 	b := bp[:stop-start]

@@ -57,7 +57,7 @@ func (t *logs) get(ctx context.Context, key logKey, s *server) (*os.File, error)
 			return nil, ctx.Err()
 		}
 	}
-	t.makeRoomLocked()
+	t.evictLocked()
 	o = &openLog{got: make(chan struct{}), used: time.Now()}
 	t.m[key] = o
 	t.mu.Unlock()
@@ -83,9 +83,9 @@ func (t *logs) get(ctx context.Context, key logKey, s *server) (*os.File, error)
 	case o.err == nil || ctx.Err() != nil:
 	case errors.Is(o.err, dfserr.ErrBusy):
 		t.shrink()
-		s.socket.rest(tiredFor)
+		s.socket.backOff(busyBackoff)
 	case !errors.Is(o.err, dfserr.ErrNotExist):
-		s.socket.rest(farFor)
+		s.socket.backOff(remoteBackoff)
 	}
 	return o.f, o.err
 }
@@ -97,8 +97,8 @@ func (t *logs) removeLocked(key logKey, o *openLog) {
 	}
 }
 
-// makeRoomLocked closes the log that was not used for longest if there are too many.
-func (t *logs) makeRoomLocked() {
+// evictLocked closes the log that was not used for longest if there are too many.
+func (t *logs) evictLocked() {
 	for len(t.m) >= maxLogs {
 		var oldest logKey
 		var at *openLog
@@ -149,7 +149,7 @@ func (t *logs) closeUnused(at time.Time) bool {
 	for key, o := range t.m {
 		select {
 		case <-o.got:
-			if !o.used.After(at) || nameless(o.f) {
+			if !o.used.After(at) || unlinked(o.f) {
 				t.closeLocked(key, o)
 			}
 		default:
@@ -158,9 +158,9 @@ func (t *logs) closeUnused(at time.Time) bool {
 	return len(t.m) > 0
 }
 
-// nameless reports whether a file has been deleted or replaced, and takes space only because it is
+// unlinked reports whether a file has been deleted or replaced, and takes space only because it is
 // open.
-func nameless(f *os.File) bool {
+func unlinked(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil {
 		return false
@@ -179,15 +179,15 @@ func (t *logs) sweep() {
 		case <-t.x.ctx.Done():
 			return
 		}
-		if !t.closeUnused(time.Now().Add(-logIdle)) && t.rests() {
-			t.x.kept.clear() // nobody has read by them for as long
+		if !t.closeUnused(time.Now().Add(-logIdle)) && t.stopIfEmpty() {
+			t.x.plans.clear() // nobody has read by them for as long
 			return
 		}
 	}
 }
 
-// rests ends the sweeping if there is nothing to sweep.
-func (t *logs) rests() bool {
+// stopIfEmpty ends the sweeping if there is nothing to sweep.
+func (t *logs) stopIfEmpty() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sweeping = len(t.m) > 0

@@ -121,7 +121,7 @@ func TestLogsFail(t *testing.T) {
 	if _, err := x.logs.get(context.Background(), logKey{7, 1, 1}, s); !errors.Is(err, dfserr.ErrWrongCluster) || s.socket.usable(time.Now()) {
 		t.Errorf("another process: %v", err)
 	}
-	if !s.socket.usable(time.Now().Add(farFor)) {
+	if !s.socket.usable(time.Now().Add(remoteBackoff)) {
 		t.Error("it is not asked again")
 	}
 	if x.logs.open() != 0 {
@@ -134,8 +134,8 @@ func TestLogsFail(t *testing.T) {
 	}
 }
 
-// TestPlanSound: answers that do not fit the question are refused before anything is read by them.
-func TestPlanSound(t *testing.T) {
+// TestPlanValid: answers that do not fit the question are refused before anything is read by them.
+func TestPlanValid(t *testing.T) {
 	extent := func(off, n, at int64, before, after uint32) *dfsv1.PlannedExtent {
 		return &dfsv1.PlannedExtent{Offset: off, Length: n, LogOffset: at, Before: before, After: after}
 	}
@@ -143,7 +143,7 @@ func TestPlanSound(t *testing.T) {
 		return &plan{off: 100, len: 9000, chunkLength: 20_000, crcs: make([]uint32, 3), extents: []*dfsv1.PlannedExtent{extent(100, 8000, 64, 100, 92), extent(9000, 100, 9000, 808, 0)}}
 	}
 	p := base()
-	if !p.sound(9000) {
+	if !p.valid(9000) {
 		t.Fatal("a good plan is refused")
 	}
 	for name, spoil := range map[string]func(*plan){
@@ -164,7 +164,7 @@ func TestPlanSound(t *testing.T) {
 	} {
 		p := base()
 		spoil(p)
-		if p.sound(9000) {
+		if p.valid(9000) {
 			t.Errorf("%s is accepted", name)
 		}
 	}

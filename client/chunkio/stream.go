@@ -50,14 +50,14 @@ type stream struct {
 
 	mu     sync.Mutex
 	queue  []*sending              // guarded by mu: to be sent
-	goes   bool                    // guarded by mu: what is queued is to leave now (gather.go)
-	leftAt time.Time               // guarded by mu: when the queue was last empty after something had left
+	sendNow   bool                    // guarded by mu: what is queued is to leave now (gather.go)
+	drainedAt time.Time               // guarded by mu: when the queue was last empty after something had left
 	out    map[uint64]*sending     // guarded by mu: sent or being sent, by tag
 	tag    uint64                  // guarded by mu: last given out
 	usedAt time.Time               // guarded by mu: of the last mutation or acknowledgement
 	ackAt  time.Time               // guarded by mu: of the last acknowledgement, at first of the opening
 	dead   bool                    // guarded by mu: takes nothing any more
-	joins  bool                    // guarded by mu: the server takes frames that carry several mutations
+	batching  bool                    // guarded by mu: the server takes frames that carry several mutations
 	call   dfsv1.Chunk_WriteClient // guarded by mu: nil until the call is open
 	bytes  int                     // guarded by mu: payload in out
 }
@@ -158,14 +158,14 @@ func (st *stream) wakeUp() {
 func (st *stream) small() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.call != nil && st.goes && len(st.queue) == 1 && st.bytes+st.queue[0].data.Len() <= directBytes
+	return st.call != nil && st.sendNow && len(st.queue) == 1 && st.bytes+st.queue[0].data.Len() <= directBytes
 }
 
 // due reports whether something is queued that is to leave now.
 func (st *stream) due() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.goes && len(st.queue) > 0
+	return st.sendNow && len(st.queue) > 0
 }
 
 // transmit sends attempts, in one frame. The caller holds sendMu. Any error ends the stream.
@@ -194,16 +194,16 @@ func (st *stream) transmit(call dfsv1.Chunk_WriteClient, list []*sending) {
 func (st *stream) pop(limit int) ([]*sending, dfsv1.Chunk_WriteClient) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if !st.goes || len(st.queue) == 0 || st.bytes+st.queue[0].data.Len() > limit {
+	if !st.sendNow || len(st.queue) == 0 || st.bytes+st.queue[0].data.Len() > limit {
 		return nil, nil
 	}
-	n := st.togetherLocked()
+	n := st.batchLenLocked()
 	list := slices.Clone(st.queue[:n])
 	clear(st.queue[:n])
 	st.queue = st.queue[n:]
 	now := time.Now()
 	if len(st.queue) == 0 {
-		st.goes, st.leftAt = false, now
+		st.sendNow, st.drainedAt = false, now
 	}
 	for _, s := range list {
 		st.tag++
@@ -263,7 +263,7 @@ func (st *stream) run() {
 
 // serve opens the call and sends until something ends it.
 func (st *stream) serve() error {
-	st.x.met(Replica{Server: st.to.server, Addr: st.to.addr})
+	st.x.recordAddr(Replica{Server: st.to.server, Addr: st.to.addr})
 	cc, err := st.x.pool.GetServer(st.to.addr, st.to.server)
 	if err != nil {
 		return err
@@ -305,7 +305,7 @@ func (st *stream) serve() error {
 func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 	if rpc.TakesTogether(call) {
 		st.mu.Lock()
-		st.joins = true
+		st.batching = true
 		st.mu.Unlock()
 	}
 	var ack dfsv1.WriteAck
@@ -318,7 +318,7 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 		st.ackAt = time.Now()
 		st.usedAt = st.ackAt
 		st.mu.Unlock()
-		st.x.vigil.Heard(st.to.server)
+		st.x.detector.Heard(st.to.server)
 		if s != nil {
 			s.p.w.ackedAt.Store(time.Now().UnixNano())
 			s.p.w.acked(s, &ack)
@@ -331,7 +331,7 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 func (st *stream) watch() {
 	limit := slowFactor * st.x.cfg.AckTimeout
 	ticker := time.NewTicker(min(limit/4, dfs.AskAfter))
-	look := complainer{x: st.x}
+	look := primaryMonitor{x: st.x}
 	sent, sentAt := int64(0), time.Now()
 	defer ticker.Stop()
 	for {

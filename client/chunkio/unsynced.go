@@ -28,9 +28,9 @@ type acked struct {
 	began      dfs.Seq // the last mutation in its log when that began
 }
 
-// note takes an acknowledgement. Those of one version come in order of their activations, because
+// record takes an acknowledgement. Those of one version come in order of their activations, because
 // they come from one server; those of an older version may be late.
-func (u *unsynced) note(a acked, off int64) {
+func (u *unsynced) record(a acked, off int64) {
 	if u.last == (acked{}) {
 		u.last, u.from = a, off
 		return
@@ -76,9 +76,9 @@ func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	return last, err
 }
 
-// Cutting says that the chunk is about to be cut off at an offset. The caller calls done when it
+// BeginTruncate says that the chunk is about to be cut off at an offset. The caller calls done when it
 // has been: what had been acknowledged before, if it was all behind there, is not missed any more.
-func (w *Writer) Cutting(off int64) (done func()) {
+func (w *Writer) BeginTruncate(off int64) (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	u := w.unsynced

@@ -3,7 +3,7 @@ package chunkio
 import "testing"
 
 // Acknowledgements tell a loss by where a new activation begins, in whatever order they come.
-func TestUnsyncedNotesLoss(t *testing.T) {
+func TestUnsyncedDetectsLoss(t *testing.T) {
 	first := acked{request: 1, seq: 7, version: 10, activation: 100, began: 5}
 	for _, c := range []struct {
 		name string
@@ -20,8 +20,8 @@ func TestUnsyncedNotesLoss(t *testing.T) {
 		{"an older chunkserver does not say", acked{2, 6, 11, 0, 0}, 50, unsynced{last: acked{2, 6, 11, 0, 0}, from: 50}},
 	} {
 		var u unsynced
-		u.note(first, 50)
-		if u.note(c.next, c.off); u != c.want {
+		u.record(first, 50)
+		if u.record(c.next, c.off); u != c.want {
 			t.Errorf("%s: %+v, want %+v", c.name, u, c.want)
 		}
 	}

@@ -42,9 +42,9 @@ type Mutation struct {
 	// Done, unless nil, is called once when the outcome of a mutation that was started is known,
 	// before anybody who waits is told; also when nobody does. It must not block.
 	Done func(Result, error)
-	// GivenUp, unless nil, is called when somebody who waited for the mutation does not do so any
+	// OnAbandon, unless nil, is called when somebody who waited for the mutation does not do so any
 	// more, before he is told. It must not block.
-	GivenUp func()
+	OnAbandon func()
 }
 
 // Result is an acknowledgement: every replica of the configuration has the mutation.
@@ -83,7 +83,7 @@ type Guard interface {
 	// MaySend returns nil when it may; ErrBusy when that is not known yet; any other error ends the
 	// mutation. After ErrBusy it is asked again every guardPoll, and when news, unless nil, is
 	// closed.
-	MaySend() (news <-chan struct{}, err error)
+	MaySend() (wake <-chan struct{}, err error)
 }
 
 // Pending is a mutation that has been started.
@@ -150,11 +150,11 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 		changed, chunk := (<-chan struct{})(w.changed), w.loc.Chunk
 		var kept *stream // what is in the way may be
 		var poll <-chan time.Time
-		if w.roomLocked(&m) {
+		if w.canSendLocked(&m) {
 			if m.Guard == nil {
 				break
 			}
-			news, err := m.Guard.MaySend()
+			wake, err := m.Guard.MaySend()
 			if err == nil {
 				break
 			}
@@ -166,7 +166,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 				m.Data.Free()
 				return nil, finalRefusal(err)
 			}
-			changed, poll = news, time.After(guardPoll)
+			changed, poll = wake, time.After(guardPoll)
 		} else {
 			kept = w.queue[len(w.queue)-1].stream
 		}
@@ -203,8 +203,8 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	return p, nil
 }
 
-// roomLocked reports whether m may be sent now.
-func (w *Writer) roomLocked(m *Mutation) bool {
+// canSendLocked reports whether m may be sent now.
+func (w *Writer) canSendLocked(m *Mutation) bool {
 	if len(w.queue) == 0 {
 		return true
 	}
@@ -255,8 +255,8 @@ func (p *Pending) Wait(ctx context.Context) (Result, error) {
 		p.w.mu.Lock()
 		defer p.w.mu.Unlock()
 		p.abandoned = true
-		if p.m.GivenUp != nil {
-			p.m.GivenUp()
+		if p.m.OnAbandon != nil {
+			p.m.OnAbandon()
 		}
 		if p.failure != nil {
 			return Result{}, dfserr.Errorf(ctx.Err(), "write to chunk %s, tried %d times: %v", p.w.loc.Chunk, p.attempts, p.failure)
@@ -339,7 +339,7 @@ func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck) {
 		w.failLocked(s.p, s.version, err, dfs.ServerID(ack.GetFailedServer()))
 		return
 	}
-	w.unsynced.note(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
+	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
 		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version, Seq: dfs.Seq(ack.GetSeq()), Counted: ack.GetCounted(), Holes: ack.GetHoles(),
 		Synced: ack.GetSynced(),
@@ -353,8 +353,8 @@ func (w *Writer) broke(s *sending, err error) {
 	w.failLocked(s.p, s.version, err, 0)
 }
 
-// damagedAttempts is how often data that arrives damaged is sent again.
-const damagedAttempts = 4
+// corruptAttempts is how often data that arrives damaged is sent again.
+const corruptAttempts = 4
 
 // failLocked decides what a failed attempt means: the end, or another one.
 func (w *Writer) failLocked(p *Pending, version dfs.Version, err error, culprit dfs.ServerID) {
@@ -365,7 +365,7 @@ func (w *Writer) failLocked(p *Pending, version dfs.Version, err error, culprit 
 		!errors.Is(err, context.DeadlineExceeded)
 	switch {
 	case final, errors.Is(err, dfserr.ErrChunkFull), errors.Is(err, dfserr.ErrNotTail), p.abandoned,
-		errors.Is(err, dfserr.ErrCorrupt) && culprit == 0 && p.attempts >= damagedAttempts:
+		errors.Is(err, dfserr.ErrCorrupt) && culprit == 0 && p.attempts >= corruptAttempts:
 		w.finishLocked(p, Result{Version: version}, err)
 		return
 	case w.x.ctx.Err() != nil:
@@ -419,11 +419,11 @@ func (w *Writer) recover() {
 		}
 		var st *stream // all go to the same primary
 		var held []*Pending
-		var news <-chan struct{}
+		var wake <-chan struct{}
 		for _, q := range batch {
 			var refused error
 			if q.guard != nil && !q.finished && err == nil {
-				news, refused = q.guard.MaySend()
+				wake, refused = q.guard.MaySend()
 			}
 			switch {
 			case q.finished:
@@ -449,7 +449,7 @@ func (w *Writer) recover() {
 			st.pump()
 		}
 		if len(held) > 0 {
-			w.await(news)
+			w.await(wake)
 		}
 	}
 }
@@ -467,11 +467,11 @@ func finalRefusal(err error) error {
 // deadline looked at.
 const guardPoll = 500 * time.Millisecond
 
-func (w *Writer) await(news <-chan struct{}) {
+func (w *Writer) await(wake <-chan struct{}) {
 	timer := time.NewTimer(guardPoll)
 	defer timer.Stop()
 	select {
-	case <-news:
+	case <-wake:
 	case <-timer.C:
 	case <-w.x.ctx.Done():
 	}

@@ -16,7 +16,7 @@ import (
 // Append appends frame by frame. off is where the first byte went. What has gone into the inode may
 // not have been told yet: see AwaitInline.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
-	if err := f.land(ctx); err != nil {
+	if err := f.awaitReplicated(ctx); err != nil {
 		return 0, 0, err
 	}
 	for n < len(p) {
@@ -120,7 +120,7 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 	if err := f.leaveInode(ctx); err != nil {
 		return 0, false, err
 	}
-	return 0, false, f.land(ctx) // what has left the inode is what to append to
+	return 0, false, f.awaitReplicated(ctx) // what has left the inode is what to append to
 }
 
 // appendFrame sends one APPEND and waits for it.
@@ -148,11 +148,11 @@ func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p
 	if err != nil {
 		return 0, chunkio.Result{}, err
 	}
-	room := f.chunkSize - max(length, minOff)
-	if room <= 0 {
+	free := f.chunkSize - max(length, minOff)
+	if free <= 0 {
 		return 0, chunkio.Result{}, f.roll(ctx, index)
 	}
-	n := int(min(room, int64(len(p))))
+	n := int(min(free, int64(len(p))))
 	res, err := f.appendFrame(ctx, w, p[:n], minOff)
 	if errors.Is(err, dfserr.ErrChunkFull) {
 		return 0, res, nil // somebody was faster: look again

@@ -63,7 +63,7 @@ func (f *File) Checksum(ctx context.Context) (uint32, error) {
 
 // sumChunk sums up to n bytes of a chunk. Those that it leaves out at the end are zero.
 func (f *File) sumChunk(ctx context.Context, s *sum, l chunkio.Location, n int64) error {
-	search, begin := dataSearch{pool: f.t.pool, mute: map[dfs.ServerID]bool{}}, l.Index*f.chunkSize
+	search, begin := dataSearch{pool: f.t.pool, unresponsive: map[dfs.ServerID]bool{}}, l.Index*f.chunkSize
 	for off := int64(0); off < n; {
 		p := search.plan(ctx, l, off, n-off)
 		if p == nil {

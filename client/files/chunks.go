@@ -71,7 +71,7 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
 	if !res.Synced && in.t.Caches {
-		in.noteUnflushedLocked()
+		in.markUnflushedLocked()
 	}
 	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c
@@ -123,7 +123,7 @@ func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
 // addChunk makes a chunk of the file, or returns the one there is. The caller holds grow.
 func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunkReply, err error) {
 	begun := f.t.Boot.Now()
-	stream, asked := f.pending.Ask(f.wantsBehind.Load())
+	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
 	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 		reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream})
@@ -188,7 +188,7 @@ func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error)
 
 // chunksToWrite asks where the chunk at an index is, to write to it.
 func (f *File) chunksToWrite(ctx context.Context, index int64) (reply *dfsv1.GetChunksReply, err error) {
-	stream, asked := f.pending.Ask(f.wantsBehind.Load())
+	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
 	return f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), First: index, Count: 1, ForWrite: true, Behind: stream})
 }
@@ -201,7 +201,7 @@ func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Resu
 	if index > f.tail {
 		f.tail = -1 // the file ends further than was known
 	}
-	if end := index*f.chunkSize + off; end >= f.reach.off {
-		f.reach = written{off: end, index: index, chunk: w.Location().Chunk, version: res.Version}
+	if end := index*f.chunkSize + off; end >= f.maxWritten.off {
+		f.maxWritten = written{off: end, index: index, chunk: w.Location().Chunk, version: res.Version}
 	}
 }

@@ -23,7 +23,7 @@ type File struct {
 
 	handle      uint64      // under which the master counts it; 0: it does not
 	writes      bool        // as one for writing
-	wantsBehind atomic.Bool // it was used to write behind
+	wantsWriteBack atomic.Bool // it was used to write behind
 	err         error       // guarded by mu: of a failed write; stays
 }
 
@@ -42,7 +42,7 @@ func (t *Table) Begin(writes bool) Opening { return Opening{task.ID(), writes, t
 func (t *Table) Open(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.InodeID) (*File, *dfsv1.OpenReply, error) {
 	o := t.Begin(req.GetWrite())
 	var reply *dfsv1.OpenReply
-	err := t.Masters.InSession(ctx, masters.Arrived, func(ctx context.Context, m dfsv1.MasterClient, session uint64) (err error) {
+	err := t.Masters.InSession(ctx, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, session uint64) (err error) {
 		req.Session, req.MinIndex, req.Handle = session, t.Masters.Seen(), o.Handle
 		reply, err = m.Open(ctx, req)
 		return err
@@ -83,7 +83,7 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 		return nil, a
 	}
 	o := Opening{Handle: task.ID()}
-	t.Masters.Handles.OpenedUntold(id, o.Handle)
+	t.Masters.Handles.OpenedUnreported(id, o.Handle)
 	a, ok := leased() // again, now that the handle is listed: whatever takes the lease away from now on tells the master of it
 	if !ok {
 		t.Masters.Handles.Release(t.Tasks.Life, id, o.Handle, false)
@@ -124,7 +124,7 @@ func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.C
 	o := t.Begin(true)
 	r.Unnamed, r.Open, r.Handle = true, true, o.Handle
 	var reply *dfsv1.OpenReply
-	err := t.Pending.ByPath(ctx, who, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	err := t.Pending.ByPath(ctx, who, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
 		reply, err = m.Create(ctx, r)
 		return err
@@ -152,7 +152,7 @@ func (t *Table) newInode(first *File, id dfs.InodeID, chunkSize int64, p *pendin
 // attach gives a new handle what its client has of the inode, whose attributes are these.
 func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.inode = p.User.(*inode)
-	f.Locks = f.t.Locks.Open(f.id, &f.givenUp)
+	f.Locks = f.t.Locks.Open(f.id, &f.abandoned)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.writes && f.chunks == nil {
@@ -187,7 +187,7 @@ func (f *File) Failed(ctx context.Context, err error) error {
 }
 
 // Await returns when a promise holds of all that was done to the file, with the handle's Failure.
-func (f *File) Await(ctx context.Context, p masters.Promise) error {
+func (f *File) Await(ctx context.Context, p masters.Barrier) error {
 	if err := f.t.Pending.Await(ctx, p, f.id); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 // unflushed is the files whose chunks a client has written since its last Flush, open or not. Their
 // permits are kept.
 type unflushed struct {
-	turn  chan struct{} // held by the one Flush that runs
+	running  chan struct{} // held by the one Flush that runs
 	round atomic.Uint64 // grows when files is taken away; changed under mu
 
 	mu    sync.Mutex
@@ -28,8 +28,8 @@ type unflushed struct {
 // flushAfter is after how many files more a client flushes by itself, so as to forget them.
 const flushAfter = 1 << 16
 
-// noteUnflushedLocked notes that a write to a chunk has been acknowledged, and not synced.
-func (in *inode) noteUnflushedLocked() {
+// markUnflushedLocked notes that a write to a chunk has been acknowledged, and not synced.
+func (in *inode) markUnflushedLocked() {
 	t, u := in.t, &in.t.unflushed
 	if in.flushRound == u.round.Load() {
 		return
@@ -49,7 +49,7 @@ func (in *inode) noteUnflushedLocked() {
 
 // Flush returns when all that this client has written is on stable storage.
 func (t *Table) Flush(ctx context.Context) error {
-	if err := t.Pending.Await(ctx, masters.Arrived); err != nil {
+	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
 		return err
 	}
 	return t.flush(ctx, syncsAtOnce)
@@ -59,8 +59,8 @@ func (t *Table) Flush(ctx context.Context) error {
 func (t *Table) flush(ctx context.Context, atOnce int) error {
 	u := &t.unflushed
 	select {
-	case u.turn <- struct{}{}:
-		defer func() { <-u.turn }()
+	case u.running <- struct{}{}:
+		defer func() { <-u.running }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -34,21 +34,21 @@ func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation,
 	if m.Guard == nil {
 		m.Guard = locks.Guard(ctx)
 	}
-	f.flying.Add(1)
+	f.inFlight.Add(1)
 	tree.BeginWrite(f.id, reached(base, &m, f.chunkSize-m.Len))
 	m.Done = func(res chunkio.Result, err error) {
 		how := outcomeOf(err)
 		if how == metacache.Unknown {
-			f.givenUp.Write()
+			f.abandoned.Write()
 		}
 		tree.EndWrite(f.id, reached(base, &m, res.Off), how)
-		f.flying.Add(-1)
+		f.inFlight.Add(-1)
 	}
-	m.GivenUp = f.givenUp.Write
+	m.OnAbandon = f.abandoned.Write
 	p, err := w.Start(ctx, m)
 	if err != nil { // nothing was sent
 		tree.EndWrite(f.id, 0, metacache.Refused)
-		f.flying.Add(-1)
+		f.inFlight.Add(-1)
 	} else if own != nil {
 		own.Sent(p)
 	}

@@ -22,7 +22,7 @@ const planTimeout = 3 * time.Second
 // EachData calls each for the parts of [off, end) that may hold something, in order. It ends with
 // the first error.
 func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error {
-	s := dataSearch{pool: f.t.pool, each: each, mute: map[dfs.ServerID]bool{}}
+	s := dataSearch{pool: f.t.pool, each: each, unresponsive: map[dfs.ServerID]bool{}}
 	for first := off / f.chunkSize; first*f.chunkSize < end; first += searchPage {
 		reply, err := f.t.Locate(ctx, f.id, first, searchPage, false)
 		if err != nil {
@@ -61,7 +61,7 @@ type dataSearch struct {
 	pool  *rpc.Pool
 	each  func(from, to int64) error
 	found [][2]int64            // not told yet
-	mute  map[dfs.ServerID]bool // servers that do not say what a replica holds
+	unresponsive  map[dfs.ServerID]bool // servers that do not say what a replica holds
 }
 
 // add notes that there is something in [from, to) of the file, after all that was noted before.
@@ -109,7 +109,7 @@ func (s *dataSearch) chunk(ctx context.Context, l chunkio.Location, from, to int
 // (docs/adr/0021-short-circuit-reads.md); nil: none says.
 func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64) *dfsv1.ReadPlanReply {
 	for _, r := range l.Replicas {
-		if !r.Alive || r.Addr == "" || s.mute[r.Server] {
+		if !r.Alive || r.Addr == "" || s.unresponsive[r.Server] {
 			continue
 		}
 		cc, err := s.pool.GetCalls(r.Addr, r.Server)
@@ -121,11 +121,11 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Offset: off, Length: min(n, dfs.MaxPlan), Permit: []byte(r.Permit), WithoutLog: true,
 		})
 		cancel()
-		if err == nil && chunkio.SoundPlan(reply, off, min(n, dfs.MaxPlan)) {
+		if err == nil && chunkio.ValidPlan(reply, off, min(n, dfs.MaxPlan)) {
 			return reply
 		}
 		if errors.Is(err, dfserr.ErrUnsupported) || errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-			s.mute[r.Server] = true
+			s.unresponsive[r.Server] = true
 		}
 	}
 	return nil

@@ -70,7 +70,7 @@ func (f *File) leaveInode(ctx context.Context) error {
 		if release == nil {
 			return err
 		}
-		m := f.pending.Move(f.wantsBehind.Load(), nil, 0)
+		m := f.pending.Move(f.wantsWriteBack.Load(), nil, 0)
 		if m == nil {
 			_, err = f.addChunk(ctx, 0)
 			release()
@@ -108,7 +108,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 		_, err = f.addChunk(ctx, 0)
 	}
 	if stays || err != nil {
-		m.Flight.Landed(err)
+		m.Flight.Finish(err)
 		moved()
 		return
 	}
@@ -117,12 +117,12 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.writtenLocked()
 	f.mu.Unlock()
 	fr := newFrame(w, 0, 0, m.Held)
-	if fr.flight, fr.waits = m.Flight, context.Background(); m.Board() {
+	if fr.flight, fr.waits = m.Flight, context.Background(); m.UseFileDelegation() {
 		fr.m.Guard = m.Flight
 	}
 	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
 	if moved(); err != nil {
-		m.Flight.Landed(err)
+		m.Flight.Finish(err)
 		return
 	}
 	f.finish(fr, m.Held)

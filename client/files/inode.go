@@ -21,10 +21,10 @@ type inode struct {
 	pending   *pending.File
 
 	grow     chan struct{} // held while chunks are being located or added for writing
-	flying   atomic.Int64  // mutations of chunks whose outcome is not known
+	inFlight   atomic.Int64  // mutations of chunks whose outcome is not known
 	changing atomic.Int64  // changes of the bytes that have begun and not ended
 	streams  atomic.Int64  // writers that hold bytes back
-	givenUp  locks.GivenUp
+	abandoned  locks.Abandoned
 
 	mu       sync.Mutex
 	handles  map[*File]struct{}   // guarded by mu
@@ -34,17 +34,17 @@ type inode struct {
 	tail     int64                // guarded by mu: index of the chunk to append to, -1 when not known
 	tailAt   boottime.Instant     // guarded by mu: when that was asked for
 	tailMin  int64                // guarded by mu: least offset in it
-	reach    written              // guarded by mu: the highest byte written
+	maxWritten    written              // guarded by mu: the highest byte written
 	changes  uint64               // guarded by mu: grows with every write
 	modified bool                 // guarded by mu: chunk data was written since the length was recorded
 	whole    *wholeFile           // guarded by mu: nil: none, or it has landed
-	telling  chan struct{}        // guarded by mu: closed when the master has been told of the length; nil: nobody is at it
-	open     bool                 // guarded by mu: the file's tail, after the length was recorded last (tail.go)
-	settled  bool                 // guarded by mu: the tail was, with handles in use, and nothing has been written since
+	recording  chan struct{}        // guarded by mu: closed when the master has been told of the length; nil: nobody is at it
+	tailOpen     bool                 // guarded by mu: the file's tail, after the length was recorded last (tail.go)
+	finalized  bool                 // guarded by mu: the tail was, with handles in use, and nothing has been written since
 	rewrites bool                 // guarded by mu: something was written after that
 
 	// What is to be synced (sync.go), besides chunks.
-	habit      syncHabit  // guarded by mu
+	predictor      syncPredictor  // guarded by mu
 	synced     uint64     // guarded by mu: the lease under which all that others had written was synced last; 0: none
 	made       bool       // guarded by mu: by this client, which has had it open ever since
 	round      *syncRound // guarded by mu: the next one; nil: nobody waits for it
@@ -71,9 +71,9 @@ func (in *inode) Gone() { in.t.Locks.Forget(in.id) }
 
 func (in *inode) ref() *dfsv1.Ref { return &dfsv1.Ref{Inode: uint64(in.id)} }
 
-// land waits until everything has landed, or failed, that is on its way to the file.
-func (in *inode) land(ctx context.Context) error {
-	return in.t.Pending.Await(ctx, masters.Landed, in.id)
+// awaitReplicated waits until everything has landed, or failed, that is on its way to the file.
+func (in *inode) awaitReplicated(ctx context.Context) error {
+	return in.t.Pending.Await(ctx, masters.Replicated, in.id)
 }
 
 // fail has every File that is open on the inode report an error from now on.

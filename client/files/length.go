@@ -15,14 +15,14 @@ import (
 
 // Telling the master how far a file was written, and when.
 
-// beginTelling waits until nobody tells the master of writes to the file, and reports whether there
+// beginRecord waits until nobody tells the master of writes to the file, and reports whether there
 // are some that it does not know, and whether there is something to tell: at the last close of a
 // writer, also that the tail may be settled. Then endTelling follows.
-func (f *File) beginTelling(ctx context.Context, last bool) (modified, tells bool, err error) {
+func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for f.telling != nil {
-		over := f.telling
+	for f.recording != nil {
+		over := f.recording
 		f.mu.Unlock()
 		select {
 		case <-over:
@@ -34,50 +34,50 @@ func (f *File) beginTelling(ctx context.Context, last bool) (modified, tells boo
 			return f.modified, false, err
 		}
 	}
-	if modified = f.modified; !modified && !(f.open && last) {
+	if modified = f.modified; !modified && !(f.tailOpen && last) {
 		return false, false, nil
 	}
-	f.modified, f.telling = false, make(chan struct{})
+	f.modified, f.recording = false, make(chan struct{})
 	return modified, true, nil
 }
 
-// endTelling ends what beginTelling began; again says that it has to be told again.
-func (f *File) endTelling(again bool) {
+// endRecord ends what beginTelling began; again says that it has to be told again.
+func (f *File) endRecord(again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.modified = f.modified || again
-	close(f.telling)
-	f.telling = nil
+	close(f.recording)
+	f.recording = nil
 }
 
 // Unrecorded reports whether chunks were written since the modification time was last recorded.
 func (f *File) Unrecorded() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.modified || f.telling != nil
+	return f.modified || f.recording != nil
 }
 
 // Record tells the master how long the file is and when it was last modified, if there is something
 // to tell, and returns the handle's Failure. modifiedAt is asked when no write is left to wait for.
 func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
-	if err := f.t.Pending.Await(ctx, masters.Kept, f.id); err != nil {
+	if err := f.t.Pending.Await(ctx, masters.Logged, f.id); err != nil {
 		return err
 	}
 	defer f.Locks.Fence(ctx)
-	modified, tells, err := f.beginTelling(ctx, false) // whoever sets the time next must come after that
-	if !tells {
+	modified, needed, err := f.beginRecord(ctx, false) // whoever sets the time next must come after that
+	if !needed {
 		return cmp.Or(err, f.Failure())
 	}
 	p := f.pause(false)
 	at := modifiedAt()
-	if p == nil || !f.recordBehind(ctx, at) {
-		err = f.commitLength(ctx, lastCommit{modified: modified, at: at, settles: p != nil})
+	if p == nil || !f.recordWriteBack(ctx, at) {
+		err = f.commitLength(ctx, lastCommit{modified: modified, at: at, finalizes: p != nil})
 	}
 	p.end()
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		err = nil // it has gone, and its times with it
 	}
-	f.endTelling(err != nil)
+	f.endRecord(err != nil)
 	return cmp.Or(f.Failure(), err)
 }
 
@@ -85,21 +85,21 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 // meanwhile.
 func (f *File) BeforeRecord(fn func()) {
 	f.mu.Lock()
-	free := f.telling == nil
+	free := f.recording == nil
 	if free {
-		f.telling = make(chan struct{})
+		f.recording = make(chan struct{})
 	}
 	f.mu.Unlock()
 	if free {
-		defer f.endTelling(false)
+		defer f.endRecord(false)
 		fn()
 	}
 }
 
-// recordBehind records the length of a file that nobody else knows; false: the master has to be
+// recordWriteBack records the length of a file that nobody else knows; false: the master has to be
 // asked. Nothing is written to the file until it is asked where.
-func (f *File) recordBehind(ctx context.Context, at time.Time) bool {
-	if !f.t.Caches || f.t.Tree.Loose().Has(f.id) || f.flying.Load() > 0 {
+func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
+	if !f.t.Caches || f.t.Tree.InDoubt().Has(f.id) || f.inFlight.Load() > 0 {
 		return false
 	}
 	r := f.denseCommit(at)
@@ -108,7 +108,7 @@ func (f *File) recordBehind(ctx context.Context, at time.Time) bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.open = false
+	f.tailOpen = false
 	for _, k := range f.chunks {
 		k.count = holeCount{}
 	}
@@ -121,7 +121,7 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := &dfsv1.CommitLengthRequest{
-		Inode: uint64(f.id), Length: f.reach.off, Chunk: uint64(f.reach.chunk), Version: uint64(f.reach.version), Modified: true, ModifiedNs: at.UnixNano(),
+		Inode: uint64(f.id), Length: f.maxWritten.off, Chunk: uint64(f.maxWritten.chunk), Version: uint64(f.maxWritten.version), Modified: true, ModifiedNs: at.UnixNano(),
 		Closing: true, Handle: f.handle,
 	}
 	for _, k := range f.chunks {
@@ -154,13 +154,13 @@ func (f *File) recordAgain(at time.Time, closed bool) {
 // closeWriter is Close for a handle for writing.
 func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
 	last := f.pending.Closing()
-	if last && f.flying.Load() > 0 {
-		f.t.Tree.Loose().Add(f.id)
+	if last && f.inFlight.Load() > 0 {
+		f.t.Tree.InDoubt().Add(f.id)
 	}
-	modified, tells, err := f.beginTelling(ctx, last)
-	if !tells {
+	modified, needed, err := f.beginRecord(ctx, last)
+	if !needed {
 		if err != nil {
-			f.t.Tree.Loose().Add(f.id)
+			f.t.Tree.InDoubt().Add(f.id)
 		}
 		f.release(ctx)
 		if !modified {
@@ -172,7 +172,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	var p *pause
 	if last {
 		p = f.pause(true)
-		c.settles = p != nil
+		c.finalizes = p != nil
 	}
 	err = f.commitLength(ctx, c)
 	if err != nil && r != nil && masters.Refused(err) {
@@ -183,7 +183,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 		}
 	}
 	p.end()
-	f.endTelling(modified && err != nil && !last)
+	f.endRecord(modified && err != nil && !last)
 	if err == nil {
 		f.t.Masters.Handles.Closed(f.id) // the master has ended the count, too
 	} else {
@@ -200,7 +200,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 type lastCommit struct {
 	modified bool                 // since that was recorded last
 	at       time.Time            // when; zero: now
-	settles  bool                 // nothing more is written through this handle without asking where: the tail may be settled
+	finalizes  bool                 // nothing more is written through this handle without asking where: the tail may be settled
 	release  bool                 // end the count of the handle
 	rename   *dfsv1.RenameRequest // nil: none
 }
@@ -210,17 +210,17 @@ type lastCommit struct {
 func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	defer func() {
 		if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
-			f.t.Tree.Loose().Add(f.id)
+			f.t.Tree.InDoubt().Add(f.id)
 		}
 	}()
-	if last.settles && f.flying.Load() > 0 {
-		f.t.Tree.Loose().Add(f.id)
+	if last.finalizes && f.inFlight.Load() > 0 {
+		f.t.Tree.InDoubt().Add(f.id)
 	}
 	f.mu.Lock()
-	end := f.reach
+	end := f.maxWritten
 	f.mu.Unlock()
-	closing := last.settles && !f.t.Tree.Loose().Has(f.id)
-	counts, err := f.tellCounts(ctx)
+	closing := last.finalizes && !f.t.Tree.InDoubt().Has(f.id)
+	counts, err := f.reportCounts(ctx)
 	if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 			})
 			if err == nil {
 				f.mu.Lock()
-				f.open = reply.GetAttr().GetTailOpen()
+				f.tailOpen = reply.GetAttr().GetTailOpen()
 				f.mu.Unlock()
 			}
 			return reply, err
@@ -250,7 +250,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		if end.off == 0 {
 			// What was written since the cut may end anywhere before it. Nobody but the master can
 			// learn where the file ends.
-			f.t.Tree.Loose().Add(f.id)
+			f.t.Tree.InDoubt().Add(f.id)
 			closing = false
 		}
 	}

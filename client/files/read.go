@@ -58,7 +58,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if n, err, ok := f.t.Contents.Read(f.id, p, off); ok {
 		return n, err
 	}
-	if err := f.land(ctx); err != nil {
+	if err := f.awaitReplicated(ctx); err != nil {
 		return 0, err
 	}
 	whole := len(p)
@@ -236,11 +236,11 @@ func (f *File) locate(ctx context.Context, parts []part, fresh bool) (map[int64]
 	asking, before := ctx, map[int64]chunkio.Location(nil)
 	if !fresh {
 		if before = f.locatedLast(parts, found); before != nil {
-			if f.t.Masters.Trouble() != nil {
+			if f.t.Masters.LastFailure() != nil {
 				return before, nil
 			}
 			var cancel context.CancelFunc
-			asking, cancel = context.WithTimeout(ctx, locatePatience)
+			asking, cancel = context.WithTimeout(ctx, locateTimeout)
 			defer cancel()
 		}
 	}
@@ -259,8 +259,8 @@ func (f *File) locate(ctx context.Context, parts []part, fresh bool) (map[int64]
 	return found, nil
 }
 
-// locatePatience is for how long a read waits for the master when it could do with what it knows.
-const locatePatience = 100 * time.Millisecond
+// locateTimeout is for how long a read waits for the master when it could do with what it knows.
+const locateTimeout = 100 * time.Millisecond
 
 // locatedLast returns what is known of all parts when what was known last counts, too, nil when
 // some are missing: masters count on reads that go on for that long.
@@ -294,7 +294,7 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 		clear(q.dst)
 		return
 	}
-	if info, ok := f.t.Chunks.ReadLocal(ctx, l, f.t.Tree.Edition(f.id), q.off, q.dst); ok {
+	if info, ok := f.t.Chunks.ReadLocal(ctx, l, f.t.Tree.DataVersion(f.id), q.off, q.dst); ok {
 		q.have = info.Len
 		clear(q.dst[q.have:])
 		f.sawVersion(q.index, l, info.Version)

@@ -28,12 +28,12 @@ func (f *File) Stream() *Stream {
 // End says that nothing more is sent.
 func (s *Stream) End() { s.f.streams.Add(-1) }
 
-// GiveUp ends the attempts to send the frames that Reap has not seen, and reports whether there
+// Abandon ends the attempts to send the frames that Reap has not seen, and reports whether there
 // were any. As of any write that was given up, a fence keeps them from arriving after an unlock or
 // a close.
-func (s *Stream) GiveUp() (some bool) {
+func (s *Stream) Abandon() (some bool) {
 	for _, fr := range s.sent {
-		_, _ = fr.p.Wait(never) // nobody counts on it any more
+		_, _ = fr.p.Wait(canceled) // nobody counts on it any more
 		fr.data.Free()
 	}
 	some, s.sent = len(s.sent) > 0, nil

@@ -77,11 +77,11 @@ const syncsAtOnce = 32
 // sync makes every chunk concerned durable, several at a time: those that this client has written,
 // and with all those that others have.
 func (f *File) sync(ctx context.Context, all bool) error {
-	lease, unknown := f.t.Tree.Serial(f.id), f.pending.Unknown() // before anybody is asked
+	lease, private := f.t.Tree.Serial(f.id), f.pending.Private() // before anybody is asked
 	f.mu.Lock()
-	f.habit.synced()
+	f.predictor.synced()
 	// Nobody else has written since the master was asked last, under the same lease, or ever.
-	all = all && (lease == 0 || lease != f.synced) && !(f.made && unknown)
+	all = all && (lease == 0 || lease != f.synced) && !(f.made && private)
 	written, writers := map[int64]openChunk{}, []*chunkio.Writer(nil)
 	for i, k := range f.chunks {
 		if !k.written {

@@ -72,7 +72,7 @@ type Table struct {
 // New returns one that reaches chunks as chunks says, of which it is the Source.
 func New(cfg Config, chunks chunkio.Config) *Table {
 	t := &Table{Config: cfg, pool: chunks.Pool, buffers: chunks.Pool.Buffers(), located: metacache.New[chunkio.Location](cfg.Boot, locationsMax, cfg.LocationTTL, MaxLocationTTL)}
-	t.unflushed.turn, t.unflushed.files = make(chan struct{}, 1), map[dfs.InodeID]struct{}{}
+	t.unflushed.running, t.unflushed.files = make(chan struct{}, 1), map[dfs.InodeID]struct{}{}
 	t.unflushed.round.Store(1)
 	chunks.Source = source{t}
 	t.Chunks = chunkio.New(chunks)
@@ -89,7 +89,7 @@ func (t *Table) Stat(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1.Att
 	if t.Caches {
 		req.Session = t.Masters.SessionID()
 	}
-	reply, err := masters.Ask(ctx, t.Masters, masters.Arrived, dfsv1.MasterClient.GetAttr, req)
+	reply, err := masters.Ask(ctx, t.Masters, masters.Flushed, dfsv1.MasterClient.GetAttr, req)
 	return reply.GetAttr(), err
 }
 
@@ -108,7 +108,7 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 		req.Caller, req.MinIndex, req.Session = t.Caller, t.Masters.Seen(), t.Masters.SessionID()
 		var reply *dfsv1.GetChunksReply
 		var asked boottime.Instant
-		err := t.Masters.Ask(ctx, masters.Told, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
+		err := t.Masters.Ask(ctx, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
 			asked = t.Boot.Now()
 			reply, err = m.GetChunks(ctx, req)
 			return err
@@ -120,7 +120,7 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 			continue // by now another client may have written what is not in the replicas yet, and nobody would wait for it
 		}
 		if a := reply.GetAttr(); a != nil && !a.GetTailOpen() && !req.GetForWrite() {
-			t.Tree.Loose().SettledAsOf(asked, id)
+			t.Tree.InDoubt().FinalizedAsOf(asked, id)
 		}
 		for _, k := range reply.GetChunks() {
 			t.located.Put(asked, id, k.GetIndex(), locationOf(k))
@@ -163,7 +163,7 @@ func (s source) Report(ctx context.Context, l chunkio.Location, f chunkio.Failur
 	req := &dfsv1.ReportFailureRequest{
 		Chunk: uint64(l.Chunk), Version: uint64(l.Version), Server: uint64(f.Server), Reason: f.Reason, Corrupt: f.Corrupt, Permit: l.Permit(f.Server),
 	}
-	reply, err := masters.Ask(ctx, s.t.Masters, masters.Told, dfsv1.MasterClient.ReportFailure, req)
+	reply, err := masters.Ask(ctx, s.t.Masters, masters.Committed, dfsv1.MasterClient.ReportFailure, req)
 	if errors.Is(err, dfserr.ErrNoPermit) {
 		return nil // its time is up: the next question for the chunk gets another, and the failure is reported again
 	}

@@ -36,12 +36,12 @@ func (f *File) pause(closing bool) *pause {
 	for _, k := range f.chunks {
 		k.usable, k.paused = false, k.usable
 	}
-	f.tail, f.open = -1, false
+	f.tail, f.tailOpen = -1, false
 	f.mu.Unlock()
 	// A write that has taken a Writer before that has been counted before: as changing the file,
 	// then perhaps as on its way behind, until the handle knows of the write and has the Writer
 	// again.
-	if f.changing.Load() > 0 || f.flying.Load() > 0 || f.pending.Flying(false) || f.hasWriters() {
+	if f.changing.Load() > 0 || f.inFlight.Load() > 0 || f.pending.InFlight(false) || f.hasWriters() {
 		p.resume()
 		return nil
 	}
@@ -78,22 +78,22 @@ func (p *pause) end() {
 	}
 	f := p.f
 	f.mu.Lock()
-	if f.open {
+	if f.tailOpen {
 		f.mu.Unlock()
 		p.resume()
 		return
 	}
 	maps.DeleteFunc(f.chunks, func(_ int64, k *openChunk) bool { return !k.usable && k.idle() })
-	f.settled, f.rewrites = !p.closing, f.rewrites && !p.closing
+	f.finalized, f.rewrites = !p.closing, f.rewrites && !p.closing
 	f.mu.Unlock()
-	f.pending.Settled()
+	f.pending.Finalized()
 	<-f.grow
 }
 
 // writtenLocked notes that chunk data was written; mu is held.
 func (in *inode) writtenLocked() {
 	in.modified = true
-	if in.settled {
-		in.settled, in.rewrites = false, true
+	if in.finalized {
+		in.finalized, in.rewrites = false, true
 	}
 }

@@ -17,16 +17,16 @@ import (
 
 // changing returns a context for a call that changes a file's bytes.
 func (t *Table) changing(ctx context.Context, id dfs.InodeID) context.Context {
-	return masters.NoteGivenUp(ctx, func(call masters.GivenUp) {
+	return masters.OnAbandon(ctx, func(call masters.Abandoned) {
 		if in, ok := t.Pending.UserOf(id).(*inode); ok {
-			in.givenUp.Call(call)
+			in.abandoned.Call(call)
 		}
 	})
 }
 
 // Truncate sets the length of the file. It waits for the writes that are under way.
 func (f *File) Truncate(ctx context.Context, size int64) error {
-	if err := f.Await(ctx, masters.Kept); err != nil {
+	if err := f.Await(ctx, masters.Logged); err != nil {
 		return err
 	}
 	release, err := f.lockGrow(ctx)
@@ -37,8 +37,8 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	err = f.change(ctx, func(ctx context.Context) error {
 		f.Changed()
 		defer f.Changed()
-		done := f.cutting(size)
-		err := f.t.TruncatePath(f.t.changing(ctx, f.id), f.Caller, masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)})
+		done := f.beginTruncate(size)
+		err := f.t.TruncatePath(f.t.changing(ctx, f.id), f.Caller, masters.Committed, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)})
 		done(err)
 		return err
 	})
@@ -49,7 +49,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 }
 
 // TruncatePath sets the length of whatever file a request names, once a promise holds of all.
-func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.Promise, r *dfsv1.TruncateRequest) error {
+func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, r *dfsv1.TruncateRequest) error {
 	var reply *dfsv1.AttrReply
 	err := t.Pending.ByPath(ctx, who, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
@@ -65,7 +65,7 @@ func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.P
 // TruncateInode sets the length of a file by inode, on behalf of somebody.
 func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.TruncateRequest) (metacache.Attr, error) {
 	id := dfs.InodeID(r.GetRef().GetInode())
-	if err := t.Pending.Await(ctx, masters.Landed, id); err != nil {
+	if err := t.Pending.Await(ctx, masters.Replicated, id); err != nil {
 		return metacache.Attr{}, err
 	}
 	if r.GetHandleInode() != 0 && !r.GetGrow() {
@@ -76,7 +76,7 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 	t.Contents.Drop(id)
 	done := func(error) {}
 	if in, ok := t.Pending.UserOf(id).(*inode); ok && !r.GetGrow() {
-		done = in.cutting(r.GetLength())
+		done = in.beginTruncate(r.GetLength())
 	}
 	a, err := t.Pending.ByInode(t.changing(ctx, id), who, id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 		r.Header = h
@@ -89,30 +89,30 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 	return a, err
 }
 
-// cutting says that this client is about to set the file's length, and done how that has ended.
-func (in *inode) cutting(size int64) (done func(error)) {
+// beginTruncate says that this client is about to set the file's length, and done how that has ended.
+func (in *inode) beginTruncate(size int64) (done func(error)) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	begun, cut := in.changes, func() {}
+	begun, truncated := in.changes, func() {}
 	if k := in.chunks[size/in.chunkSize]; k != nil {
-		cut = k.writer.Cutting(size % in.chunkSize)
+		truncated = k.writer.BeginTruncate(size % in.chunkSize)
 	}
 	return func(err error) {
-		in.cut(size, begun)
+		in.truncated(size, begun)
 		if err == nil {
-			cut()
+			truncated()
 		}
 	}
 }
 
-// cut notes that the length has been set. begun is what changes was before that.
-func (in *inode) cut(size int64, begun uint64) {
+// truncated notes that the length has been set. begun is what changes was before that.
+func (in *inode) truncated(size int64, begun uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
 	in.tail = -1
 	in.known = min(in.known, (size+in.chunkSize-1)/in.chunkSize)
-	if in.reach.off > size && in.changes == begun { // else it may be the end of a write that came after the cut
-		in.reach = written{}
+	if in.maxWritten.off > size && in.changes == begun { // else it may be the end of a write that came after the cut
+		in.maxWritten = written{}
 	}
 }

@@ -18,12 +18,12 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	return n, f.AwaitInline(ctx, err)
 }
 
-// WriteBehind is WriteAt, except that it may return when p is on its way.
-func (f *File) WriteBehind(ctx context.Context, p []byte, off int64) (int, error) {
+// WriteBack is WriteAt, except that it may return when p is on its way.
+func (f *File) WriteBack(ctx context.Context, p []byte, off int64) (int, error) {
 	if !f.t.Caches || !f.writes {
 		return f.WriteAt(ctx, p, off)
 	}
-	f.wantsBehind.Store(true)
+	f.wantsWriteBack.Store(true)
 	return f.write(ctx, p, off, true)
 }
 
@@ -33,26 +33,26 @@ func (f *File) AwaitInline(ctx context.Context, err error) error {
 	if err != nil || !f.t.Caches {
 		return err
 	}
-	return f.Await(ctx, masters.Told)
+	return f.Await(ctx, masters.Committed)
 }
 
-func (f *File) write(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
+func (f *File) write(ctx context.Context, p []byte, off int64, writeBack bool) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
 	err = f.change(ctx, func(ctx context.Context) (err error) {
-		n, err = f.writeSpan(ctx, p, off, behind)
+		n, err = f.writeSpan(ctx, p, off, writeBack)
 		return err
 	})
 	return n, f.Failed(ctx, err)
 }
 
 // writeSpan writes to the inode or to chunks, wherever the bytes belong.
-func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
+func (f *File) writeSpan(ctx context.Context, p []byte, off int64, writeBack bool) (n int, err error) {
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
-	done := behind && f.writeWhole(ctx, p, off)
+	done := writeBack && f.writeWhole(ctx, p, off)
 	if !done {
 		done, err = f.writeInlineAt(ctx, p, off)
 	}
@@ -60,8 +60,8 @@ func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) 
 	case done:
 		n = len(p)
 	case err != nil:
-	case behind:
-		n, err = f.writeChunksBehind(ctx, p, off)
+	case writeBack:
+		n, err = f.writeBackChunks(ctx, p, off)
 	default:
 		n, err = f.writeChunks(ctx, p, off)
 	}
@@ -101,8 +101,8 @@ func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error
 	return int(good), failed
 }
 
-// writeChunksBehind is writeChunks, behind for as long as that is allowed.
-func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int, error) {
+// writeBackChunks is writeChunks, behind for as long as that is allowed.
+func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, error) {
 	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // else finding the chunk asks for the right
 		if _, err := f.chunksToWrite(ctx, index); err != nil {
 			return 0, err
@@ -113,7 +113,7 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 		if err != nil {
 			return int(q.at), err
 		}
-		sent, awaited, err := f.sendBehind(ctx, w, q)
+		sent, awaited, err := f.sendWriteBack(ctx, w, q)
 		if awaited != nil {
 			err = awaited.Outcome(ctx)
 		}
@@ -128,10 +128,10 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 	return len(p), nil
 }
 
-// sendBehind sends a part of a write behind, if that is allowed. Nothing was sent if there is an
+// sendWriteBack sends a part of a write behind, if that is allowed. Nothing was sent if there is an
 // error. A write that may not be left to itself after all is awaited: it is not sent again once
 // ctx has ended, or with never the client.
-func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
+func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
 	from := q.index*f.chunkSize + q.off
 	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
 	if fl == nil {
@@ -143,7 +143,7 @@ func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent 
 	data.Ref() // ours, should it have to be sent to another chunk
 	if err := f.send(ctx, fr, data); err != nil {
 		data.Free()
-		fl.Landed(nil) // it never took off
+		fl.Finish(nil) // it never took off
 		return false, nil, err
 	}
 	fr.p.Guard(fl)
@@ -154,7 +154,7 @@ func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent 
 		f.mu.Unlock()
 	} else {
 		awaited, fr.waits, fr.m.Guard = fl, ctx, locks.Guard(ctx)
-		if ctx == never {
+		if ctx == canceled {
 			fr.waits = f.t.Tasks.Life
 		}
 		fr.p.Hurry()
@@ -173,11 +173,11 @@ func (f *File) finish(fr *frame, data []byte) {
 	defer cancel()
 	err := f.follow(ctx, fr, data)
 	f.outdated()
-	fr.flight.Landed(err)
+	fr.flight.Finish(err)
 }
 
-// never is a context that has ended: what is called with it gives up where it would wait.
-var never = func() context.Context {
+// canceled is a context that has ended: what is called with it gives up where it would wait.
+var canceled = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -199,15 +199,15 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	if !f.Locks.None() { // a write under locks has to end with the session
 		return false, nil
 	}
-	f.wantsBehind.Store(true)
+	f.wantsWriteBack.Store(true)
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
 	var awaited *pending.Flight
 	if inline {
-		_, taken = f.pending.WriteInline(never, f.Caller, p, off, false)
+		_, taken = f.pending.WriteInline(canceled, f.Caller, p, off, false)
 	} else {
-		taken, awaited, _ = f.sendBehind(never, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
+		taken, awaited, _ = f.sendWriteBack(canceled, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
 	}
 	if awaited != nil {
 		f.t.Contents.Drop(f.id)

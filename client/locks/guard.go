@@ -55,7 +55,7 @@ func (h Handle) Certain(ctx context.Context) (context.Context, error) {
 // If that session may have ended, it first waits until a master has confirmed it. certain is as of
 // Session.Sure.
 func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain context.Context, _ error) {
-	if h.t.noted.Load() == 0 {
+	if h.t.tracked.Load() == 0 {
 		return nil, nil, nil
 	}
 	conn := h.t.masters
@@ -63,7 +63,7 @@ func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain cont
 	defer cancel()
 	for {
 		s := conn.Session() // before the locks are looked at: one that ends in between takes them along
-		if locked, err := h.standing(); !locked {
+		if locked, err := h.status(); !locked {
 			return nil, nil, err
 		}
 		if s == nil { // they are of one that has begun since, unless the client is closed
@@ -72,12 +72,12 @@ func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain cont
 			}
 			continue
 		}
-		certain, news := s.Sure()
+		certain, changed := s.Confirmed()
 		if certain != nil {
 			return s, certain, nil
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-octx.Done():
 			return nil, nil, conn.GaveUp(octx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "no master has confirmed the session that holds locks on the file"))
 		}

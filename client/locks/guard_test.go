@@ -38,12 +38,12 @@ func TestWriteWhileLocksAreLost(t *testing.T) {
 	conn.Attach(holder{table: table}, nil)
 	defer conn.Close()
 	for i := range 500 {
-		h := table.Open(1, &GivenUp{})
+		h := table.Open(1, &Abandoned{})
 		s, err := conn.OpenSession(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		table.note(s, owner{inode: 1}, 1)
+		table.record(s, owner{inode: 1}, 1)
 		begun := make(chan struct{})
 		begin := sync.OnceFunc(func() { close(begun) })
 		var wg sync.WaitGroup

@@ -20,24 +20,24 @@ type Handle struct {
 
 	t       *Table
 	inode   dfs.InodeID
-	givenUp *GivenUp
+	abandoned *Abandoned
 	begun   uint64 // Table.losses when it was opened
 }
 
 // Open returns that of a handle which is being opened. All handles on an inode share givenUp.
-func (t *Table) Open(inode dfs.InodeID, givenUp *GivenUp) Handle {
+func (t *Table) Open(inode dfs.InodeID, abandoned *Abandoned) Handle {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Handle{t: t, inode: inode, givenUp: givenUp, begun: t.losses}
+	return Handle{t: t, inode: inode, abandoned: abandoned, begun: t.losses}
 }
 
 func (h Handle) owner(l *dfsv1.LockSpec) owner {
 	return owner{inode: h.inode, number: l.GetOwner(), posix: l.GetPosix()}
 }
 
-// standing reports whether the client has locks on the file; ErrLocksLost when it had some, and
+// status reports whether the client has locks on the file; ErrLocksLost when it had some, and
 // lost them while the handle was open.
-func (h Handle) standing() (locked bool, err error) {
+func (h Handle) status() (locked bool, err error) {
 	h.t.mu.Lock()
 	defer h.t.mu.Unlock()
 	if h.t.lost[h.inode] > h.begun {
@@ -48,27 +48,27 @@ func (h Handle) standing() (locked bool, err error) {
 
 // Lost returns ErrLocksLost when the client has lost locks on the file while the handle was open.
 func (h Handle) Lost() error {
-	_, err := h.standing()
+	_, err := h.status()
 	return err
 }
 
 // None reports whether the client neither has locks on the file nor has lost any.
 func (h Handle) None() bool {
-	if h.t.noted.Load() == 0 {
+	if h.t.tracked.Load() == 0 {
 		return true
 	}
-	locked, err := h.standing()
+	locked, err := h.status()
 	return !locked && err == nil
 }
 
 // Set takes a lock, and with wait waits for it as long as ctx lives. It returns the fencing token.
 func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
-	number, at := task.ID(), place{}
+	number, at := task.ID(), waitEntry{}
 	defer func() { h.leave(at) }()
 	for {
-		o := h.one(ctx, &dfsv1.LockRequest{Lock: l, Wait: at.wait, Patient: wait})
+		o := h.submit(ctx, &dfsv1.LockRequest{Lock: l, Wait: at.wait, Patient: wait})
 		if o.err == nil {
-			at = place{}
+			at = waitEntry{}
 			return dfs.Index(o.reply.GetIndex()), nil
 		}
 		if !wait || !errors.Is(o.err, dfserr.ErrWouldBlock) {
@@ -80,11 +80,11 @@ func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Inde
 				return 0, err
 			}
 		}
-		at = place{o.session, number}
+		at = waitEntry{o.session, number}
 		err := h.queue(ctx, at, l)
 		if errors.Is(err, dfserr.ErrUnknownSession) {
 			h.t.masters.Lose(o.session)
-			at = place{}
+			at = waitEntry{}
 		} else if err != nil {
 			return 0, err
 		}
@@ -101,7 +101,7 @@ func (h Handle) Clear(ctx context.Context, l *dfsv1.LockSpec) error {
 
 // Release is Clear, also when the session has been lost.
 func (h Handle) Release(ctx context.Context, l *dfsv1.LockSpec) error {
-	return h.one(ctx, &dfsv1.LockRequest{Lock: l, Unlock: true}).err
+	return h.submit(ctx, &dfsv1.LockRequest{Lock: l, Unlock: true}).err
 }
 
 // Idle reports whether an owner has no locks of a kind, and no change under way.
@@ -112,11 +112,11 @@ func (h Handle) Idle(posix bool, number uint64) bool {
 
 // Test asks for the first lock of another owner that would keep a lock from being set.
 func (h Handle) Test(ctx context.Context, l *dfsv1.LockSpec) (*dfsv1.GetLockReply, error) {
-	if _, err := h.standing(); err != nil {
+	if _, err := h.status(); err != nil {
 		return nil, err
 	}
 	m := h.t.masters
-	return masters.Ask(ctx, m, masters.Told, dfsv1.MasterClient.GetLock, &dfsv1.GetLockRequest{Inode: uint64(h.inode), Lock: l, MinIndex: m.Seen(), Session: m.SessionID()})
+	return masters.Ask(ctx, m, masters.Committed, dfsv1.MasterClient.GetLock, &dfsv1.GetLockRequest{Inode: uint64(h.inode), Lock: l, MinIndex: m.Seen(), Session: m.SessionID()})
 }
 
 // outcome is how a change of locks ended, and in which session.
@@ -126,15 +126,15 @@ type outcome struct {
 	err     error
 }
 
-// one makes one change of an owner's locks. Such changes come one after another, and each is
+// submit makes one change of an owner's locks. Such changes come one after another, and each is
 // followed to its end, for as long as the client lives: else a request that is late could undo the
 // next one, or a lock stay for ever. An unlock is made even when ctx has ended. A lock that its
 // caller has given up is given back when the owner had none before.
-func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
+func (h Handle) submit(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	t, who := h.t, h.owner(r.GetLock())
 	var decided atomic.Bool // set by whoever is first: the end of the change, or the caller that gives it up
 	done := make(chan outcome, 1)
-	running := t.inTurn(who, func() {
+	running := t.enqueue(who, func() {
 		if !r.GetUnlock() && (decided.Load() || ctx.Err() != nil) {
 			return
 		}
@@ -156,7 +156,7 @@ func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	case o := <-done:
 		return o
 	case <-octx.Done():
-		t.giveUp(who)
+		t.abandon(who)
 		if decided.CompareAndSwap(false, true) {
 			return outcome{err: t.unanswered(ctx)}
 		}
@@ -168,9 +168,9 @@ func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
 // that a change in doubt is none.
 func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	conn := h.t.masters
-	ready, err := conn.Await(ctx, masters.Told, h.inode)
+	ready, err := conn.Await(ctx, masters.Committed, h.inode)
 	for errors.Is(err, dfserr.ErrUnavailable) && ctx.Err() == nil { // it has waited for as long as one operation may
-		ready, err = conn.Await(ctx, masters.Told, h.inode)
+		ready, err = conn.Await(ctx, masters.Committed, h.inode)
 	}
 	if err != nil {
 		return outcome{err: err}
@@ -182,7 +182,7 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 				return outcome{} // gone with the session
 			}
 		} else {
-			_, err := h.standing()
+			_, err := h.status()
 			if err == nil {
 				session, err = conn.OpenSession(ctx)
 			}
@@ -191,18 +191,18 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 			}
 		}
 		var reply *dfsv1.LockReply
-		doubted := uint64(0)
+		unfenced := uint64(0)
 		if r.GetUnlock() || !r.GetLock().GetExclusive() { // others may write, or read, after that
-			if err := h.useUp(ctx, ready, session); err != nil {
+			if err := h.consumeSeqs(ctx, ready, session); err != nil {
 				return outcome{session: session, err: err}
 			}
-			doubted = h.givenUp.doubted()
+			unfenced = h.abandoned.lastUnfenced()
 		}
 		err := ready.ChangeIn(ctx, session, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) (err error) {
 			header.Caller = cmp.Or(h.Caller, header.Caller)
 			reply, err = m.Lock(ctx, &dfsv1.LockRequest{
 				Header: header, Inode: uint64(h.inode), Lock: r.GetLock(), Unlock: r.GetUnlock(), Wait: r.GetWait(), Patient: r.GetPatient(), Repeats: true,
-				Fence: doubted != 0,
+				Fence: unfenced != 0,
 			})
 			return err
 		})
@@ -212,22 +212,22 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 		case err != nil:
 			return outcome{session: session, err: err}
 		case reply.GetAgain():
-		case h.t.note(session, h.owner(r.GetLock()), reply.GetHeld()):
-			h.givenUp.over(doubted)
+		case h.t.record(session, h.owner(r.GetLock()), reply.GetHeld()):
+			h.abandoned.markFenced(unfenced)
 			return outcome{reply: reply, session: session}
 		}
 	}
 }
 
-// place is a place in a queue at the master: session is nil when there is none.
-type place struct {
+// waitEntry is a place in a queue at the master: session is nil when there is none.
+type waitEntry struct {
 	session *masters.Session
 	wait    uint64
 }
 
 // queue waits at the master until a lock is worth trying, for as long as ctx lives and masters
 // answer.
-func (h Handle) queue(ctx context.Context, p place, l *dfsv1.LockSpec) error {
+func (h Handle) queue(ctx context.Context, p waitEntry, l *dfsv1.LockSpec) error {
 	select {
 	case h.t.waits <- struct{}{}:
 		defer func() { <-h.t.waits }()
@@ -236,7 +236,7 @@ func (h Handle) queue(ctx context.Context, p place, l *dfsv1.LockSpec) error {
 	}
 	r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Inode: uint64(h.inode), Lock: l, Wait: p.wait}
 	for {
-		reply, err := masters.Ask(ctx, h.t.masters, masters.Told, dfsv1.MasterClient.AwaitLock, r)
+		reply, err := masters.Ask(ctx, h.t.masters, masters.Committed, dfsv1.MasterClient.AwaitLock, r)
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err() // and not that no master answered in time
 		}
@@ -255,17 +255,17 @@ func (h Handle) queue(ctx context.Context, p place, l *dfsv1.LockSpec) error {
 const leaveTime = 2 * time.Second
 
 // leave tells the master that a place is not needed any more, in the background.
-func (h Handle) leave(p place) {
+func (h Handle) leave(p waitEntry) {
 	if p.session == nil {
 		return
 	}
 	t, who := h.t, owner{inode: h.inode, number: p.wait, leaving: true}
-	defer t.giveUp(who)
-	t.inTurn(who, func() {
+	defer t.abandon(who)
+	t.enqueue(who, func() {
 		ctx, cancel := context.WithTimeout(t.tasks.Life, leaveTime)
 		defer cancel()
 		r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Wait: p.wait, Leave: true}
-		if _, err := masters.Ask(ctx, t.masters, masters.Told, dfsv1.MasterClient.AwaitLock, r); err != nil {
+		if _, err := masters.Ask(ctx, t.masters, masters.Committed, dfsv1.MasterClient.AwaitLock, r); err != nil {
 			t.log.Debug("the master was not told that nobody waits for a lock any more", "error", err)
 		}
 	})

@@ -32,15 +32,15 @@ type Table struct {
 	callTimeout time.Duration
 	waits       chan struct{} // one for each wait at the master
 
-	// noted counts files in held and lost; while it is 0 a write has nothing to check.
-	noted atomic.Int64
+	// tracked counts files in held and lost; while it is 0 a write has nothing to check.
+	tracked atomic.Int64
 
 	mu     sync.Mutex
 	closed bool                            // guarded by mu: no new goroutines
 	held   map[dfs.InodeID]map[owner]int64 // guarded by mu: how many locks, of the present session; none is 0 or empty
 	lost   map[dfs.InodeID]uint64          // guarded by mu: the number of the latest loss that took locks on the file
 	losses uint64                          // guarded by mu: sessions that were lost
-	turns  map[owner]*turn                 // guarded by mu: owners with changes under way
+	queues  map[owner]*ownerQueue                 // guarded by mu: owners with changes under way
 }
 
 // owner is whose locks of which kind on which file; with leaving, a place in a queue that is being
@@ -51,32 +51,32 @@ type owner struct {
 	posix, leaving bool
 }
 
-// turn lets changes of one owner's locks follow one another. It is guarded by Table.mu.
-type turn struct {
+// ownerQueue lets changes of one owner's locks follow one another. It is guarded by Table.mu.
+type ownerQueue struct {
 	last    chan struct{} // closed when the latest change is over
-	givenUp bool          // a caller has returned before its change was over
+	abandoned bool          // a caller has returned before its change was over
 }
 
 // New returns a Table without locks. callTimeout bounds one attempt of a call.
 func New(m *masters.Conn, tasks *task.Group, log hclog.Logger, callTimeout time.Duration) *Table {
 	return &Table{
 		masters: m, tasks: tasks, log: log, callTimeout: callTimeout, waits: make(chan struct{}, waitsMax),
-		held: map[dfs.InodeID]map[owner]int64{}, lost: map[dfs.InodeID]uint64{}, turns: map[owner]*turn{},
+		held: map[dfs.InodeID]map[owner]int64{}, lost: map[dfs.InodeID]uint64{}, queues: map[owner]*ownerQueue{},
 	}
 }
 
-// inTurn runs f in a goroutine of the client, when all changes of an owner's locks are over that
+// enqueue runs f in a goroutine of the client, when all changes of an owner's locks are over that
 // were begun before. false: the client is closed.
-func (t *Table) inTurn(o owner, f func()) bool {
+func (t *Table) enqueue(o owner, f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
 		return false
 	}
-	u := t.turns[o]
+	u := t.queues[o]
 	if u == nil {
-		u = &turn{}
-		t.turns[o] = u
+		u = &ownerQueue{}
+		t.queues[o] = u
 	}
 	earlier, over := u.last, make(chan struct{})
 	u.last = over
@@ -89,7 +89,7 @@ func (t *Table) inTurn(o owner, f func()) bool {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if u.last == over {
-			delete(t.turns, o)
+			delete(t.queues, o)
 		}
 	})
 	return true
@@ -103,22 +103,22 @@ func (t *Table) Stop() (some bool) {
 	return len(t.held) > 0
 }
 
-// giveUp notes that nobody waits for a change any more that is under way.
-func (t *Table) giveUp(o owner) {
+// abandon notes that nobody waits for a change any more that is under way.
+func (t *Table) abandon(o owner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if u := t.turns[o]; u != nil {
-		u.givenUp = true
+	if u := t.queues[o]; u != nil {
+		u.abandoned = true
 	}
 }
 
-// Settle returns when the changes of a file's locks are over for which nobody waits. Places in the
+// AwaitAbandoned returns when the changes of a file's locks are over for which nobody waits. Places in the
 // queue for a lock count as locks.
-func (t *Table) Settle(ctx context.Context, inode dfs.InodeID) error {
+func (t *Table) AwaitAbandoned(ctx context.Context, inode dfs.InodeID) error {
 	var changes []chan struct{}
 	t.mu.Lock()
-	for o, u := range t.turns {
-		if o.inode == inode && u.givenUp {
+	for o, u := range t.queues {
+		if o.inode == inode && u.abandoned {
 			changes = append(changes, u.last)
 		}
 	}
@@ -150,12 +150,12 @@ func (t *Table) unanswered(ctx context.Context) error {
 func (t *Table) count(o owner) (n int64, changing bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.held[o.inode][o], t.turns[o] != nil
+	return t.held[o.inode][o], t.queues[o] != nil
 }
 
-// note keeps how many locks an owner has now; false when the session they are in has been lost
+// record keeps how many locks an owner has now; false when the session they are in has been lost
 // meanwhile.
-func (t *Table) note(session *masters.Session, o owner, n int64) bool {
+func (t *Table) record(session *masters.Session, o owner, n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.masters.Session() != session {
@@ -173,7 +173,7 @@ func (t *Table) note(session *masters.Session, o owner, n int64) bool {
 			delete(t.held, o.inode)
 		}
 	}
-	t.noted.Store(int64(len(t.held) + len(t.lost)))
+	t.tracked.Store(int64(len(t.held) + len(t.lost)))
 	return true
 }
 
@@ -186,7 +186,7 @@ func (t *Table) Lose() {
 		t.lost[inode] = t.losses
 	}
 	clear(t.held)
-	t.noted.Store(int64(len(t.lost)))
+	t.tracked.Store(int64(len(t.lost)))
 }
 
 // Forget is told that this client has closed its last handle of a file.
@@ -194,5 +194,5 @@ func (t *Table) Forget(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.lost, inode)
-	t.noted.Store(int64(len(t.held) + len(t.lost)))
+	t.tracked.Store(int64(len(t.held) + len(t.lost)))
 }

@@ -17,7 +17,7 @@ import (
 // that dies had noted is lost.
 type Accesses struct {
 	m       *Conn
-	telling chan struct{} // held while the masters are being told
+	reporting chan struct{} // held while the masters are being told
 
 	mu      sync.Mutex
 	times   map[dfs.InodeID]int64 // guarded by mu: nanoseconds since the epoch; at most maxAccesses
@@ -32,7 +32,7 @@ const (
 )
 
 func newAccesses(m *Conn) *Accesses {
-	return &Accesses{m: m, telling: make(chan struct{}, 1), times: map[dfs.InodeID]int64{}}
+	return &Accesses{m: m, reporting: make(chan struct{}, 1), times: map[dfs.InodeID]int64{}}
 }
 
 // Add notes that an inode's content was read at a time.
@@ -70,7 +70,7 @@ func (q *Accesses) work() {
 			timer.Stop()
 			return
 		}
-		if err := q.tell(q.m.ctx); err != nil {
+		if err := q.report(q.m.ctx); err != nil {
 			q.m.cfg.Logger.Debug("the master was not told of access times", "error", err)
 		}
 		q.mu.Lock()
@@ -83,11 +83,11 @@ func (q *Accesses) work() {
 	}
 }
 
-// tell tells the masters of what there is.
-func (q *Accesses) tell(ctx context.Context) error {
+// report tells the masters of what there is.
+func (q *Accesses) report(ctx context.Context) error {
 	select {
-	case q.telling <- struct{}{}:
-		defer func() { <-q.telling }()
+	case q.reporting <- struct{}{}:
+		defer func() { <-q.reporting }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -103,16 +103,16 @@ func (q *Accesses) tell(ctx context.Context) error {
 			req.Accesses = append(req.Accesses, &dfsv1.Access{Inode: uint64(inode), AtNs: ns})
 			delete(times, inode)
 		}
-		if err := q.tellSome(ctx, req); err != nil {
+		if err := q.reportBatch(ctx, req); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (q *Accesses) tellSome(ctx context.Context, req *dfsv1.AccessedRequest) error {
+func (q *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) error {
 	req.Session = q.m.SessionID()
-	_, err := Ask(ctx, q.m, Told, dfsv1.MasterClient.Accessed, req) // the masters may not know the files yet
+	_, err := Ask(ctx, q.m, Committed, dfsv1.MasterClient.Accessed, req) // the masters may not know the files yet
 	if err != nil && (!Refused(err) || errors.Is(err, dfserr.ErrClosed)) {
 		return err // to be told again
 	}
@@ -140,8 +140,8 @@ func (q *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
 		return nil
 	}
 	select {
-	case q.telling <- struct{}{}:
-		<-q.telling
+	case q.reporting <- struct{}{}:
+		<-q.reporting
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -157,7 +157,7 @@ func (q *Accesses) Stop(ctx context.Context) {
 	if none {
 		return
 	}
-	if err := q.tell(ctx); err != nil {
+	if err := q.report(ctx); err != nil {
 		q.m.cfg.Logger.Debug("the master was not told of access times", "error", err)
 	}
 }

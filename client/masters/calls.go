@@ -38,8 +38,8 @@ func (m *Conn) learn(reply any) {
 	}
 }
 
-// blame reports that the chosen master has failed a call, so that the next goes elsewhere.
-func (m *Conn) blame(c *resolver.Choice, err error) {
+// markFailed reports that the chosen master has failed a call, so that the next goes elsewhere.
+func (m *Conn) markFailed(c *resolver.Choice, err error) {
 	m.cluster.CompareAndSwap(0, dfserr.RedirectOf(err).Cluster)
 	m.leader.Failed(c, err)
 }
@@ -84,8 +84,8 @@ func (r Ready) call(ctx context.Context, call Call) (doubt bool, err error) {
 		case m.leader.Elsewhere(chosen, err):
 			// The doubt holds also for a canceled call: a master that stops cancels its handlers.
 			doubt = doubt || !errors.Is(err, dfserr.ErrNotLeader) && !rpc.IsRefused(err) && !rpc.IsForeign(err)
-			m.blame(chosen, err)
-		case m.login.anew(ctx, held, err):
+			m.markFailed(chosen, err)
+		case m.login.shouldRetry(ctx, held, err):
 			continue
 		case dfserr.ClassOf(err) != dfserr.Backoff:
 			m.answered(chosen)
@@ -115,43 +115,43 @@ func (r Ready) Once(ctx context.Context, call Call) error {
 // pick returns a connection to the master to try.
 func (m *Conn) pick() (dfsv1.MasterClient, *resolver.Choice, error) {
 	chosen := m.leader.Choose()
-	cc, err := m.cfg.Pool.GetCalls(chosen.Addr(), m.wanted(chosen.Addr()))
+	cc, err := m.cfg.Pool.GetCalls(chosen.Addr(), m.expectedCluster(chosen.Addr()))
 	if err != nil {
 		return nil, chosen, err
 	}
-	return dfsv1.NewMasterClient(line{cc, m}), chosen, nil
+	return dfsv1.NewMasterClient(callConn{cc, m}), chosen, nil
 }
 
-// wanted returns the cluster that a master must be of, 0 for any: that of an address which the
+// expectedCluster returns the cluster that a master must be of, 0 for any: that of an address which the
 // client was told by others, where another cluster may be by now. Certificates say so by
 // themselves.
-func (m *Conn) wanted(addr string) dfs.ServerID {
+func (m *Conn) expectedCluster(addr string) dfs.ServerID {
 	if slices.Contains(m.cfg.Addrs, addr) {
 		return 0
 	}
-	return m.own()
+	return m.ownCluster()
 }
 
-// own returns the client's cluster as masters compare it on plain connections, 0 where there are
+// ownCluster returns the client's cluster as masters compare it on plain connections, 0 where there are
 // certificates.
-func (m *Conn) own() dfs.ServerID {
+func (m *Conn) ownCluster() dfs.ServerID {
 	if m.cfg.Member != nil {
 		return 0
 	}
 	return dfs.ServerID(m.cluster.Load())
 }
 
-// line is a connection on which requests show their permits, and whose replies are noted.
-type line struct {
+// callConn is a connection on which requests show their permits, and whose replies are noted.
+type callConn struct {
 	grpc.ClientConnInterface
 	m *Conn
 }
 
 // Invoke makes a unary call.
-func (l line) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+func (l callConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	limited := l.m.Permits.needed()
 	if limited {
-		l.m.Permits.show(req)
+		l.m.Permits.attach(req)
 	}
 	if err := l.ClientConnInterface.Invoke(ctx, method, req, reply, opts...); err != nil {
 		return err
@@ -191,8 +191,8 @@ func (m *Conn) answered(c *resolver.Choice) {
 	}
 }
 
-// Trouble returns why the latest attempt of a call got no answer, nil when it got one.
-func (m *Conn) Trouble() error {
+// LastFailure returns why the latest attempt of a call got no answer, nil when it got one.
+func (m *Conn) LastFailure() error {
 	if err := m.failed.Load(); err != nil {
 		return *err
 	}

@@ -19,17 +19,17 @@ type Change func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHea
 // the reply of a request that is still being repeated is never overwritten.
 const window = dfs.ReplyWindow / 2
 
-// numbers are those of a session's changes. Multiples of dfs.ReplyWindow are for ChangeNames, which
+// seqWindow are those of a session's changes. Multiples of dfs.ReplyWindow are for ChangeNames, which
 // is called once at a time: it need not wait for calls that cannot be finished.
-type numbers struct {
-	turn  chan struct{}         // held while one is being drawn
+type seqWindow struct {
+	acquiring  chan struct{}         // held while one is being drawn
 	next  uint64                // guarded by turn
 	slots [window]chan struct{} // full while the number with this remainder is free
 	names uint64                // ChangeNames calls so far; used by ChangeNames alone
 }
 
-func newNumbers() (n numbers) {
-	n.turn, n.next = make(chan struct{}, 1), 1
+func newSeqWindow() (n seqWindow) {
+	n.acquiring, n.next = make(chan struct{}, 1), 1
 	for i := range n.slots {
 		n.slots[i] = make(chan struct{}, 1)
 		n.slots[i] <- struct{}{}
@@ -37,15 +37,15 @@ func newNumbers() (n numbers) {
 	return n
 }
 
-// draw returns the next number; release ends its use. Numbers are given out in order, and never one
+// acquire returns the next number; release ends its use. Numbers are given out in order, and never one
 // that is window or more above one still in use.
-func (n *numbers) draw(ctx context.Context) (seq uint64, release func(), err error) {
+func (n *seqWindow) acquire(ctx context.Context) (seq uint64, release func(), err error) {
 	select {
-	case n.turn <- struct{}{}:
+	case n.acquiring <- struct{}{}:
 	case <-ctx.Done():
 		return 0, nil, ctx.Err()
 	}
-	defer func() { <-n.turn }()
+	defer func() { <-n.acquiring }()
 	if n.next%dfs.ReplyWindow == 0 {
 		n.next++
 	}
@@ -90,7 +90,7 @@ func (r Ready) ChangeIn(ctx context.Context, s *Session, change Change) error {
 
 // changeIn is ChangeIn. doubt: it may have been made although there is no answer.
 func (r Ready) changeIn(ctx context.Context, s *Session, change Change) (doubt bool, err error) {
-	seq, release, err := s.numbers.draw(ctx)
+	seq, release, err := s.seqs.acquire(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -101,8 +101,8 @@ func (r Ready) changeIn(ctx context.Context, s *Session, change Change) (doubt b
 // ChangeNames tells the masters of changes that the client has made by itself. It is called once at
 // a time.
 func (s *Session) ChangeNames(ctx context.Context, change Change) error {
-	s.numbers.names++
-	_, err := s.m.AtOnce().changeAs(ctx, s, s.numbers.names*dfs.ReplyWindow, change)
+	s.seqs.names++
+	_, err := s.m.NoBarrier().changeAs(ctx, s, s.seqs.names*dfs.ReplyWindow, change)
 	return err
 }
 
@@ -110,15 +110,15 @@ func (s *Session) ChangeNames(ctx context.Context, change Change) error {
 func (r Ready) changeAs(ctx context.Context, s *Session, seq uint64, change Change) (doubt bool, err error) {
 	h := &dfsv1.MutationHeader{Session: s.ID, Seq: seq, Caller: r.m.cfg.Caller}
 	doubt, err = r.call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error { return change(ctx, c, h) })
-	if note, ok := ctx.Value(noteKey{}).(func(GivenUp)); ok && doubt && ctx.Err() != nil {
-		note(GivenUp{s, seq})
+	if notify, ok := ctx.Value(abandonKey{}).(func(Abandoned)); ok && doubt && ctx.Err() != nil {
+		notify(Abandoned{s, seq})
 	}
 	return doubt, err
 }
 
 // InSession makes a call that names the session without being a numbered change (Open), after
 // Await.
-func (m *Conn) InSession(ctx context.Context, p Promise, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID) error {
+func (m *Conn) InSession(ctx context.Context, p Barrier, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID) error {
 	r, err := m.Await(ctx, p, about...)
 	if err != nil {
 		return err
@@ -138,26 +138,26 @@ func (m *Conn) InSession(ctx context.Context, p Promise, call func(ctx context.C
 	}
 }
 
-// GivenUp is a change that nobody waits for any more, and that may still be made.
-type GivenUp struct {
+// Abandoned is a change that nobody waits for any more, and that may still be made.
+type Abandoned struct {
 	session *Session
 	seq     uint64
 }
 
-type noteKey struct{}
+type abandonKey struct{}
 
-// NoteGivenUp returns a context under which note is told of each change that is given up when the
+// OnAbandon returns a context under which note is told of each change that is given up when the
 // context ends.
-func NoteGivenUp(ctx context.Context, note func(GivenUp)) context.Context {
-	return context.WithValue(ctx, noteKey{}, note)
+func OnAbandon(ctx context.Context, notify func(Abandoned)) context.Context {
+	return context.WithValue(ctx, abandonKey{}, notify)
 }
 
-// UseUp makes a change that changes nothing under the number of one that was given up: that is not
+// ConsumeSeq makes a change that changes nothing under the number of one that was given up: that is not
 // made any more then, unless it has been. s is the present session; others have ended, and with
 // them their changes. An error is that of ctx.
-func (r Ready) UseUp(ctx context.Context, s *Session, g GivenUp, nothing Change) error {
+func (r Ready) ConsumeSeq(ctx context.Context, s *Session, g Abandoned, noop Change) error {
 	if g.session == s {
-		_, _ = r.changeAs(ctx, s, g.seq, nothing) // an error is that of the change, which has been made
+		_, _ = r.changeAs(ctx, s, g.seq, noop) // an error is that of the change, which has been made
 	}
 	return ctx.Err()
 }

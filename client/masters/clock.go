@@ -39,15 +39,15 @@ func (c *Clock) Now() time.Time {
 	if c.time.IsZero() {
 		return time.Unix(0, now.UnixNano())
 	}
-	c.last = Later(c.reckonLocked(now), c.last)
+	c.last = Later(c.estimateLocked(now), c.last)
 	return c.last
 }
 
-// reckonLocked returns the cluster's time, when it is known, for one of the host. That the host's
+// estimateLocked returns the cluster's time, when it is known, for one of the host. That the host's
 // clock is set does not matter: its monotonic reading goes on. But that stands still while the
 // machine is suspended. Where the two are far apart, that is taken to be why, until the next
 // answer.
-func (c *Clock) reckonLocked(now time.Time) time.Time {
+func (c *Clock) estimateLocked(now time.Time) time.Time {
 	passed := now.Sub(c.at)
 	if wall := now.Round(0).Sub(c.at.Round(0)); wall-passed >= dfs.ClocksApart {
 		passed = wall
@@ -65,7 +65,7 @@ func (c *Clock) learn(answered time.Time, took time.Duration) {
 		c.time, c.at = answered.Add(took/2), now
 		return
 	}
-	c.time, c.at = c.reckonLocked(now), now
+	c.time, c.at = c.estimateLocked(now), now
 	if c.time.Before(answered) {
 		c.time = answered
 	} else if c.time.After(latest) {

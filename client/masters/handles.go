@@ -29,8 +29,8 @@ type Handles struct {
 
 	// On the stream of a client that caches.
 	stream uint64                 // guarded by mu: number of the one on which they are told
-	untold map[uint64]*untoldOpen // guarded by mu: by handle, those of which the masters may not know
-	closes []*untoldClose         // guarded by mu: of which they may not know, oldest first
+	unreported map[uint64]*unreportedOpen // guarded by mu: by handle, those of which the masters may not know
+	closes []*unreportedClose         // guarded by mu: of which they may not know, oldest first
 
 	// By calls, in the background.
 	queue   []*dfsv1.CloseRequest // guarded by mu
@@ -38,15 +38,15 @@ type Handles struct {
 	stopped bool                  // guarded by mu
 }
 
-// untoldOpen is a handle for reading of which the masters do not know, as far as they have said.
-type untoldOpen struct {
+// unreportedOpen is a handle for reading of which the masters do not know, as far as they have said.
+type unreportedOpen struct {
 	inode  dfs.InodeID
 	sent   bool   // on some stream: they may know
 	number uint64 // of the message on the present stream whose answer will say that they know; 0: none has told it
 }
 
-// untoldClose is a closed handle of which the masters do not know, as far as they have said.
-type untoldClose struct {
+// unreportedClose is a closed handle of which the masters do not know, as far as they have said.
+type unreportedClose struct {
 	req    *dfsv1.CloseRequest
 	number uint64 // as of untoldOpen
 }
@@ -59,7 +59,7 @@ const (
 )
 
 func newHandles(m *Conn) *Handles {
-	return &Handles{m: m, open: map[dfs.InodeID]int{}, untold: map[uint64]*untoldOpen{}}
+	return &Handles{m: m, open: map[dfs.InodeID]int{}, unreported: map[uint64]*unreportedOpen{}}
 }
 
 // Full reports whether the masters are to refuse the next handle, and not to learn of it when it is
@@ -77,13 +77,13 @@ func (h *Handles) Opened(inode dfs.InodeID) {
 	h.countLocked(inode)
 }
 
-// OpenedUntold counts a handle for reading of which the masters do not know.
-func (h *Handles) OpenedUntold(inode dfs.InodeID, handle uint64) {
+// OpenedUnreported counts a handle for reading of which the masters do not know.
+func (h *Handles) OpenedUnreported(inode dfs.InodeID, handle uint64) {
 	h.mu.Lock()
 	h.countLocked(inode)
-	h.untold[handle] = &untoldOpen{inode: inode}
+	h.unreported[handle] = &unreportedOpen{inode: inode}
 	h.mu.Unlock()
-	if h.m.resting.Load() {
+	if h.m.idle.Load() {
 		h.m.Wake()
 	}
 }
@@ -123,12 +123,12 @@ func (h *Handles) IsOpen(inode dfs.InodeID) bool {
 	return h.open[inode] > 0
 }
 
-// Untold reports whether there are handles on an inode of which the masters may not know.
-func (h *Handles) Untold(inode dfs.InodeID) bool {
+// HasUnreported reports whether there are handles on an inode of which the masters may not know.
+func (h *Handles) HasUnreported(inode dfs.InodeID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.open[inode] > 0 {
-		for _, u := range h.untold {
+		for _, u := range h.unreported {
 			if u.inode == inode {
 				return true
 			}
@@ -148,7 +148,7 @@ func (h *Handles) Abandon(handle uint64, err error) {
 // Release ends the masters' count of a handle: with the next keep-alive message of a client that
 // caches, else at once when it was for writing, or in the background.
 func (h *Handles) Release(ctx context.Context, inode dfs.InodeID, handle uint64, write bool) {
-	u := h.takeUntold(handle)
+	u := h.takeUnreported(handle)
 	if u != nil && !u.sent {
 		return
 	}
@@ -165,20 +165,20 @@ func (h *Handles) Release(ctx context.Context, inode dfs.InodeID, handle uint64,
 		r.Inode = 0 // else the master, if this overtakes the message about the open, would take another handle for it
 	}
 	h.Closed(inode)
-	if write && h.tellClosed(ctx, r) == nil {
+	if write && h.sendClose(ctx, r) == nil {
 		return
 	}
 	h.closeByCall(r) // the data is safe: only the count is late
 }
 
-// takeUntold takes a handle off the list of those that the masters may not know of, and returns
+// takeUnreported takes a handle off the list of those that the masters may not know of, and returns
 // what was known of it; nil: it is not on the list. One that was never told is not counted any
 // more.
-func (h *Handles) takeUntold(handle uint64) *untoldOpen {
+func (h *Handles) takeUnreported(handle uint64) *unreportedOpen {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	u := h.untold[handle]
-	delete(h.untold, handle)
+	u := h.unreported[handle]
+	delete(h.unreported, handle)
 	if u != nil && !u.sent {
 		h.uncountLocked(u.inode)
 	}
@@ -206,7 +206,7 @@ func (h *Handles) ClosedSoon(s *Session, inode dfs.InodeID, handle uint64) {
 }
 
 func (h *Handles) closeLocked(r *dfsv1.CloseRequest) {
-	h.closes = append(h.closes, &untoldClose{req: r})
+	h.closes = append(h.closes, &unreportedClose{req: r})
 	h.uncountLocked(dfs.InodeID(r.GetInode()))
 	h.m.Wake()
 }
@@ -232,10 +232,10 @@ func (h *Handles) announce(stream uint64) (list []uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.stream = stream
-	told := maps.Clone(h.open)
-	for _, u := range h.untold {
+	counts := maps.Clone(h.open)
+	for _, u := range h.unreported {
 		u.number = 0 // the answer may be lost, so it is told again, as are closes
-		told[u.inode]--
+		counts[u.inode]--
 	}
 	for _, c := range h.closes {
 		c.number = 0
@@ -244,7 +244,7 @@ func (h *Handles) announce(stream uint64) (list []uint64) {
 			Unannounced: true, // it is not in the list
 		}
 	}
-	for inode, n := range told {
+	for inode, n := range counts {
 		for range n {
 			list = append(list, uint64(inode))
 		}
@@ -252,16 +252,16 @@ func (h *Handles) announce(stream uint64) (list []uint64) {
 	return list
 }
 
-// toTell returns the handles that the masters have not been told of on a stream, for a message that
+// toReport returns the handles that the masters have not been told of on a stream, for a message that
 // is about to be sent on it. The answer to message number will come after it. An error: another
 // stream has begun, and the message must not be sent, for it could confirm a recall without them.
-func (h *Handles) toTell(stream, number uint64) (list []*dfsv1.OpenedHandle, err error) {
+func (h *Handles) toReport(stream, number uint64) (list []*dfsv1.OpenedHandle, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.stream != stream {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the keep-alive stream has been given up")
 	}
-	for handle, u := range h.untold {
+	for handle, u := range h.unreported {
 		if u.number == 0 {
 			u.sent, u.number = true, number
 			list = append(list, &dfsv1.OpenedHandle{Inode: uint64(u.inode), Handle: handle})
@@ -283,14 +283,14 @@ func (h *Handles) toClose(stream, number uint64) (list []*dfsv1.CloseRequest) {
 	return list
 }
 
-// told notes that a message was answered.
-func (h *Handles) told(number uint64) {
+// acknowledged notes that a message was answered.
+func (h *Handles) acknowledged(number uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for len(h.closes) > 0 && h.closes[0].number != 0 && h.closes[0].number <= number {
 		h.closes = h.closes[1:]
 	}
-	maps.DeleteFunc(h.untold, func(_ uint64, u *untoldOpen) bool { return u.number != 0 && u.number <= number })
+	maps.DeleteFunc(h.unreported, func(_ uint64, u *unreportedOpen) bool { return u.number != 0 && u.number <= number })
 }
 
 // closeByCall tells the masters of a close, soon.
@@ -318,17 +318,17 @@ func (h *Handles) work() {
 		r := h.queue[0]
 		h.queue = h.queue[1:]
 		h.mu.Unlock()
-		if err := h.tellClosed(h.m.ctx, r); err != nil {
+		if err := h.sendClose(h.m.ctx, r); err != nil {
 			h.m.cfg.Logger.Debug("the master was not told of a close", "inode", r.GetInode(), "error", err)
 		}
 	}
 }
 
-// tellClosed makes the call.
-func (h *Handles) tellClosed(ctx context.Context, r *dfsv1.CloseRequest) error {
+// sendClose makes the call.
+func (h *Handles) sendClose(ctx context.Context, r *dfsv1.CloseRequest) error {
 	ctx, cancel := h.m.opContext(ctx)
 	defer cancel()
-	return h.m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
+	return h.m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.Close(ctx, r)
 		if errors.Is(err, dfserr.ErrUnknownSession) {
 			return nil // with the session went its handles

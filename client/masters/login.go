@@ -16,17 +16,17 @@ import (
 type login struct {
 	m *Conn
 
-	turn sync.Mutex // held while another certificate is looked for
-	// patient says of a certificate that has counted, and has been refused once, that the next one
+	mu sync.Mutex // held while another certificate is looked for
+	// waitForNext says of a certificate that has counted, and has been refused once, that the next one
 	// is waited for: 'dfs login' stores it just after the old one has ended.
-	patient bool // guarded by turn
+	waitForNext bool // guarded by turn
 }
 
-// loginPatience is how long a client waits for the next certificate.
-const loginPatience = 5 * time.Second
+// loginTimeout is how long a client waits for the next certificate.
+const loginTimeout = 5 * time.Second
 
-// may returns on whose behalf the client may ask, and for what.
-func (l *login) may() auth.Users {
+// users returns on whose behalf the client may ask, and for what.
+func (l *login) users() auth.Users {
 	if l.m.cfg.Member == nil {
 		return auth.Users{}
 	}
@@ -48,14 +48,14 @@ func (m *Conn) Reach(ctx context.Context) error {
 	if m.cfg.ClusterID != 0 || m.cache != nil {
 		_, err = m.OpenSession(ctx)
 	} else {
-		err = m.Ask(ctx, Told, statFS)
+		err = m.Ask(ctx, Committed, statFS)
 	}
 	if err != nil {
 		return err
 	}
-	m.login.turn.Lock()
-	defer m.login.turn.Unlock()
-	m.login.patient = true
+	m.login.mu.Lock()
+	defer m.login.mu.Unlock()
+	m.login.waitForNext = true
 	return nil
 }
 
@@ -65,36 +65,36 @@ func statFS(ctx context.Context, c dfsv1.MasterClient) error {
 	return err
 }
 
-// anew reports whether a call is to be made again that was refused, as it was made with another
+// shouldRetry reports whether a call is to be made again that was refused, as it was made with another
 // certificate than the client has by now. err is the refusal, and held told the certificate.
-func (l *login) anew(ctx context.Context, held any, err error) bool {
+func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	member, log := l.m.cfg.Member, l.m.cfg.Logger
 	if member == nil || !errors.Is(err, dfserr.ErrNoAccess) {
 		return false
 	}
-	l.turn.Lock()
-	defer l.turn.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.held() != held {
 		return true
 	}
-	if l.counts(ctx) {
+	if l.accepted(ctx) {
 		return false // it was for what was asked
 	}
-	pause, until := NewBackoff(), time.Now().Add(loginPatience)
+	pause, until := NewBackoff(), time.Now().Add(loginTimeout)
 	for {
 		err := member.Anew(ctx, l.m.cfg.Network)
-		if l.held() != held && l.counts(ctx) {
+		if l.held() != held && l.accepted(ctx) {
 			log.Info("this machine has logged in anew; going on with the new certificate", "member", member.Holder.Identity().String())
-			l.patient = true
+			l.waitForNext = true
 			return true
 		}
-		if !l.patient || time.Now().After(until) || pause.Wait(ctx) != nil {
+		if !l.waitForNext || time.Now().After(until) || pause.Wait(ctx) != nil {
 			log.Debug("there is no other certificate", "error", err)
-			l.patient = l.patient && ctx.Err() != nil
+			l.waitForNext = l.waitForNext && ctx.Err() != nil
 			return false
 		}
 	}
 }
 
-// counts reports whether a master answers the client what it answers everybody with a certificate.
-func (l *login) counts(ctx context.Context) bool { return l.m.AtOnce().Once(ctx, statFS) == nil }
+// accepted reports whether a master answers the client what it answers everybody with a certificate.
+func (l *login) accepted(ctx context.Context) bool { return l.m.NoBarrier().Once(ctx, statFS) == nil }

@@ -64,7 +64,7 @@ type Config struct {
 type Holder interface {
 	// Await returns once a promise holds of all that the client has done to some inodes before the
 	// call; to all inodes if none is named.
-	Await(ctx context.Context, p Promise, about ...dfs.InodeID) error
+	Await(ctx context.Context, p Barrier, about ...dfs.InodeID) error
 	// AwaitUnlocks returns once all locks on a file have been given up that nobody had any more
 	// when it was called. Until then the masters refuse nobody else a lock because of this
 	// client's.
@@ -83,10 +83,10 @@ type Cache interface {
 	// under which something is under way; the masters take the others for given back. Trust is not
 	// concerned: what is cached may be used for as long as it lasts. giveBack tells the masters,
 	// until the next Begin, that a right has ended which they wanted back. It never waits.
-	Begin(giveBack func(*dfsv1.BehindRight)) (underWay []*dfsv1.BehindRight)
+	Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight)
 	// Resumed takes the first answer on a stream: refused are those rights of underWay that do not
 	// stand any more. There is trust from now on, as after Trusted. Conn.mu is held.
-	Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindRight)
+	Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight)
 	// Trusted takes each later answer, to a message that was sent at a time. From then there is
 	// trust for dfs.CacheTrust. false: it had ended, and the masters may have taken rights under
 	// which something is under way. Which, they say at the beginning of a stream. Conn.mu is held.
@@ -102,8 +102,8 @@ type Cache interface {
 	Named(dirs ...dfs.InodeID) []dfs.InodeID
 	// ForgetName has the kernel forget the name of a directory, if it can.
 	ForgetName(dir dfs.InodeID)
-	// End says that others want what the client has rights on.
-	End(rights []*dfsv1.BehindRight)
+	// RecallDelegations says that others want what the client has rights on.
+	RecallDelegations(delegations []*dfsv1.BehindRight)
 	// Accessed says when others have read files.
 	Accessed(list []*dfsv1.Access)
 
@@ -141,15 +141,15 @@ type Conn struct {
 	// Of sessions and streams (session.go, stream.go).
 	opening chan struct{}                    // held while a session is being opened
 	busy    chan struct{}                    // one token: the cache is about to be used
-	askers  atomic.Bool                      // the masters ask before a directory loses its name
-	resting atomic.Bool                      // the stream's next message may be seconds away
-	silent  atomic.Pointer[boottime.Instant] // since when no master has answered on a stream; nil: none is without an answer
+	asksNames  atomic.Bool                      // the masters ask before a directory loses its name
+	idle atomic.Bool                      // the stream's next message may be seconds away
+	silentSince  atomic.Pointer[boottime.Instant] // since when no master has answered on a stream; nil: none is without an answer
 
 	mu      sync.Mutex
 	session atomic.Pointer[Session] // written with mu: nil before the first and after a lost one
 	streams uint64                  // guarded by mu: begun so far, by a client that caches
 	stream  atomic.Uint64           // written with mu: number of the present one; 0: none
-	cut     context.CancelFunc      // guarded by mu: ends it
+	cancelStream     context.CancelFunc      // guarded by mu: ends it
 }
 
 // New returns a Conn. Attach follows. It calls nobody before it is used.
@@ -157,7 +157,7 @@ func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.login.m = m
-	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.own})
+	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.ownCluster})
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
 	return m
 }
@@ -167,7 +167,7 @@ func New(cfg Config) *Conn {
 func (m *Conn) Attach(holder Holder, cache Cache) { m.holder, m.cache = holder, cache }
 
 // Users returns on whose behalf the client may ask, and for what.
-func (m *Conn) Users() auth.Users { return m.login.may() }
+func (m *Conn) Users() auth.Users { return m.login.users() }
 
 // Stop has Await give nothing any more, and no session begin. Closes are not told by calls any
 // longer: the end of the session closes everything.

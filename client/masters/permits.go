@@ -35,7 +35,7 @@ func newPermits(m *Conn) *Permits {
 }
 
 // needed reports whether the client needs permits now.
-func (p *Permits) needed() bool { return p.m.login.may().Limited() }
+func (p *Permits) needed() bool { return p.m.login.users().Limited() }
 
 // Keep has the permit for an inode stay until Drop has been called as often.
 func (p *Permits) Keep(inode dfs.InodeID) {
@@ -125,8 +125,8 @@ func (p *Permits) learn(req, reply any) {
 	}
 }
 
-// show puts permits into a request that has none yet.
-func (p *Permits) show(req any) {
+// attach puts permits into a request that has none yet.
+func (p *Permits) attach(req any) {
 	claim.Inodes(req, func(inode uint64, permit *uint64) {
 		if *permit == 0 && dfs.InodeID(inode) != dfs.RootInode {
 			*permit = p.of(dfs.InodeID(inode))
@@ -137,17 +137,17 @@ func (p *Permits) show(req any) {
 // announcedPermits is for how many handles permits are announced: a message has no room for more.
 const announcedPermits = 1 << 17
 
-// showOpen puts permits into a keep-alive message.
-func (p *Permits) showOpen(r *dfsv1.KeepAliveRequest) {
+// attachOpen puts permits into a keep-alive message.
+func (p *Permits) attachOpen(r *dfsv1.KeepAliveRequest) {
 	if p.needed() {
 		r.OpenPermits = make([]uint64, min(len(r.GetOpenInodes()), announcedPermits))
-		p.show(r)
+		p.attach(r)
 	}
 }
 
-// ShowLater puts permits into a change that the masters are told of later.
-func (p *Permits) ShowLater(change *dfsv1.NameChange) {
+// AttachToChange puts permits into a change that the masters are told of later.
+func (p *Permits) AttachToChange(change *dfsv1.NameChange) {
 	if p.needed() {
-		p.show(claim.Change(change))
+		p.attach(claim.Change(change))
 	}
 }

@@ -22,13 +22,13 @@ type Session struct {
 	life    context.Context    // ends when it is lost or closed
 	cancel  context.CancelFunc // ends life, and so its stream
 	lost    chan struct{}      // closed when the masters no longer know it
-	numbers numbers
+	seqs seqWindow
 
 	until  atomic.Pointer[boottime.Instant] // written with Conn.mu: it lives on at the masters at least until then
-	sure   context.Context                  // guarded by Conn.mu: ends when that has passed, or the session is lost
-	unsure context.CancelFunc               // guarded by Conn.mu: ends sure
+	confirmed   context.Context                  // guarded by Conn.mu: ends when that has passed, or the session is lost
+	unconfirm context.CancelFunc               // guarded by Conn.mu: ends sure
 	lapse  *time.Timer                      // guarded by Conn.mu: calls unsure in time
-	news   chan struct{}                    // guarded by Conn.mu: closed when until moves, or the session is lost
+	changed   chan struct{}                    // guarded by Conn.mu: closed when until moves, or the session is lost
 }
 
 // Session returns the present session, nil when there is none. It takes no lock. Once it returns
@@ -70,7 +70,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	}
 	var reply *dfsv1.OpenSessionReply
 	asked := m.cfg.Boot.Now()
-	err := m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) (err error) {
+	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) (err error) {
 		reply, err = c.OpenSession(ctx, req)
 		return err
 	})
@@ -87,7 +87,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Session{
 		ID: reply.GetSession(), TTL: max(time.Second, time.Duration(reply.GetTtlMs())*time.Millisecond),
-		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), news: make(chan struct{}), numbers: newNumbers(),
+		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), changed: make(chan struct{}), seqs: newSeqWindow(),
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,7 +97,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	}
 	until := livesUntil(asked, reply.GetTtlMs())
 	s.until.Store(&until)
-	s.beSureLocked()
+	s.confirmLocked()
 	s.lapse = time.AfterFunc(m.cfg.Boot.Until(until), s.lapsed)
 	m.session.Store(s)
 	m.holder.Began(asked)
@@ -119,7 +119,7 @@ func (m *Conn) Lose(s *Session) {
 	s.cancel()
 	s.stopLocked()
 	close(s.lost)
-	close(s.news)
+	close(s.changed)
 }
 
 // End closes the session at the masters, after Stop, as well as can be done before ctx ends.
@@ -138,7 +138,7 @@ func (m *Conn) End(ctx context.Context) {
 	m.mu.Lock()
 	s.stopLocked()
 	m.mu.Unlock()
-	err := m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
+	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.CloseSession(ctx, &dfsv1.CloseSessionRequest{Session: s.ID})
 		return err
 	})
@@ -150,7 +150,7 @@ func (m *Conn) End(ctx context.Context) {
 // stopLocked ends what a session that is over keeps.
 func (s *Session) stopLocked() {
 	s.lapse.Stop()
-	s.unsure()
+	s.unconfirm()
 }
 
 // Lost is closed when the masters no longer know the session.
@@ -160,29 +160,29 @@ func (s *Session) Lost() <-chan struct{} { return s.lost }
 // another. No call under it is therefore made in a later session.
 func (s *Session) Life() context.Context { return s.life }
 
-// Sure returns a context that lives for as long as the session is sure to live on at the masters;
+// Confirmed returns a context that lives for as long as the session is sure to live on at the masters;
 // nil when it is not sure: then news is closed when there is something new to know.
-func (s *Session) Sure() (alive context.Context, news <-chan struct{}) {
+func (s *Session) Confirmed() (alive context.Context, changed <-chan struct{}) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	// The timer may be late, above all in a process that was stopped, or on a machine that was
 	// suspended.
-	if !s.lives() || s.sure.Err() != nil {
+	if !s.lives() || s.confirmed.Err() != nil {
 		s.m.Wake() // so that the masters are asked now
-		return nil, s.news
+		return nil, s.changed
 	}
-	return s.sure, nil
+	return s.confirmed, nil
 }
 
-// beSureLocked begins another time of being sure.
-func (s *Session) beSureLocked() { s.sure, s.unsure = context.WithCancel(context.Background()) }
+// confirmLocked begins another time of being sure.
+func (s *Session) confirmLocked() { s.confirmed, s.unconfirm = context.WithCancel(context.Background()) }
 
 // lives reports whether the session is sure to live on at the masters.
 func (s *Session) lives() bool { return s.m.cfg.Boot.Now().Before(*s.until.Load()) }
 
 // MaySend implements chunkio.Guard for changes under the session's locks. While the session may
 // have ended, it holds them back until a master confirms it or says that it is lost.
-func (s *Session) MaySend() (news <-chan struct{}, err error) {
+func (s *Session) MaySend() (changed <-chan struct{}, err error) {
 	switch {
 	case s.life.Err() != nil:
 		return nil, dfserr.Errorf(dfserr.ErrLocksLost, "the session ended while the file was being written")
@@ -209,11 +209,11 @@ func (s *Session) renewed(until boottime.Instant) {
 	}
 	s.until.Store(&until)
 	s.lapse.Reset(s.m.cfg.Boot.Until(until))
-	if s.sure.Err() != nil {
-		s.beSureLocked()
+	if s.confirmed.Err() != nil {
+		s.confirmLocked()
 	}
-	close(s.news)
-	s.news = make(chan struct{})
+	close(s.changed)
+	s.changed = make(chan struct{})
 }
 
 // lapsed is called when the time has passed for which the session was sure to live, unless it was
@@ -222,6 +222,6 @@ func (s *Session) lapsed() {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.m.Session() == s && !s.lives() {
-		s.unsure()
+		s.unconfirm()
 	}
 }

@@ -22,11 +22,11 @@ func (m *Conn) Wake() { poke(m.busy) }
 func (m *Conn) Stream() uint64 { return m.stream.Load() }
 
 // AsksNames reports whether the masters call Cache.ForgetName before a directory loses its name.
-func (m *Conn) AsksNames() bool { return m.askers.Load() }
+func (m *Conn) AsksNames() bool { return m.asksNames.Load() }
 
 // Silence returns for how long no master has answered on a stream that should have.
 func (m *Conn) Silence() time.Duration {
-	if since := m.silent.Load(); since != nil {
+	if since := m.silentSince.Load(); since != nil {
 		return m.cfg.Boot.Since(*since)
 	}
 	return 0
@@ -35,13 +35,13 @@ func (m *Conn) Silence() time.Duration {
 // DropCache ends trust in all that is cached, and gives up the leases by giving up the stream.
 func (m *Conn) DropCache() {
 	m.mu.Lock()
-	cut := m.cut
+	cancelStream := m.cancelStream
 	m.stream.Store(0)
-	m.cut = nil
+	m.cancelStream = nil
 	m.mu.Unlock()
 	m.cache.Distrust()
-	if cut != nil {
-		cut()
+	if cancelStream != nil {
+		cancelStream()
 	}
 }
 
@@ -54,7 +54,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 		if ctx.Err() != nil {
 			return
 		}
-		if m.login.anew(ctx, held, err) {
+		if m.login.shouldRetry(ctx, held, err) {
 			continue
 		}
 		if errors.Is(err, dfserr.ErrUnknownSession) {
@@ -84,7 +84,7 @@ func (m *Conn) reopen() {
 // renew runs one stream: a message at a third of the TTL, each answered; more often while the cache
 // is in use. Recalls are carried out as they come.
 func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error {
-	m.asks()
+	m.markWaiting()
 	c, chosen, err := m.pick()
 	if err != nil {
 		return err
@@ -93,12 +93,12 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	defer cancel()
 	conn, err := c.KeepAlive(ctx)
 	if err != nil {
-		m.blame(chosen, err)
+		m.markFailed(chosen, err)
 		return err
 	}
 	k := &stream{
 		m: m, s: s, conn: conn, cancel: cancel, sent: map[uint64]boottime.Instant{},
-		news: make(chan struct{}, 1), recalls: make(chan recall, recallsWaiting),
+		wake: make(chan struct{}, 1), recalls: make(chan recall, recallsWaiting),
 		late: m.leader.Watch(ctx, chosen, cancel, func() bool { return m.Silence() > 0 }),
 		answered: func() {
 			p.Reset()
@@ -107,7 +107,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	}
 	defer k.late.Stop()
 	if m.cache != nil {
-		k.underWay = m.cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
+		k.inUse = m.cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
 		k.names.kept = m.cache.Named()
 		k.id = m.begin(cancel)
 		defer m.end(k.id)
@@ -115,35 +115,35 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	k.open = m.Handles.announce(k.id)
 	done := make(chan error, 1)
 	m.wg.Go(func() { done <- k.receive(ctx) })
-	m.wg.Go(func() { k.carryOut() })
+	m.wg.Go(func() { k.processRecalls() })
 	sendErr := k.send(ctx)
 	cancel()
 	if err = <-done; err == nil {
 		err = sendErr
 	}
 	if !errors.Is(err, dfserr.ErrUnknownSession) {
-		m.blame(chosen, err)
+		m.markFailed(chosen, err)
 	}
 	return err
 }
 
-// asks notes that a master is about to be asked for a sign of life, and reports whether it owed
+// markWaiting notes that a master is about to be asked for a sign of life, and reports whether it owed
 // none.
-func (m *Conn) asks() bool {
-	if m.silent.Load() != nil {
+func (m *Conn) markWaiting() bool {
+	if m.silentSince.Load() != nil {
 		return false
 	}
 	now := m.cfg.Boot.Now()
-	return m.silent.CompareAndSwap(nil, &now)
+	return m.silentSince.CompareAndSwap(nil, &now)
 }
 
 // begin gives a new stream its number.
-func (m *Conn) begin(cut context.CancelFunc) uint64 {
+func (m *Conn) begin(cancelStream context.CancelFunc) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.streams++
 	m.stream.Store(m.streams)
-	m.cut = cut
+	m.cancelStream = cancelStream
 	return m.streams
 }
 
@@ -152,7 +152,7 @@ func (m *Conn) end(id uint64) {
 	m.mu.Lock()
 	if m.Stream() == id {
 		m.stream.Store(0)
-		m.cut = nil
+		m.cancelStream = nil
 	}
 	m.mu.Unlock()
 	m.cache.Distrust()
@@ -166,8 +166,8 @@ type stream struct {
 	cancel   context.CancelFunc
 	id       uint64               // its number; 0: the client does not cache
 	open     []uint64             // handles to announce
-	underWay []*dfsv1.BehindRight // rights to announce
-	news     chan struct{}        // one token: there is something to tell at once
+	inUse []*dfsv1.BehindRight // rights to announce
+	wake     chan struct{}        // one token: there is something to tell at once
 	recalls  chan recall          // to be carried out
 	late     *time.Timer          // runs while a message is without an answer
 	answered func()
@@ -211,13 +211,13 @@ func (k *stream) giveBack(r *dfsv1.BehindRight) {
 	k.mu.Lock()
 	k.ended = append(k.ended, r)
 	k.mu.Unlock()
-	poke(k.news)
+	poke(k.wake)
 }
 
 // send sends messages until one fails or stays without an answer for a third of the TTL.
 func (k *stream) send(ctx context.Context) error {
 	every := k.s.TTL / 3
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.underWay, SettlesLocks: true, KnowsAcls: true}
+	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.inUse, SettlesLocks: true, KnowsAcls: true}
 	for {
 		sentAt := k.m.cfg.Boot.Now()
 		k.mu.Lock()
@@ -226,19 +226,19 @@ func (k *stream) send(ctx context.Context) error {
 		k.sent[k.number], k.confirmed = sentAt, k.recalled
 		k.names.moveTo(req)
 		k.mu.Unlock()
-		if k.m.asks() {
+		if k.m.markWaiting() {
 			k.late.Reset(resolver.Silence)
 		}
 		var err error
-		if req.Opened, err = k.m.Handles.toTell(k.id, req.GetNumber()); err != nil { // after recalled: nothing is opened any more under the leases that it gives up
+		if req.Opened, err = k.m.Handles.toReport(k.id, req.GetNumber()); err != nil { // after recalled: nothing is opened any more under the leases that it gives up
 			return err
 		}
 		req.Closes = k.m.Handles.toClose(k.id, req.GetNumber())
-		if err := k.tell(req); err != nil {
+		if err := k.sendMsg(req); err != nil {
 			return err
 		}
 		req = &dfsv1.KeepAliveRequest{Session: k.s.ID}
-		if err := k.rest(ctx, every); err != nil {
+		if err := k.waitNext(ctx, every); err != nil {
 			return err
 		}
 		if k.overdue(every) {
@@ -247,17 +247,17 @@ func (k *stream) send(ctx context.Context) error {
 	}
 }
 
-// rest returns when it is time for the next message that wants an answer. What is to be told at
+// waitNext returns when it is time for the next message that wants an answer. What is to be told at
 // once is told meanwhile.
-func (k *stream) rest(ctx context.Context, every time.Duration) error {
+func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 	since := k.m.cfg.Boot.Now()
 	for {
-		k.m.resting.Store(k.id != 0) // before the use of the cache is looked at
+		k.m.idle.Store(k.id != 0) // before the use of the cache is looked at
 		wait := every
 		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
 			wait = min(wait, dfs.CacheRenew)
 		}
-		k.m.resting.Store(k.id != 0 && wait > dfs.CacheRenew)
+		k.m.idle.Store(k.id != 0 && wait > dfs.CacheRenew)
 		timer := time.NewTimer(k.m.cfg.Boot.Until(since.Add(wait)))
 		due, err := false, error(nil)
 		select {
@@ -265,8 +265,8 @@ func (k *stream) rest(ctx context.Context, every time.Duration) error {
 			due = true
 		case <-k.m.busy:
 			due = k.m.cfg.Boot.Since(since) >= dfs.CacheRenew
-		case <-k.news:
-			err = k.tellNews()
+		case <-k.wake:
+			err = k.sendUpdates()
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -277,29 +277,29 @@ func (k *stream) rest(ctx context.Context, every time.Duration) error {
 	}
 }
 
-// tellNews tells the master which recalls have been carried out, which rights are given back, and
+// sendUpdates tells the master which recalls have been carried out, which rights are given back, and
 // which questions about names and locks are answered.
-func (k *stream) tellNews() error {
+func (k *stream) sendUpdates() error {
 	k.mu.Lock()
 	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked}
 	k.names.moveTo(req)
-	news := k.recalled > k.confirmed || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
+	changed := k.recalled > k.confirmed || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
 	k.confirmed, k.ended, k.unlocked = k.recalled, nil, nil
 	next := k.number + 1
 	k.mu.Unlock()
-	if !news {
+	if !changed {
 		return nil
 	}
 	var err error
-	if req.Opened, err = k.m.Handles.toTell(k.id, next); err != nil {
+	if req.Opened, err = k.m.Handles.toReport(k.id, next); err != nil {
 		return err
 	}
-	return k.tell(req)
+	return k.sendMsg(req)
 }
 
-// tell sends a message. That the stream is at its end shows when it is read.
-func (k *stream) tell(r *dfsv1.KeepAliveRequest) error {
-	k.m.Permits.showOpen(r)
+// sendMsg sends a message. That the stream is at its end shows when it is read.
+func (k *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
+	k.m.Permits.attachOpen(r)
 	if err := k.conn.Send(r); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -341,7 +341,7 @@ func (k *stream) receive(ctx context.Context) error {
 				k.m.wg.Go(func() { k.forgetName(dfs.InodeID(dir)) })
 			}
 		case len(r.GetEndBehind()) > 0 && cache != nil:
-			cache.End(r.GetEndBehind())
+			cache.RecallDelegations(r.GetEndBehind())
 		case len(r.GetAccesses()) > 0 && cache != nil:
 			cache.Accessed(r.GetAccesses())
 		case len(r.GetLockQuestions()) > 0:
@@ -359,10 +359,10 @@ func (k *stream) receive(ctx context.Context) error {
 // answer takes the answer to a message, and by it to all before.
 func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 	k.late.Stop()
-	k.m.silent.Store(nil)
+	k.m.silentSince.Store(nil)
 	k.answered()
 	k.m.learn(r)
-	k.m.askers.Store(r.GetAsksNames())
+	k.m.asksNames.Store(r.GetAsksNames())
 	number := r.GetNumber()
 	k.mu.Lock()
 	sentAt, ok := k.sent[number]
@@ -372,7 +372,7 @@ func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 		}
 	}
 	k.mu.Unlock()
-	k.m.Handles.told(number)
+	k.m.Handles.acknowledged(number)
 	if !ok {
 		return nil
 	}
@@ -396,7 +396,7 @@ func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has not answered the first message")
 	case !k.heard:
 		k.heard = true
-		k.m.cache.Resumed(sentAt, k.underWay, r.GetRefused())
+		k.m.cache.Resumed(sentAt, k.inUse, r.GetRefused())
 	case !k.m.cache.Trusted(sentAt):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has answered too late")
 	}
@@ -413,7 +413,7 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	k.mu.Lock()
 	k.unlocked = append(k.unlocked, q.GetNumber())
 	k.mu.Unlock()
-	poke(k.news)
+	poke(k.wake)
 }
 
 // forgetName answers the question for a directory's name, unless the kernel still has it then. It
@@ -425,18 +425,18 @@ func (k *stream) forgetName(dir dfs.InodeID) {
 		k.names.forgotten = append(k.names.forgotten, dir)
 	}
 	k.mu.Unlock()
-	poke(k.news)
+	poke(k.wake)
 }
 
-// carryOut has the copies forgotten that recalls are about, and confirms the recalls, one after the
+// processRecalls has the copies forgotten that recalls are about, and confirms the recalls, one after the
 // other.
-func (k *stream) carryOut() {
+func (k *stream) processRecalls() {
 	for r := range k.recalls {
 		r.forget()
 		named := k.m.cache.Named(r.inodes...)
 		k.mu.Lock()
 		k.recalled, k.names.kept = r.number, append(k.names.kept, named...)
 		k.mu.Unlock()
-		poke(k.news)
+		poke(k.wake)
 	}
 }

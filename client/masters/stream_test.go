@@ -36,12 +36,12 @@ func (l *listener) note(what string) {
 func (l *listener) take() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	told := l.told
+	counts := l.told
 	l.told = nil
-	return told
+	return counts
 }
 
-func (l *listener) Await(context.Context, Promise, ...dfs.InodeID) error  { return nil }
+func (l *listener) Await(context.Context, Barrier, ...dfs.InodeID) error  { return nil }
 func (l *listener) AwaitUnlocks(context.Context, dfs.InodeID) error       { return nil }
 func (l *listener) Began(boottime.Instant)                                { l.note("began") }
 func (l *listener) Lost()                                                 { l.note("lost") }

@@ -42,7 +42,7 @@ const cachedInodes = 1 << 17
 // NewInodes returns an empty one.
 func NewInodes(boot *boottime.Clock) *Inodes {
 	return NewTree(boot, cachedInodes, dfs.CacheTrust, Kind[Attr]{
-		Bare: func(a Attr) bool { return a.Xattrs == 0 && a.ACL == "" && a.DefaultACL == "" },
+		NoXattrs: func(a Attr) bool { return a.Xattrs == 0 && a.ACL == "" && a.DefaultACL == "" },
 		Open: func(a Attr) bool { return a.TailOpen },
 		Size: func(a Attr) int64 { return a.Length },
 		Resize: func(a Attr, n int64) Attr {

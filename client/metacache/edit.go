@@ -31,13 +31,13 @@ func (e Edit[A]) Target(name Name) (inode dfs.InodeID, ok bool) { return e.t.tar
 // Set stores what has become of an inode's attributes, or what those of a new one are.
 func (e Edit[A]) Set(inode dfs.InodeID, attr A) {
 	if e.t.nodes[inode] == nil && !e.t.kind.Open(attr) {
-		e.t.loose.Settled(inode) // it is new
+		e.t.inDoubt.Finalized(inode) // it is new
 	}
 	n := e.t.nodeLocked(inode)
 	if !n.known || e.t.kind.Size(n.attr) != e.t.kind.Size(attr) {
 		e.t.resizedLocked(inode)
 	}
-	n.attr, n.known, n.bare = attr, true, e.t.kind.Bare(attr)
+	n.attr, n.known, n.noXattrs = attr, true, e.t.kind.NoXattrs(attr)
 	e.t.touchLocked(inode)
 }
 

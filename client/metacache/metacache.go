@@ -22,7 +22,7 @@ type Cache[V any] struct {
 	boot  *boottime.Clock
 	limit int
 	ttl   time.Duration
-	most  time.Duration // that Last gives them
+	maxAge  time.Duration // that Last gives them
 
 	mu     sync.Mutex
 	recent list.List                               // guarded by mu: of *entry[V], most recently used first
@@ -39,15 +39,15 @@ type entry[V any] struct {
 // New returns a cache of at most limit chunks, at least one, whose entries are good for ttl after
 // the moment as of which they are true. A ttl that is not positive makes a cache that never returns
 // anything. Last returns them for longer.
-func New[V any](boot *boottime.Clock, limit int, ttl, most time.Duration) *Cache[V] {
-	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, most: max(ttl, most), byFile: map[dfs.InodeID]map[int64]*list.Element{}}
+func New[V any](boot *boottime.Clock, limit int, ttl, maxAge time.Duration) *Cache[V] {
+	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, maxAge: max(ttl, maxAge), byFile: map[dfs.InodeID]map[int64]*list.Element{}}
 }
 
 // Get returns what Put last stored, if it is still there and not older than the ttl.
 func (c *Cache[V]) Get(inode dfs.InodeID, index int64) (V, bool) { return c.get(inode, index, c.ttl) }
 
 // Last is Get for a caller that cannot find out anything newer now.
-func (c *Cache[V]) Last(inode dfs.InodeID, index int64) (V, bool) { return c.get(inode, index, c.most) }
+func (c *Cache[V]) Last(inode dfs.InodeID, index int64) (V, bool) { return c.get(inode, index, c.maxAge) }
 
 func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bool) {
 	c.mu.Lock()
@@ -59,7 +59,7 @@ func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bo
 	}
 	v := e.Value.(*entry[V])
 	if old := c.boot.Since(v.asOf); old >= age {
-		if old >= c.most {
+		if old >= c.maxAge {
 			c.removeLocked(e)
 		}
 		return none, false

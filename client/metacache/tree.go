@@ -36,15 +36,15 @@ type Tree[A any] struct {
 	size    int                      // guarded by mu: nodes and names
 	changed map[dfs.InodeID]Mark     // guarded by mu: when an inode was last changed, if after floor
 	floor   Mark                     // guarded by mu: what was asked for before may be out of date
-	attrs   map[dfs.InodeID]*own[A]  // guarded by mu: own changes of attributes under way
-	names   map[Name]*own[A]         // guarded by mu: own changes of names under way
+	attrs   map[dfs.InodeID]*ownChanges[A]  // guarded by mu: own changes of attributes under way
+	names   map[Name]*ownChanges[A]         // guarded by mu: own changes of names under way
 	ended   chan struct{}            // guarded by mu: closed when the next own change ends; nil: nobody waits
 	written                          // guarded by mu
 }
 
 // Kind says what attributes of type A mean.
 type Kind[A any] struct {
-	Bare   func(A) bool      // there are no extended attributes
+	NoXattrs   func(A) bool      // there are no extended attributes
 	Open   func(A) bool      // of a file to which its only writer, this client, may be writing: its length changes without the master
 	Size   func(A) int64     // length of a file
 	Resize func(A, int64) A  // with another length
@@ -66,8 +66,8 @@ type node[A any] struct {
 	serial   uint64
 	attr     A
 	known    bool                   // attr is
-	bare     bool                   // there are no extended attributes, whatever else may have changed
-	edition  uint64                 // of a file's bytes; see Edition
+	noXattrs     bool                   // there are no extended attributes, whatever else may have changed
+	dataVersion  uint64                 // of a file's bytes; see Edition
 	names    map[string]dfs.InodeID // 0: absent
 	complete bool                   // what is not in names is absent
 	listed   string                 // names has all up to this one that are there; empty: nothing of the kind is known
@@ -75,13 +75,13 @@ type node[A any] struct {
 	at       *list.Element
 }
 
-// own counts the client's own changes of one thing that overlap one another in time.
-type own[A any] struct {
+// ownChanges counts the client's own changes of one thing that overlap one another in time.
+type ownChanges[A any] struct {
 	pending int
-	mixed   bool // there were several at a time: their order is not known
+	overlapped   bool // there were several at a time: their order is not known
 	wrote   bool // chunks were written meanwhile
 	newest  *A   // of attributes: what they are after the latest of those that have ended; nil: none has
-	lost    bool // of attributes: what they are is not known
+	unknown    bool // of attributes: what they are is not known
 }
 
 // changedMax bounds the memory of changes.
@@ -92,7 +92,7 @@ const changedMax = 1 << 16
 func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind Kind[A]) *Tree[A] {
 	return &Tree[A]{
 		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot), nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
-		attrs: map[dfs.InodeID]*own[A]{}, names: map[Name]*own[A]{},
+		attrs: map[dfs.InodeID]*ownChanges[A]{}, names: map[Name]*ownChanges[A]{},
 	}
 }
 
@@ -121,7 +121,7 @@ func (t *Tree[A]) Reset() {
 func (t *Tree[A]) resetLocked() {
 	t.gen++
 	t.ageLocked()
-	t.muddleLocked()
+	t.resizedAllLocked()
 	clear(t.nodes)
 	t.recent.Init()
 	t.size = 0
@@ -248,11 +248,11 @@ func (t *Tree[A]) PutAttr(m Mark, inode dfs.InodeID, attr A) {
 }
 
 func (t *Tree[A]) putAttrLocked(m Mark, inode dfs.InodeID, attr A) {
-	if !t.freshLocked(m, inode) || t.attrs[inode] != nil || !t.settleLocked(inode, attr) || t.outgrownLocked(m, inode, attr) {
+	if !t.freshLocked(m, inode) || t.attrs[inode] != nil || !t.cacheableLocked(inode, attr) || t.outgrownLocked(m, inode, attr) {
 		return
 	}
 	n := t.nodeLocked(inode)
-	n.attr, n.known, n.bare = attr, true, t.kind.Bare(attr)
+	n.attr, n.known, n.noXattrs = attr, true, t.kind.NoXattrs(attr)
 }
 
 // Update changes attributes that are known, without anything having happened to the lease, and
@@ -264,26 +264,26 @@ func (t *Tree[A]) Update(inode dfs.InodeID, update func(attr *A)) {
 		update(&n.attr)
 	}
 	if o := t.attrs[inode]; o != nil {
-		o.lost = true // an answer to come may be from before
+		o.unknown = true // an answer to come may be from before
 	}
 	t.touchLocked(inode)
 }
 
-// Bare reports whether an inode is known to have no extended attributes.
-func (t *Tree[A]) Bare(inode dfs.InodeID) bool {
+// NoXattrs reports whether an inode is known to have no extended attributes.
+func (t *Tree[A]) NoXattrs(inode dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.usedAt = t.boot.Now()
 	n := t.nodes[inode]
-	return n != nil && n.bare && t.trustedLocked()
+	return n != nil && n.noXattrs && t.trustedLocked()
 }
 
-// BareNoMore says that a change that has begun sets an extended attribute.
-func (t *Tree[A]) BareNoMore(inode dfs.InodeID) {
+// MayHaveXattrs says that a change that has begun sets an extended attribute.
+func (t *Tree[A]) MayHaveXattrs(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := t.nodes[inode]; n != nil {
-		n.bare = false
+		n.noXattrs = false
 	}
 }
 
@@ -411,7 +411,7 @@ func (t *Tree[A]) nodeLocked(inode dfs.InodeID) *node[A] {
 	n := t.nodes[inode]
 	if n == nil {
 		t.serial++
-		n = &node[A]{inode: inode, serial: t.serial, edition: t.serial}
+		n = &node[A]{inode: inode, serial: t.serial, dataVersion: t.serial}
 		n.at = t.recent.PushFront(n)
 		t.nodes[inode] = n
 		t.size++
@@ -498,7 +498,7 @@ func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	for _, inode := range attrs {
 		t.attrs[inode] = t.attrs[inode].begin()
 		t.attrs[inode].wrote = t.attrs[inode].wrote || t.writes[inode] != nil
-		t.reviseLocked(inode)
+		t.bumpDataVersionLocked(inode)
 		c.nodes = append(c.nodes, t.nodes[inode])
 	}
 	for _, name := range names {
@@ -516,12 +516,12 @@ func (t *Tree[A]) BeginKeeping(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	return c
 }
 
-func (o *own[A]) begin() *own[A] {
+func (o *ownChanges[A]) begin() *ownChanges[A] {
 	if o == nil {
-		o = &own[A]{}
+		o = &ownChanges[A]{}
 	}
 	o.pending++
-	o.mixed = o.mixed || o.pending > 1
+	o.overlapped = o.overlapped || o.pending > 1
 	return o
 }
 
@@ -531,14 +531,14 @@ func (c *Change[A]) Mark() Mark { return c.mark }
 
 // attrsEndedLocked stores what own changes have made of attributes once the last of those that
 // overlap has ended, if it is known of all.
-func (t *Tree[A]) attrsEndedLocked(n *node[A], o *own[A], keeps bool) {
-	if n == nil || o.newest == nil && !o.lost {
+func (t *Tree[A]) attrsEndedLocked(n *node[A], o *ownChanges[A], keeps bool) {
+	if n == nil || o.newest == nil && !o.unknown {
 		return // they were all refused
 	}
 	var none A
 	old := *n
 	n.attr, n.known = none, false
-	if o.pending == 0 && !o.lost {
+	if o.pending == 0 && !o.unknown {
 		n.attr, n.known = t.mergedLocked(&old, *o.newest, keeps, o.wrote)
 	}
 }
@@ -556,7 +556,7 @@ func (c *Change[A]) Cancel() {
 	}
 }
 
-func endOwn[K comparable, A any](m map[K]*own[A], k K) *own[A] {
+func endOwn[K comparable, A any](m map[K]*ownChanges[A], k K) *ownChanges[A] {
 	o := m[k]
 	if o.pending--; o.pending == 0 {
 		delete(m, k)
@@ -582,9 +582,9 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 		// With the same node the lease was there all the time, so nobody else has changed the
 		// inode.
 		case n == nil || n != c.nodes[i] || i >= len(attrs) || attrs[i] == nil:
-			o.lost = true
-		case o.mixed && (c.keeps || t.kind.Open(*attrs[i])):
-			o.lost = true // the latest need not know the length
+			o.unknown = true
+		case o.overlapped && (c.keeps || t.kind.Open(*attrs[i])):
+			o.unknown = true // the latest need not know the length
 		case o.newest == nil || t.kind.Later(*attrs[i], *o.newest):
 			o.newest = attrs[i]
 		}
@@ -598,7 +598,7 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 		o, n := endOwn(t.names, name), t.nodes[name.Dir]
 		switch {
 		case n == nil:
-		case targets != nil && !o.mixed && n == c.nodes[len(c.attrs)+i]:
+		case targets != nil && !o.overlapped && n == c.nodes[len(c.attrs)+i]:
 			t.setNameLocked(n, name.Name, targets[i])
 		default:
 			if _, ok := n.names[name.Name]; ok {

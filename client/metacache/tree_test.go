@@ -15,7 +15,7 @@ import (
 // kind of attributes that are words: a "+" stands for extended ones, a "~" for an open tail, and
 // "#n" at the end for a length.
 var kind = Kind[string]{
-	Bare: func(attr string) bool { return !strings.Contains(attr, "+") },
+	NoXattrs: func(attr string) bool { return !strings.Contains(attr, "+") },
 	Open: func(attr string) bool { return strings.Contains(attr, "~") },
 	Size: func(attr string) int64 {
 		_, n, _ := strings.Cut(attr, "#")
@@ -315,39 +315,39 @@ func TestList(t *testing.T) {
 }
 
 // That there are no extended attributes stays known while others change, but not when one is set.
-func TestBare(t *testing.T) {
+func TestNoXattrs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
-		if tree.Bare(7) {
+		if tree.NoXattrs(7) {
 			t.Fatal("an inode that is not known is bare")
 		}
 		tree.PutAttr(tree.Mark(), 7, "a")
 		tree.Begin([]dfs.InodeID{7}).End(nil, nil)
 		wantAttr(t, tree, 7, "")
-		if !tree.Bare(7) {
+		if !tree.NoXattrs(7) {
 			t.Fatal("not bare after a change of other attributes")
 		}
 		set := tree.Begin([]dfs.InodeID{7})
-		tree.BareNoMore(7)
+		tree.MayHaveXattrs(7)
 		tree.PutAttr(tree.Mark(), 7, "a")
-		if tree.Bare(7) {
+		if tree.NoXattrs(7) {
 			t.Fatal("bare while an extended attribute is being set")
 		}
 		attr := "a+"
 		set.End(nil, []*string{&attr})
 		wantAttr(t, tree, 7, "a+")
 		tree.PutAttr(tree.Mark(), 7, attr)
-		if tree.Bare(7) {
+		if tree.NoXattrs(7) {
 			t.Fatal("bare with an extended attribute")
 		}
 		tree.PutAttr(tree.Mark(), 8, "a")
 		tree.Drop(8)
-		if tree.Bare(8) {
+		if tree.NoXattrs(8) {
 			t.Fatal("bare after a recall")
 		}
 		tree.PutAttr(tree.Mark(), 9, "a")
 		time.Sleep(3 * time.Second)
-		if tree.Bare(9) {
+		if tree.NoXattrs(9) {
 			t.Fatal("bare after trust has ended")
 		}
 	})

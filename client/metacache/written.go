@@ -13,24 +13,24 @@ import (
 type written struct {
 	writes map[dfs.InodeID]*writing // under way
 	ends   map[dfs.InodeID]ending   // writes that have ended since the length was last changed by other means: an answer that was on its way may not know
-	loose  *Loose                   // has a mutex of its own, a leaf
+	inDoubt  *InDoubt                   // has a mutex of its own, a leaf
 }
 
 // writing is the writes of one file under way.
 type writing struct {
 	pending int
-	reach   int64 // the furthest end of any of them
-	muddled bool  // something else changed the length meanwhile: the order is not known
+	maxEnd   int64 // the furthest end of any of them
+	unordered bool  // something else changed the length meanwhile: the order is not known
 }
 
 // ending is what is known of the writes of one file that have ended.
 type ending struct {
 	last  Mark  // when the last of them did
-	reach int64 // the furthest end of any of them
+	maxEnd int64 // the furthest end of any of them
 }
 
 func newWritten(boot *boottime.Clock) written {
-	return written{writes: map[dfs.InodeID]*writing{}, ends: map[dfs.InodeID]ending{}, loose: NewLoose(boot, changedMax)}
+	return written{writes: map[dfs.InodeID]*writing{}, ends: map[dfs.InodeID]ending{}, inDoubt: NewInDoubt(boot, changedMax)}
 }
 
 // Outcome is how a write ended.
@@ -43,9 +43,9 @@ const (
 	Unknown                // it may have taken effect, or may do so at any time
 )
 
-// Loose returns the memory of files of which a write may still take effect, which the Tree shares
+// InDoubt returns the memory of files of which a write may still take effect, which the Tree shares
 // with its client.
-func (t *Tree[A]) Loose() *Loose { return t.loose }
+func (t *Tree[A]) InDoubt() *InDoubt { return t.inDoubt }
 
 // BeginWrite says that bytes of a file are about to be written to its chunks, up to end at most.
 // EndWrite follows, once. A length that they may be changing is not answered meanwhile.
@@ -58,8 +58,8 @@ func (t *Tree[A]) BeginWrite(inode dfs.InodeID, end int64) {
 		t.writes[inode] = w
 	}
 	w.pending++
-	w.reach = max(w.reach, end)
-	t.reviseLocked(inode)
+	w.maxEnd = max(w.maxEnd, end)
+	t.bumpDataVersionLocked(inode)
 	if o := t.attrs[inode]; o != nil {
 		o.wrote = true
 	}
@@ -93,14 +93,14 @@ func (t *Tree[A]) EndWrite(inode dfs.InodeID, end int64, how Outcome) {
 	switch {
 	case how == Refused:
 		return
-	case how == Done && !w.muddled:
+	case how == Done && !w.unordered:
 		if n != nil && n.known && t.kind.Size(n.attr) < end {
 			n.attr = t.kind.Resize(n.attr, end)
 		}
 		t.endsLocked(inode, end)
 		return
 	case how == Unknown:
-		t.loose.Add(inode)
+		t.inDoubt.Add(inode)
 	}
 	if n != nil {
 		n.known = false
@@ -115,39 +115,39 @@ func (t *Tree[A]) endsLocked(inode dfs.InodeID, end int64) {
 		clear(t.ends)
 	}
 	t.clock++
-	t.ends[inode] = ending{t.clock, max(t.ends[inode].reach, end)}
+	t.ends[inode] = ending{t.clock, max(t.ends[inode].maxEnd, end)}
 }
 
 // resizedLocked says that the length has been changed by other means than writes to chunks.
 func (t *Tree[A]) resizedLocked(inode dfs.InodeID) {
 	delete(t.ends, inode)
 	if w := t.writes[inode]; w != nil {
-		w.muddled = true
+		w.unordered = true
 	}
 }
 
-// muddleLocked says that all lengths may have been.
-func (t *Tree[A]) muddleLocked() {
+// resizedAllLocked says that all lengths may have been.
+func (t *Tree[A]) resizedAllLocked() {
 	clear(t.ends)
 	for _, w := range t.writes {
-		w.muddled = true
+		w.unordered = true
 	}
 }
 
 // growingLocked reports whether writes are under way that may change a length.
 func (t *Tree[A]) growingLocked(inode dfs.InodeID, attr A) bool {
 	w := t.writes[inode]
-	return w != nil && w.reach > t.kind.Size(attr)
+	return w != nil && w.maxEnd > t.kind.Size(attr)
 }
 
-// settleLocked reports whether attributes may be stored as far as loose writes go. When the file is
+// cacheableLocked reports whether attributes may be stored as far as loose writes go. When the file is
 // not open for writing they come too late for ever.
-func (t *Tree[A]) settleLocked(inode dfs.InodeID, attr A) bool {
+func (t *Tree[A]) cacheableLocked(inode dfs.InodeID, attr A) bool {
 	if !t.kind.Open(attr) {
-		t.loose.Settled(inode)
+		t.inDoubt.Finalized(inode)
 		return true
 	}
-	return !t.loose.Has(inode)
+	return !t.inDoubt.Has(inode)
 }
 
 // outgrownLocked reports whether the master may have told a length, asked at m, without knowing of
@@ -155,14 +155,14 @@ func (t *Tree[A]) settleLocked(inode dfs.InodeID, attr A) bool {
 // the write.
 func (t *Tree[A]) outgrownLocked(m Mark, inode dfs.InodeID, attr A) bool {
 	e := t.ends[inode]
-	return m < e.last && e.reach > t.kind.Size(attr)
+	return m < e.last && e.maxEnd > t.kind.Size(attr)
 }
 
 // mergedLocked returns what the attributes of an inode are after an own change, and whether that is
 // known: old is how they were, attr what the answer says.
 func (t *Tree[A]) mergedLocked(old *node[A], attr A, keeps, wrote bool) (A, bool) {
 	switch {
-	case t.kind.Open(attr) && !t.settleLocked(old.inode, attr):
+	case t.kind.Open(attr) && !t.cacheableLocked(old.inode, attr):
 		return attr, false
 	case keeps && old.known:
 		return t.kind.Resize(attr, max(t.kind.Size(attr), t.kind.Size(old.attr))), true

@@ -32,7 +32,7 @@ func TestWrites(t *testing.T) {
 }
 
 // An answer that was on its way while a write ended may not know of it.
-func TestWriteDuringQuestion(t *testing.T) {
+func TestWriteDuringRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
 		m := tree.Mark()
@@ -53,7 +53,7 @@ func TestWriteDuringQuestion(t *testing.T) {
 
 // What is not under a lease may be cut by others without a word. A question that is asked after
 // that is answered rightly, however far was written before.
-func TestCutWithoutLease(t *testing.T) {
+func TestTruncationWithoutLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
 		tree.BeginWrite(7, 150)
@@ -130,7 +130,7 @@ func TestKeeping(t *testing.T) {
 
 // While a write may take effect without a word, nothing is known of an open tail. The master's word
 // that it is not open is its word that nothing can any more.
-func TestLooseWrite(t *testing.T) {
+func TestInDoubtWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
 		tree.PutAttr(tree.Mark(), 7, "a~#100")
@@ -172,7 +172,7 @@ func TestWritesBounded(t *testing.T) {
 			tree.BeginWrite(inode, 10)
 			tree.EndWrite(inode, 10, Unknown)
 		}
-		if n := len(tree.loose.files); n > changedMax {
+		if n := len(tree.inDoubt.files); n > changedMax {
 			t.Fatalf("%d loose files are remembered", n)
 		}
 		tree.PutAttr(tree.Mark(), changedMax+100, "a~#0")

@@ -39,7 +39,7 @@ const (
 type change struct {
 	seq    uint64
 	msg    *dfsv1.NameChange
-	rights []*right         // that it needs
+	delegations []*delegation         // that it needs
 	inodes []dfs.InodeID    // that it changes
 	asks   []dfs.InodeID    // files in the first directory of which the master is asked whether others use them
 	attr   metacache.Attr   // of the first of inodes, after it
@@ -56,9 +56,9 @@ type change struct {
 	lost    error // why it came to nothing
 }
 
-// onItsWayLocked reports whether the master does not know of a change, and may still learn of it.
+// uncommittedLocked reports whether the master does not know of a change, and may still learn of it.
 // nil is none.
-func (l *Log) onItsWayLocked(ch *change) bool { return ch != nil && ch.seq > l.told && ch.lost == nil }
+func (l *Log) uncommittedLocked(ch *change) bool { return ch != nil && ch.seq > l.doneSeq && ch.lost == nil }
 
 // inodeNumbers are those that a session may give to new files.
 type inodeNumbers struct {
@@ -81,29 +81,29 @@ func (n *inodeNumbers) take() dfs.InodeID {
 // low reports whether it is time to ask for more.
 func (n *inodeNumbers) low() bool { return n.spare == 0 && n.end-n.next < dfs.InodeSpan/2 }
 
-// tell is Await's wait until the master knows of a change, and those before it. It takes no longer
+// awaitCommit is Await's wait until the master knows of a change, and those before it. It takes no longer
 // than an operation may. Unless hurried, they are told when it suits.
-func (l *Log) tell(ctx context.Context, seq uint64, hurried bool) error {
+func (l *Log) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
 	missing := func() <-chan struct{} {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.told >= seq {
+		if l.doneSeq >= seq {
 			return nil
 		}
 		return l.answer
 	}
-	news := missing()
-	if news == nil {
+	wake := missing()
+	if wake == nil {
 		return nil
 	}
 	ctx, cancel := l.cfg.Tasks.Op(ctx)
 	defer cancel()
-	for ; news != nil; news = missing() {
+	for ; wake != nil; wake = missing() {
 		if hurried {
 			l.Hurry()
 		}
 		select {
-		case <-news:
+		case <-wake:
 		case <-ctx.Done():
 			return l.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier changes have not reached one yet"))
 		}
@@ -128,7 +128,7 @@ func (l *Log) send() {
 		case <-l.cfg.Tasks.Life.Done():
 		}
 		l.mu.Lock()
-		req, batch, told := l.batchLocked()
+		req, batch, sent := l.batchLocked()
 		l.sending = len(batch) > 0 || req.GetReserve()
 		done := !l.sending
 		l.mu.Unlock()
@@ -138,16 +138,16 @@ func (l *Log) send() {
 		s := l.cfg.Masters.Session()
 		var reply *dfsv1.ChangeNamesReply
 		var err error
-		if len(told) > 0 || req.GetReserve() {
-			reply, err = l.call(s, req, told)
+		if len(sent) > 0 || req.GetReserve() {
+			reply, err = l.call(s, req, sent)
 		}
-		l.takeAnswer(told, reply, err)
+		l.takeAnswer(sent, reply, err)
 		l.endBatch(s, batch, reply, err)
 	}
 }
 
 // batchLocked takes as many changes off the queue as go into one message. told are those that do.
-func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, told []*change) {
+func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*change) {
 	req = &dfsv1.ChangeNamesRequest{Reserve: l.numbers.low() && l.anyDirLocked()}
 	bytes := 0
 	for _, ch := range l.queue {
@@ -162,20 +162,20 @@ func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, told []*chang
 		if r := ch.msg.GetCreate(); r != nil && ch.closed {
 			r.Open, r.Handle = false, 0
 		}
-		told = append(told, ch)
+		sent = append(sent, ch)
 		l.carryLocked(req, ch)
 		for _, inode := range ch.asks[:min(len(ch.asks), dfs.FilesAsked-len(req.GetFiles()))] {
 			req.Files = append(req.Files, uint64(inode))
-			l.asked[inode] = ch.rights[0]
+			l.asked[inode] = ch.delegations[0]
 		}
 	}
-	l.queue, l.telling = l.queue[len(batch):], batch
-	return req, batch, told
+	l.queue, l.committing = l.queue[len(batch):], batch
+	return req, batch, sent
 }
 
 // anyDirLocked reports whether there is a right on a directory.
 func (l *Log) anyDirLocked() bool {
-	for _, list := range l.rights {
+	for _, list := range l.delegations {
 		if list[0].dir {
 			return true
 		}
@@ -186,26 +186,26 @@ func (l *Log) anyDirLocked() bool {
 // full reports whether a message with n changes has no room for another, with which it would have
 // so many bytes.
 func full(req *dfsv1.ChangeNamesRequest, n int, ch *change, bytes int) bool {
-	return n == batchChanges || len(req.GetRights())+len(ch.rights) > batchChanges || bytes > batchBytes
+	return n == batchChanges || len(req.GetRights())+len(ch.delegations) > batchChanges || bytes > batchBytes
 }
 
 // carryLocked adds a change to a message, with the rights that it needs.
 func (l *Log) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
 	req.Changes = append(req.Changes, proto.CloneOf(ch.msg)) // permits are put into each message
-	l.nameRightsLocked(req, ch.rights)
+	l.listDelegationsLocked(req, ch.delegations)
 }
 
-// nameRightsLocked adds rights to a message, and those that make the directories that the master
+// listDelegationsLocked adds rights to a message, and those that make the directories that the master
 // does not know yet.
-func (l *Log) nameRightsLocked(req *dfsv1.ChangeNamesRequest, rights []*right) {
-	for _, r := range rights {
+func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations []*delegation) {
+	for _, r := range delegations {
 		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(r.inode) }) {
 			continue
 		}
 		m := r.message()
 		req.Rights = append(req.Rights, m)
-		if m.Untold = l.onItsWayLocked(r.made); m.GetUntold() {
-			l.nameRightsLocked(req, r.made.rights)
+		if m.Untold = l.uncommittedLocked(r.made); m.GetUntold() {
+			l.listDelegationsLocked(req, r.made.delegations)
 		}
 	}
 }
@@ -213,13 +213,13 @@ func (l *Log) nameRightsLocked(req *dfsv1.ChangeNamesRequest, rights []*right) {
 // call sends a batch, and repeats that for as long as the client lives: what has returned is not
 // given up because no master answers. Nor is a closed file given up because the master's disk has
 // filled since the master accepted it as an intent.
-func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, told []*change) (reply *dfsv1.ChangeNamesReply, err error) {
+func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
 	m := l.cfg.Masters
 	notice := time.AfterFunc(changesNotice, func() {
-		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again", "changes", l.untold.Load(), "error", m.Trouble())
+		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again", "changes", l.uncommitted.Load(), "error", m.LastFailure())
 	})
 	defer notice.Stop()
 	stream := m.Stream()
@@ -229,7 +229,7 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, told []*ch
 			reply, err = c.ChangeNames(ctx, req)
 			return err
 		})
-		if !errors.Is(err, dfserr.ErrNoSpace) || len(told) == 0 || !l.mayBeIntent(told[0]) {
+		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeIntent(sent[0]) {
 			break
 		}
 		select {
@@ -248,9 +248,9 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, told []*ch
 }
 
 // takeAnswer notes what has become of each change that the master was told.
-func (l *Log) takeAnswer(told []*change, reply *dfsv1.ChangeNamesReply, err error) {
+func (l *Log) takeAnswer(sent []*change, reply *dfsv1.ChangeNamesReply, err error) {
 	made := reply.GetChunks()
-	for _, ch := range told {
+	for _, ch := range sent {
 		if err != nil {
 			l.lose(ch, err)
 		} else if len(made) > 0 && made[0].GetChunk().GetInode() == uint64(ch.inodes[0]) && ch.msg.GetCreate() != nil {
@@ -258,7 +258,7 @@ func (l *Log) takeAnswer(told []*change, reply *dfsv1.ChangeNamesReply, err erro
 		}
 	}
 	for _, r := range reply.GetRefused() {
-		l.lose(told[r.GetAt()], dfserr.FromReason(r.GetErrorReason(), r.GetErrorText()))
+		l.lose(sent[r.GetAt()], dfserr.FromReason(r.GetErrorReason(), r.GetErrorText()))
 	}
 	for _, inode := range reply.GetUnleased() {
 		l.cfg.Tree.Drop(dfs.InodeID(inode))
@@ -273,7 +273,7 @@ func (l *Log) lose(ch *change, err error) {
 	awaited, closed := ch.awaited, ch.closed
 	ch.lost = err
 	if ch.again == nil && !awaited && len(l.lost) < changesMax {
-		for _, r := range ch.rights {
+		for _, r := range ch.delegations {
 			l.lost[r.inode] = err
 		}
 	}
@@ -296,7 +296,7 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 	defer l.mu.Unlock()
 	for _, ch := range batch {
 		if ch.lost == nil && !ch.void {
-			l.toldLocked(s, ch, reply)
+			l.committedLocked(s, ch, reply)
 		} else if r := l.newestLocked(ch.inodes[0]); r != nil && r.made == ch {
 			l.endLocked(r) // the directory has not come into being
 		}
@@ -305,8 +305,8 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 				delete(l.last, inode)
 			}
 		}
-		l.releaseLocked(ch.rights...)
-		l.told = ch.seq
+		l.releaseLocked(ch.delegations...)
+		l.doneSeq = ch.seq
 	}
 	for _, f := range reply.GetUnused() {
 		l.unusedLocked(dfs.InodeID(f), l.asked[dfs.InodeID(f)])
@@ -334,14 +334,14 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 			}
 		}
 	}
-	l.telling = nil
-	l.untold.Add(-int64(len(batch)))
+	l.committing = nil
+	l.uncommitted.Add(-int64(len(batch)))
 	close(l.answer)
 	l.answer = make(chan struct{})
 }
 
-// toldLocked notes that the master knows of a change, by its answer.
-func (l *Log) toldLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
+// committedLocked notes that the master knows of a change, by its answer.
+func (l *Log) committedLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
 	inode, index := ch.inodes[0], dfs.Index(reply.GetIndex())
 	commit, handles := ch.msg.GetCommit(), l.cfg.Masters.Handles
 	switch made := ch.msg.GetCreate(); {

@@ -17,9 +17,9 @@ const (
 	// groupsMax is in how many groups a user may be whose changes are made behind: they go with
 	// each.
 	groupsMax = 64
-	// busyPatience is how long a change waits for others of the same directory that are on their
+	// busyTimeout is how long a change waits for others of the same directory that are on their
 	// way through the master.
-	busyPatience = 10 * time.Millisecond
+	busyTimeout = 10 * time.Millisecond
 	// privileged are the bits of a mode whose fate depends on a caller's capabilities. How far
 	// those count only the master knows.
 	privileged = namespace.SetUID | namespace.SetGID
@@ -32,7 +32,7 @@ func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID,
 	if !l.cfg.Caches || len(who.GetGroups()) > groupsMax {
 		return nil
 	}
-	var patience <-chan time.Time
+	var timeout <-chan time.Time
 	for {
 		ch, busy := l.tryChange(who, dirs, fn)
 		if ch != nil {
@@ -41,12 +41,12 @@ func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID,
 		if busy == nil {
 			return ch
 		}
-		if patience == nil {
-			patience = time.After(busyPatience)
+		if timeout == nil {
+			timeout = time.After(busyTimeout)
 		}
 		select {
 		case <-busy:
-		case <-patience:
+		case <-timeout:
 			return nil
 		case <-ctx.Done():
 			return nil
@@ -60,23 +60,23 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	users := l.cfg.Masters.Users()
-	if l.untold.Load() >= changesMax || users.ReadOnly { // the master says no
+	if l.uncommitted.Load() >= changesMax || users.ReadOnly { // the master says no
 		return nil, nil
 	}
 	e := &edit{l: l, at: l.cfg.Masters.Clock.Now()}
 	e.who.UID, e.who.GID, e.who.Groups = users.As(who.GetUid(), who.GetGid(), who.GetGroups())
 	for _, dir := range dirs {
 		r := l.newestLocked(dir)
-		if r == nil || !r.dir || r.state != standing || len(e.rights) > 0 && r.gen != e.rights[0].gen {
+		if r == nil || !r.dir || r.state != active || len(e.delegations) > 0 && r.gen != e.delegations[0].gen {
 			return nil, nil
 		}
 		if busy := l.cfg.Tree.Changing(dir); busy != nil {
 			return nil, busy
 		}
-		e.rights = append(e.rights, r)
+		e.delegations = append(e.delegations, r)
 	}
-	l.untold.Add(1) // before anybody can see the change and rely on the master's knowing it
-	l.cfg.Tree.Edit(e.rights[0].gen, func(tree metacache.Edit[metacache.Attr]) {
+	l.uncommitted.Add(1) // before anybody can see the change and rely on the master's knowing it
+	l.cfg.Tree.Edit(e.delegations[0].gen, func(tree metacache.Edit[metacache.Attr]) {
 		e.tree = tree
 		if ch = fn(e); ch != nil {
 			ch.attr, _ = tree.Attr(ch.inodes[0])
@@ -84,14 +84,14 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 		}
 	})
 	if ch == nil {
-		l.untold.Add(-1)
+		l.uncommitted.Add(-1)
 		return nil, nil
 	}
 	l.seq++
-	ch.seq, ch.rights = l.seq, e.rights
+	ch.seq, ch.delegations = l.seq, e.delegations
 	ch.msg.Caller, ch.msg.TimeNs, ch.msg.Number = who, e.at.UnixNano(), ch.seq
-	l.cfg.Masters.Permits.ShowLater(ch.msg)
-	for _, r := range ch.rights {
+	l.cfg.Masters.Permits.AttachToChange(ch.msg)
+	for _, r := range ch.delegations {
 		r.pending++
 	}
 	for _, inode := range ch.inodes {
@@ -114,7 +114,7 @@ type edit struct {
 	tree   metacache.Edit[metacache.Attr]
 	who    namespace.Caller
 	at     time.Time
-	rights []*right      // on the directories, in their order
+	delegations []*delegation      // on the directories, in their order
 	named  []dfs.InodeID // directories whose names change: they keep the version that the master gave them
 	empty  dfs.InodeID   // a directory that is known to have no names
 	then   func(*change) // follows, with Log.mu alone; nil: nothing does

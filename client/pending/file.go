@@ -20,7 +20,7 @@ type File struct {
 
 	handles int
 	writers int    // of those, for writing
-	right   *right // the newest; nil: none yet
+	delegation   *delegation // the newest; nil: none yet
 	askedAt time.Time
 	flights map[*Flight]struct{}
 	bytes   int64 // on their way
@@ -29,7 +29,7 @@ type File struct {
 	moving    bool    // they are about to go to the first chunk
 	written   uint64  // number of the latest change that has written to the inode
 	awaited   uint64  // number of the latest such change that a call has begun to wait for
-	maker     *change // has made the file behind; nil: another way was taken
+	creation     *change // has made the file behind; nil: another way was taken
 	recording *change // the latest that records the length; nil: none has
 }
 
@@ -81,7 +81,7 @@ func (f *File) Closing() (last bool) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	if f.writers--; f.writers == 0 {
-		f.l.endLocked(f.right)
+		f.l.endLocked(f.delegation)
 	}
 	return f.writers == 0
 }
@@ -90,8 +90,8 @@ func (f *File) Closing() (last bool) {
 // is on its way.
 func (f *File) Release(ctx context.Context, handle uint64, writes bool) {
 	f.l.mu.Lock()
-	for _, ch := range []*change{f.maker, f.recording} {
-		if f.l.onItsWayLocked(ch) && ch.handle == handle {
+	for _, ch := range []*change{f.creation, f.recording} {
+		if f.l.uncommittedLocked(ch) && ch.handle == handle {
 			ch.closed = true
 			f.l.mu.Unlock()
 			return
@@ -117,18 +117,18 @@ func (f *File) dropIdleLocked() {
 	}
 }
 
-// Settled ends the right to write the file behind: the master has taken it back with the open tail.
-func (f *File) Settled() {
+// Finalized ends the right to write the file behind: the master has taken it back with the open tail.
+func (f *File) Finalized() {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	f.l.endLocked(f.right)
+	f.l.endLocked(f.delegation)
 }
 
 // DueToAsk reports whether there is no right to write the file behind, and it is time to ask.
 func (f *File) DueToAsk() bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	return !f.l.usableLocked(f.right) && time.Since(f.askedAt) >= askEvery
+	return !f.l.usableLocked(f.delegation) && time.Since(f.askedAt) >= askEvery
 }
 
 // Ask begins a request that may be answered with the right to write the file behind, if that is
@@ -140,7 +140,7 @@ func (f *File) Ask(wanted bool) (stream uint64, asked func(number uint64)) {
 }
 
 func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64)) {
-	var q *question
+	var q *grantRequest
 	if wanted {
 		q = f.l.askLocked(f.inode)
 	}
@@ -153,22 +153,22 @@ func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64))
 		defer f.l.mu.Unlock()
 		r := f.l.answeredLocked(q, f.inode, number)
 		if number == 0 {
-			f.l.endLocked(f.right)
+			f.l.endLocked(f.delegation)
 			return
 		}
-		if f.l.roomAt = time.Now(); r != nil && f.writers > 0 {
+		if f.l.freeSpaceAt = time.Now(); r != nil && f.writers > 0 {
 			f.grantLocked(r)
 		}
 	}
 }
 
 // grantLocked takes a right, unless it is one that the file has had.
-func (f *File) grantLocked(r *right) {
-	switch old := f.right; {
+func (f *File) grantLocked(r *delegation) {
+	switch old := f.delegation; {
 	case old == nil, r.number > old.number, r.number == old.number && old.state == ending && old.pending == 0:
 		f.l.addLocked(r)
-		f.right = r
-	case r.number == old.number && old.state == ending && !old.wanted:
-		old.state, old.gen = standing, r.gen // the client alone had ended it
+		f.delegation = r
+	case r.number == old.number && old.state == ending && !old.recalled:
+		old.state, old.gen = active, r.gen // the client alone had ended it
 	}
 }

@@ -31,7 +31,7 @@ type Flight struct {
 	f        *File
 	number   uint64
 	from, to int64    // in the file
-	rights   []*right // that on the file; of a Move at first those that keep others from finding it
+	delegations   []*delegation // that on the file; of a Move at first those that keep others from finding it
 	sparse   bool     // it may leave a hole before it
 	awaited  bool     // it was not accepted: its writer waits for it, and is told alone
 	done     chan struct{}
@@ -46,29 +46,29 @@ func (f *File) Begin(ctx context.Context, from, to int64) (*Flight, error) {
 	l := f.l
 	for {
 		l.mu.Lock()
-		if !l.usableLocked(f.right) || time.Now().Before(l.fullTo) {
+		if !l.usableLocked(f.delegation) || time.Now().Before(l.noSpaceUntil) {
 			l.mu.Unlock()
 			return nil, nil
 		}
 		if n := to - from; f.bytes+n <= fileFlightsMax && l.bytes+n <= flightsMax {
 			defer l.mu.Unlock()
-			return f.flightLocked(from, to, f.right), nil
+			return f.flightLocked(from, to, f.delegation), nil
 		}
-		news := l.news
+		wake := l.changed
 		l.mu.Unlock()
 		select {
-		case <-news:
+		case <-wake:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
 }
 
-func (f *File) flightLocked(from, to int64, rights ...*right) *Flight {
+func (f *File) flightLocked(from, to int64, delegations ...*delegation) *Flight {
 	l := f.l
-	l.flown++
-	fl := &Flight{f: f, number: l.flown, from: from, to: to, rights: rights, done: make(chan struct{})}
-	for _, r := range rights {
+	l.flightSeq++
+	fl := &Flight{f: f, number: l.flightSeq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
+	for _, r := range delegations {
 		r.pending++
 	}
 	if f.flights == nil {
@@ -91,7 +91,7 @@ func (fl *Flight) Accept() bool {
 	l := fl.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if fl.awaited = !l.sureLocked(fl.rights[0]); fl.awaited {
+	if fl.awaited = !l.confirmedLocked(fl.delegations[0]); fl.awaited {
 		return false
 	}
 	size, known := l.cfg.Tree.Accepted(fl.f.inode, fl.to)
@@ -100,21 +100,21 @@ func (fl *Flight) Accept() bool {
 }
 
 // MaySend implements chunkio.Guard.
-func (fl *Flight) MaySend() (news <-chan struct{}, err error) {
+func (fl *Flight) MaySend() (wake <-chan struct{}, err error) {
 	l := fl.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch r := fl.rights[0]; {
+	switch r := fl.delegations[0]; {
 	case r.state == lost:
 		return nil, errLost(r.inode)
-	case l.sureLocked(r):
+	case l.confirmedLocked(r):
 		return nil, nil
 	}
-	return l.news, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the right to write it behind is in doubt", fl.f.inode)
+	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the right to write it behind is in doubt", fl.f.inode)
 }
 
-// Landed ends a flight.
-func (fl *Flight) Landed(err error) {
+// Finish ends a flight.
+func (fl *Flight) Finish(err error) {
 	f, l := fl.f, fl.f.l
 	if err != nil && !fl.awaited { // before a call that waits goes on
 		l.cfg.Tree.Drop(f.inode)
@@ -124,7 +124,7 @@ func (fl *Flight) Landed(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		l.fullTo = time.Now().Add(fullPause)
+		l.noSpaceUntil = time.Now().Add(fullPause)
 	}
 	delete(f.flights, fl)
 	f.bytes -= fl.to - fl.from
@@ -132,9 +132,9 @@ func (fl *Flight) Landed(err error) {
 	l.flights.Add(-1)
 	fl.err = err
 	close(fl.done)
-	l.releaseLocked(fl.rights...)
+	l.releaseLocked(fl.delegations...)
 	f.dropIdleLocked()
-	l.newsLocked()
+	l.broadcastLocked()
 }
 
 // Outcome returns how the flight has ended, once it has.
@@ -161,12 +161,12 @@ func (f *File) Order(ctx context.Context, from, to int64, own *Flight) error {
 		}
 	}
 	f.l.mu.Unlock()
-	return f.l.land(ctx, before)
+	return f.l.awaitFlights(ctx, before)
 }
 
-// Flying reports whether writes are on their way to the file: any, or with sparse such as may leave
+// InFlight reports whether writes are on their way to the file: any, or with sparse such as may leave
 // holes.
-func (f *File) Flying(sparse bool) bool {
+func (f *File) InFlight(sparse bool) bool {
 	if f.l.flights.Load() == 0 {
 		return false
 	}
@@ -211,8 +211,8 @@ func hurry(list []*Flight) {
 	}
 }
 
-// land is Await's wait for flights.
-func (l *Log) land(ctx context.Context, list []*Flight) error {
+// awaitFlights is Await's wait for flights.
+func (l *Log) awaitFlights(ctx context.Context, list []*Flight) error {
 	if len(list) > 0 {
 		l.Hurry() // their chunk may be one of the changes that are not told yet
 	}

@@ -15,38 +15,38 @@ import (
 // intents are changes that the client has left with the master, which makes them should the client
 // not tell them (docs/adr/0044-intents.md).
 type intents struct {
-	left    uint64           // changes up to here are with the master, or known to it, or void
+	logged    uint64           // changes up to here are with the master, or known to it, or void
 	sent    uint64           // changes up to here may be with the master
-	leaving chan struct{}    // closed when more may have been left; nil: nobody is at it
-	refuses *masters.Session // in which the masters take none: they are older ones, or several
+	logging chan struct{}    // closed when more may have been left; nil: nobody is at it
+	unsupportedIn *masters.Session // in which the masters take none: they are older ones, or several
 }
 
-// leave is Await's wait until a change, and those before it, outlive this client: the master has
+// awaitLogged is Await's wait until a change, and those before it, outlive this client: the master has
 // them, if only as intents.
-func (l *Log) leave(ctx context.Context, seq uint64) error {
+func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 	for {
 		l.mu.Lock()
-		kept, leaving := max(l.told, l.intents.left) >= seq, l.intents.leaving
-		if !kept && leaving == nil {
-			l.intents.leaving = make(chan struct{})
+		logged, logging := max(l.doneSeq, l.intents.logged) >= seq, l.intents.logging
+		if !logged && logging == nil {
+			l.intents.logging = make(chan struct{})
 		}
 		l.mu.Unlock()
 		switch {
-		case kept:
+		case logged:
 			return nil
-		case leaving == nil:
-			left := l.sendIntents(ctx, seq)
+		case logging == nil:
+			ok := l.sendIntents(ctx, seq)
 			l.mu.Lock()
-			close(l.intents.leaving)
-			l.intents.leaving = nil
+			close(l.intents.logging)
+			l.intents.logging = nil
 			l.mu.Unlock()
-			if !left {
-				return l.tell(ctx, seq, true)
+			if !ok {
+				return l.awaitCommit(ctx, seq, true)
 			}
 			return nil
 		}
 		select {
-		case <-leaving:
+		case <-logging:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -58,7 +58,7 @@ func (l *Log) leave(ctx context.Context, seq uint64) error {
 func (l *Log) mayBeIntent(ch *change) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ch.seq <= l.intents.left || l.intents.leaving != nil
+	return ch.seq <= l.intents.logged || l.intents.logging != nil
 }
 
 // sendIntents reports whether the master has got a change and those before it.
@@ -69,16 +69,16 @@ func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 		return false
 	}
 	req.Header = &dfsv1.MutationHeader{Session: s.ID}
-	err := l.cfg.Masters.AtOnce().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
+	err := l.cfg.Masters.NoBarrier().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		_, err := m.ChangeNames(ctx, req)
 		return err
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.intents.left = max(l.intents.left, upTo)
+		l.intents.logged = max(l.intents.logged, upTo)
 	} else if errors.Is(err, dfserr.ErrInvalid) {
-		l.intents.refuses = s
+		l.intents.unsupportedIn = s
 	}
 	return err == nil
 }
@@ -89,13 +89,13 @@ func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if s == nil || l.intents.refuses == s {
+	if s == nil || l.intents.unsupportedIn == s {
 		return nil, 0
 	}
 	req = &dfsv1.ChangeNamesRequest{Intents: true}
 	bytes := 0
-	for _, ch := range slices.Concat(l.telling, l.queue) {
-		if ch.seq > l.intents.left && !ch.void {
+	for _, ch := range slices.Concat(l.committing, l.queue) {
+		if ch.seq > l.intents.logged && !ch.void {
 			if bytes += proto.Size(ch.msg); full(req, len(req.GetChanges()), ch, bytes) {
 				break
 			}
@@ -103,7 +103,7 @@ func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNames
 		}
 		upTo = ch.seq
 	}
-	if max(upTo, l.told, l.intents.left) < seq {
+	if max(upTo, l.doneSeq, l.intents.logged) < seq {
 		return nil, 0
 	}
 	l.intents.sent = max(l.intents.sent, upTo)

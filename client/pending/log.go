@@ -71,23 +71,23 @@ type Copies interface {
 type Log struct {
 	cfg     Config
 	flights atomic.Int64  // in all files
-	untold  atomic.Int64  // changes of which the master does not know
+	uncommitted  atomic.Int64  // changes of which the master does not know
 	hurry   chan struct{} // one token: somebody waits for changes to be sent
 
 	mu   sync.Mutex
-	news chan struct{} // closed and replaced when flights end, or rights are confirmed or lost
+	changed chan struct{} // closed and replaced when flights end, or rights are confirmed or lost
 
-	rights    map[dfs.InodeID][]*right // that stand, or under which something is pending; oldest first
-	questions map[*question]struct{}
+	delegations    map[dfs.InodeID][]*delegation // that stand, or under which something is pending; oldest first
+	grantRequests map[*grantRequest]struct{}
 	giveBack  func(*dfsv1.BehindRight) // tells the masters on the latest stream that a right has ended
 
 	files   map[dfs.InodeID]*File  // open, or with something on its way
-	flown   uint64                 // number of the latest flight
+	flightSeq   uint64                 // number of the latest flight
 	bytes   int64                  // on their way
-	fullTo  time.Time              // nothing is written behind before
-	roomAt  time.Time              // when a master last said that the chunkservers have room, by granting a right
+	noSpaceUntil  time.Time              // nothing is written behind before
+	freeSpaceAt  time.Time              // when a master last said that the chunkservers have room, by granting a right
 	homes   map[dfs.InodeID]home   // also some whose right has ended
-	asked   map[dfs.InodeID]*right // files of which the master was asked, with the changes in telling, whether others use them
+	asked   map[dfs.InodeID]*delegation // files of which the master was asked, with the changes in telling, whether others use them
 	numbers inodeNumbers
 	dirs    bool // the master takes directories that were made behind
 	oldDirs bool // it takes the removal of others, too
@@ -96,10 +96,10 @@ type Log struct {
 	removedAt time.Time
 
 	queue   []*change              // to be sent
-	telling []*change              // sent, and not answered yet
+	committing []*change              // sent, and not answered yet
 	sending bool                   // send runs
 	seq     uint64                 // number of the latest change
-	told    uint64                 // changes up to here are known to the master, or lost
+	doneSeq    uint64                 // changes up to here are known to the master, or lost
 	answer  chan struct{}          // closed and replaced when told grows
 	last    map[dfs.InodeID]uint64 // number of an inode's latest change, of those that the master does not know
 	intents intents
@@ -109,30 +109,30 @@ type Log struct {
 // New returns an empty Log.
 func New(cfg Config) *Log {
 	return &Log{
-		cfg: cfg, hurry: make(chan struct{}, 1), news: make(chan struct{}), answer: make(chan struct{}), rights: map[dfs.InodeID][]*right{}, questions: map[*question]struct{}{},
-		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*right{},
+		cfg: cfg, hurry: make(chan struct{}, 1), changed: make(chan struct{}), answer: make(chan struct{}), delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
+		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*delegation{},
 		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{},
 	}
 }
 
-func (l *Log) newsLocked() {
-	close(l.news)
-	l.news = make(chan struct{})
+func (l *Log) broadcastLocked() {
+	close(l.changed)
+	l.changed = make(chan struct{})
 }
 
 // Await returns when a promise holds of all that was done to some inodes before the call; without
 // any named, of everything. That something was lost instead is told elsewhere:
 // to the Users of files, and by SyncDir.
-func (l *Log) Await(ctx context.Context, p masters.Promise, inodes ...dfs.InodeID) error {
-	if p != masters.Landed && p.Includes(masters.Landed) && l.untold.Load() > 0 {
+func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeID) error {
+	if p != masters.Replicated && p.Includes(masters.Replicated) && l.uncommitted.Load() > 0 {
 		l.pinWrites(inodes)
 	}
-	if p.Includes(masters.Landed) && l.flights.Load() > 0 {
-		if err := l.land(ctx, l.flightsOf(inodes)); err != nil {
+	if p.Includes(masters.Replicated) && l.flights.Load() > 0 {
+		if err := l.awaitFlights(ctx, l.flightsOf(inodes)); err != nil {
 			return err
 		}
 	}
-	if p == masters.Landed || l.untold.Load() == 0 {
+	if p == masters.Replicated || l.uncommitted.Load() == 0 {
 		return nil
 	}
 	l.mu.Lock()
@@ -141,17 +141,17 @@ func (l *Log) Await(ctx context.Context, p masters.Promise, inodes ...dfs.InodeI
 		seq = l.seq
 	}
 	for _, inode := range inodes {
-		if p.Includes(masters.Told) {
+		if p.Includes(masters.Committed) {
 			seq = max(seq, l.last[inode])
 		} else if f := l.files[inode]; f != nil {
 			seq = max(seq, f.written) // not its latest change: else every touch would cost a message
 		}
 	}
 	l.mu.Unlock()
-	if p.Includes(masters.Told) {
-		return l.tell(ctx, seq, true)
+	if p.Includes(masters.Committed) {
+		return l.awaitCommit(ctx, seq, true)
 	}
-	return l.leave(ctx, seq)
+	return l.awaitLogged(ctx, seq)
 }
 
 // pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue. Move
@@ -179,7 +179,7 @@ func (l *Log) Status() Status {
 	files := l.Written()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Status{Changes: int(l.untold.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost)}
+	return Status{Changes: int(l.uncommitted.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost)}
 }
 
 // Written returns the files whose bytes are on their way.
@@ -200,7 +200,7 @@ func (l *Log) Written() (files []dfs.InodeID) {
 // SyncDir returns when the names in a directory are durable, with the error that changes there have
 // met since they returned.
 func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
-	if err := l.Await(ctx, masters.Told); err != nil {
+	if err := l.Await(ctx, masters.Committed); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -26,8 +26,8 @@ type Request = func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.Mutation
 
 // ByPath makes a change that may concern any inode, so that a promise has to hold of all. who is as
 // of ByInode.
-func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Promise, do masters.Change) error {
-	l.shown()
+func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, do masters.Change) error {
+	l.expose()
 	r, err := l.cfg.Masters.Await(ctx, p)
 	if err != nil {
 		return err
@@ -94,9 +94,9 @@ func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do master
 	}
 	change := begin(e.attrs, e.names...)
 	if len(e.names) > 0 {
-		l.shown(concerned...)
+		l.expose(concerned...)
 	}
-	r, err := conn.Await(ctx, masters.Told, concerned...) // after Begin: none of them is changed behind until it is over
+	r, err := conn.Await(ctx, masters.Committed, concerned...) // after Begin: none of them is changed behind until it is over
 	if err != nil {
 		change.Cancel()
 		return err
@@ -142,9 +142,9 @@ func known(a *dfsv1.Attr) *metacache.Attr {
 
 // changed returns what has become of inodes, as far as an answer tells. Of a file whose tail is
 // open it does not tell the length.
-func changed(inodes []dfs.InodeID, told []*dfsv1.Attr) []*metacache.Attr {
+func changed(inodes []dfs.InodeID, reported []*dfsv1.Attr) []*metacache.Attr {
 	out := make([]*metacache.Attr, len(inodes))
-	for _, a := range told {
+	for _, a := range reported {
 		if i := slices.Index(inodes, dfs.InodeID(a.GetInode())); i >= 0 && !a.GetTailOpen() {
 			out[i] = known(a)
 		}
@@ -154,13 +154,13 @@ func changed(inodes []dfs.InodeID, told []*dfsv1.Attr) []*metacache.Attr {
 
 // askDir begins a request that may be answered with the right on a directory, 0: on the one that it
 // makes. nil: none is wanted. Otherwise grantDir follows.
-func (l *Log) askDir(dir dfs.InodeID) *question {
+func (l *Log) askDir(dir dfs.InodeID) *grantRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || r != nil && (r.pending > 0 || l.sureLocked(r)) {
+	if r := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || r != nil && (r.pending > 0 || l.confirmedLocked(r)) {
 		return nil
 	}
-	for q := range l.questions {
+	for q := range l.grantRequests {
 		if dir != 0 && q.inode == dir {
 			return nil
 		}
@@ -180,14 +180,14 @@ const treePause = time.Second
 
 // askTree widens a question to the directories that follow the one removed last, which it returns,
 // if a tree seems to be removed.
-func (l *Log) askTree(q *question) *dfsv1.Removed {
+func (l *Log) askTree(q *grantRequest) *dfsv1.Removed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.removedAt) > treePause {
 		return nil
 	}
 	q.tree = true
-	for other := range l.questions {
+	for other := range l.grantRequests {
 		if other != q {
 			q.ended = append(q.ended, other.inode)
 		}
@@ -196,7 +196,7 @@ func (l *Log) askTree(q *question) *dfsv1.Removed {
 }
 
 // grantDir takes the answer: rights, and with them the files that nobody else uses there.
-func (l *Log) grantDir(q *question, dir dfs.InodeID, g grant) {
+func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	if q == nil {
 		return
 	}
@@ -228,15 +228,15 @@ func (l *Log) grantDir(q *question, dir dfs.InodeID, g grant) {
 // directory alone, unless the answer tells of another inode with changes that the master did not
 // know: found returns the numbers of those that it tells of.
 func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
-	var untold map[dfs.InodeID]uint64
-	if l.untold.Load() > 0 {
+	var uncommitted map[dfs.InodeID]uint64
+	if l.uncommitted.Load() > 0 {
 		l.mu.Lock()
-		untold = maps.Clone(l.last)
+		uncommitted = maps.Clone(l.last)
 		l.mu.Unlock()
 	}
-	err := l.cfg.Masters.Ask(ctx, masters.Told, call, dir)
-	if err == nil && len(untold) > 0 && slices.ContainsFunc(found(), func(inode uint64) bool { return untold[dfs.InodeID(inode)] != 0 }) {
-		err = l.cfg.Masters.Ask(ctx, masters.Told, call)
+	err := l.cfg.Masters.Ask(ctx, masters.Committed, call, dir)
+	if err == nil && len(uncommitted) > 0 && slices.ContainsFunc(found(), func(inode uint64) bool { return uncommitted[dfs.InodeID(inode)] != 0 }) {
+		err = l.cfg.Masters.Ask(ctx, masters.Committed, call)
 	}
 	return err
 }

@@ -21,7 +21,7 @@ func inodeOf(r *dfsv1.Ref) dfs.InodeID { return dfs.InodeID(r.GetInode()) }
 // Make creates an inode of any type under a name that must be free.
 func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (metacache.Attr, error) {
 	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
-		if ch := l.makeBehind(ctx, who, r, nil); ch != nil {
+		if ch := l.makeWriteBack(ctx, who, r, nil); ch != nil {
 			return ch.attr, nil
 		}
 	}
@@ -34,7 +34,7 @@ func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateReques
 // it returns the master's answer.
 func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) (*File, metacache.Attr, *dfsv1.OpenReply, error) {
 	if !l.cfg.Masters.Handles.Full() {
-		if ch := l.makeBehind(ctx, who, r, first); ch != nil {
+		if ch := l.makeWriteBack(ctx, who, r, first); ch != nil {
 			return ch.file, ch.attr, nil, nil
 		}
 	}
@@ -43,7 +43,7 @@ func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequ
 		if inode, known := l.cfg.Tree.Target(metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}); known {
 			files = append(files, inode)
 		}
-		if err := l.Await(ctx, masters.Landed, files...); err != nil {
+		if err := l.Await(ctx, masters.Replicated, files...); err != nil {
 			return nil, metacache.Attr{}, nil, err
 		}
 	}
@@ -54,11 +54,11 @@ func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequ
 	return nil, metacache.AttrOf(reply.GetAttr()), reply, err
 }
 
-// makeBehind makes a directory, with the right on it, or a regular file, which it opens.
-func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
+// makeWriteBack makes a directory, with the right on it, or a regular file, which it opens.
+func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
 	parent, dir := inodeOf(r.GetParent()), first == nil
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
-		above, numbers := e.rights[0], l.numbers
+		above, numbers := e.delegations[0], l.numbers
 		id := numbers.take()
 		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
 			return nil
@@ -71,14 +71,14 @@ func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Create
 		if a, _ := e.tree.Attr(parent); a.DefaultACL != "" {
 			masked = r.GetMasked()
 		}
-		l.setHomeLocked(id, home{right: above})
+		l.setHomeLocked(id, home{delegation: above})
 		e.then = func(ch *change) {
 			if dir {
-				l.addLocked(&right{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
+				l.addLocked(&delegation{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
 				return
 			}
 			ch.file = l.openLocked(id, true, first)
-			ch.file.maker, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
+			ch.file.creation, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
 		}
 		return &change{handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent}, msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
 			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
@@ -128,11 +128,11 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 
 // Remove takes away one name: of an empty directory, or of anything else.
 func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
-	behind, dir := l.unlinkBehind, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
+	writeBack, dir := l.unlinkWriteBack, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
 	if dir {
-		behind = l.rmdirBehind
+		writeBack = l.rmdirWriteBack
 	}
-	done, err := l.outcome(ctx, behind(ctx, who, r))
+	done, err := l.outcome(ctx, writeBack(ctx, who, r))
 	if !done {
 		err = l.removeAtMaster(ctx, who, r)
 	}
@@ -172,11 +172,11 @@ func (l *Log) removeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 	return err
 }
 
-func (l *Log) unlinkBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	parent := inodeOf(r.GetParent())
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
 		a, ok := e.file(parent, r.GetName())
-		if !ok || l.cfg.Masters.Handles.Untold(a.ID) { // the master must know of a handle before the file loses a name
+		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the master must know of a handle before the file loses a name
 			return nil
 		}
 		awaited, asks := e.othersMaySee(&a)
@@ -187,18 +187,18 @@ func (l *Log) unlinkBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Remo
 	})
 }
 
-// rmdirBehind needs the right on the directory that it removes, too.
-func (l *Log) rmdirBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+// rmdirWriteBack needs the right on the directory that it removes, too.
+func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	name := metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}
 	dir, _ := l.cfg.Tree.Target(name)
 	ch := l.change(ctx, who, []dfs.InodeID{name.Dir, dir}, func(e *edit) *change {
-		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.alone(dir) || !e.tree.Empty(dir) {
+		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.isPrivate(dir) || !e.tree.Empty(dir) {
 			return nil
 		}
 		if e.empty = dir; namespace.Remove(e, e.env(dir, name.Dir), namespace.Ref{Inode: name.Dir}, r.GetName(), namespace.Directory) != nil {
 			return nil
 		}
-		e.rights[1].state = ending // with the change, so that nothing is made there after it
+		e.delegations[1].state = ending // with the change, so that nothing is made there after it
 		return &change{inodes: []dfs.InodeID{dir, name.Dir}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
 	})
 	if ch != nil {
@@ -214,7 +214,7 @@ func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	if ch == nil || !ch.awaited {
 		return ch != nil, nil
 	}
-	waited := l.tell(ctx, ch.seq, true) == nil
+	waited := l.awaitCommit(ctx, ch.seq, true) == nil
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -233,7 +233,7 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	if to := inodeOf(r.GetNewParent()); to != dirs[0] {
 		dirs = append(dirs, to)
 	}
-	if done, err := l.outcome(ctx, l.renameBehind(ctx, who, r, dirs)); done {
+	if done, err := l.outcome(ctx, l.renameWriteBack(ctx, who, r, dirs)); done {
 		return err
 	}
 	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
@@ -260,8 +260,8 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	})
 }
 
-// renameBehind moves the name of a file to one that is free.
-func (l *Log) renameBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
+// renameWriteBack moves the name of a file to one that is free.
+func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
 	from, to := namespace.Ref{Inode: dirs[0]}, namespace.Ref{Inode: dirs[len(dirs)-1]}
 	return l.change(ctx, who, dirs, func(e *edit) *change {
 		a, ok := e.file(from.Inode, r.GetOldName())
@@ -285,12 +285,12 @@ func (l *Log) renameBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Rena
 // Link gives an inode another name: behind, if nobody else knows it and the name is in its home.
 func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest) (metacache.Attr, error) {
 	inode, parent := inodeOf(r.GetTarget()), inodeOf(r.GetParent())
-	if err := l.Await(ctx, masters.Landed, inode); err != nil {
+	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
 		return metacache.Attr{}, err
 	}
 	both := []dfs.InodeID{inode, parent}
 	if ch := l.change(ctx, who, both[1:], func(e *edit) *change {
-		if !e.alone(inode) {
+		if !e.isPrivate(inode) {
 			return nil
 		}
 		if _, _, err := namespace.Link(e, e.env(inode, parent), namespace.Ref{Inode: inode}, namespace.Ref{Inode: parent}, r.GetName()); err != nil {
@@ -314,10 +314,10 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 // SetAttr changes mode, owner and times: behind, if nobody else knows the inode.
 func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, error) {
 	inode := inodeOf(r.GetRef())
-	if err := l.Await(ctx, masters.Landed, inode); err != nil {
+	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
 		return metacache.Attr{}, err
 	}
-	if a, ok, err := l.SetAttrBehind(ctx, who, r); ok || err != nil {
+	if a, ok, err := l.SetAttrWriteBack(ctx, who, r); ok || err != nil {
 		return a, err
 	}
 	return l.ByInode(ctx, who, inode, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error) {
@@ -326,15 +326,15 @@ func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRe
 	})
 }
 
-// SetAttrBehind is SetAttr without the wait for writes; false: the master has to be asked.
-func (l *Log) SetAttrBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
+// SetAttrWriteBack is SetAttr without the wait for writes; false: the master has to be asked.
+func (l *Log) SetAttrWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
 	inode := inodeOf(r.GetRef())
 	if r.AtimeNs != nil || r.GetAtimeNow() {
 		if err := l.cfg.Masters.Accesses.Drop(ctx, inode); err != nil {
 			return metacache.Attr{}, false, err
 		}
 	}
-	if ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
+	if ch := l.changePrivate(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
 		return ch.attr, true, nil
 	}
 	return metacache.Attr{}, false, nil
@@ -356,7 +356,7 @@ func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 // its times change. Go's build cache does so after each entry that it writes. false: the master has
 // to be asked.
 func (l *Log) KeepLength(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, length int64) (metacache.Attr, bool) {
-	ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change {
+	ch := l.changePrivate(ctx, who, inode, func(e *edit) *change {
 		if a, ok := e.tree.Attr(inode); !ok || !a.InInode() || a.Length != length {
 			return nil
 		}

@@ -15,27 +15,27 @@ import (
 // in the first answer on a new stream, that its right still stands.
 
 // Begin implements masters.Cache. For now nothing counts any more that was cached before.
-func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (underWay []*dfsv1.BehindRight) {
+func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight) {
 	l.cfg.Tree.Reset()
 	l.cfg.Copies.ForgetAll()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.giveBack = giveBack
 	for _, r := range l.allLocked() {
-		if r.wanted = r.pending > 0 && r.state != lost; r.wanted {
-			underWay = append(underWay, r.message())
+		if r.recalled = r.pending > 0 && r.state != lost; r.recalled {
+			inUse = append(inUse, r.message())
 		}
 		l.endLocked(r)
 	}
-	return underWay
+	return inUse
 }
 
 // Resumed implements masters.Cache.
-func (l *Log) Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindRight) {
+func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight) {
 	l.cfg.Tree.Answered(asked)
 	l.mu.Lock()
 	gen, ok := l.cfg.Tree.Trusted()
-	for _, m := range underWay {
+	for _, m := range inUse {
 		if r := l.findLocked(m); r != nil && ok {
 			r.gen = gen
 		}
@@ -50,7 +50,7 @@ func (l *Log) Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindR
 			}
 		}
 	}
-	l.newsLocked()
+	l.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
@@ -60,7 +60,7 @@ func (l *Log) Lose() {
 	l.mu.Lock()
 	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
 	for _, r := range l.allLocked() {
-		r.state, r.wanted = lost, false
+		r.state, r.recalled = lost, false
 		l.endLocked(r)
 	}
 	var failed []*File
@@ -69,7 +69,7 @@ func (l *Log) Lose() {
 			failed = append(failed, f)
 		}
 	}
-	l.newsLocked()
+	l.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
@@ -87,27 +87,27 @@ func errLost(inode dfs.InodeID) error { return dfserr.Errorf(dfserr.ErrBehindLos
 
 // Trusted implements masters.Cache. Changes of names need no new stream: the master answers each.
 func (l *Log) Trusted(asked boottime.Instant) bool {
-	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.writesBehind() {
+	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.hasFileWriteBack() {
 		return false
 	}
 	l.cfg.Tree.Answered(asked)
 	return true
 }
 
-// writesBehind reports whether there is a right on a file, or something on its way to one.
-func (l *Log) writesBehind() bool {
+// hasFileWriteBack reports whether there is a right on a file, or something on its way to one.
+func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *right) bool { return !r.dir })
+	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *delegation) bool { return !r.dir })
 }
 
-// End implements masters.Cache.
-func (l *Log) End(rights []*dfsv1.BehindRight) {
+// RecallDelegations implements masters.Cache.
+func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 	var files []dfs.InodeID
 	l.mu.Lock()
-	for _, m := range rights {
+	for _, m := range delegations {
 		inode := dfs.InodeID(m.GetInode())
-		for q := range l.questions {
+		for q := range l.grantRequests {
 			if q.inode == 0 || q.inode == inode || q.tree {
 				q.ended = append(q.ended, inode)
 			}
@@ -122,7 +122,7 @@ func (l *Log) End(rights []*dfsv1.BehindRight) {
 		default:
 			files = append(files, inode)
 		}
-		r.wanted = true
+		r.recalled = true
 		l.endLocked(r)
 	}
 	l.mu.Unlock()

@@ -20,17 +20,17 @@ func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, o
 	if a, ok := t.Known(inode); ok {
 		return a, false, nil // another writer would have had it recalled
 	}
-	if err := t.c.pending.Await(ctx, masters.Landed, inode); err != nil { // before the mark is taken
+	if err := t.c.pending.Await(ctx, masters.Replicated, inode); err != nil { // before the mark is taken
 		return Attr{}, false, err
 	}
 	session, mark := t.c.lease()
 	req := &dfsv1.GetAttrRequest{Caller: t.c.caller, Ref: inodeRef(inode), MinIndex: t.c.masters.Seen(), Lease: session != 0, Session: t.c.masters.SessionID()}
-	reply, err := masters.Ask(ctx, t.c.masters, masters.Told, dfsv1.MasterClient.GetAttr, req, inode)
+	reply, err := masters.Ask(ctx, t.c.masters, masters.Committed, dfsv1.MasterClient.GetAttr, req, inode)
 	attr := metacache.AttrOf(reply.GetAttr())
 	if reply.GetLeased() {
 		t.c.tree.PutAttr(mark, inode, attr)
 	}
-	a, err = described(attr, err)
+	a, err = attrResult(attr, err)
 	return a, reply.GetOtherWriters(), err
 }
 
@@ -108,7 +108,7 @@ func (f *File) SetAttrNow(ctx context.Context, who Caller, change AttrChange, da
 	}
 	var a metacache.Attr
 	f.open.BeforeRecord(func() {
-		a, ok, _ = f.c.pending.SetAttrBehind(ctx, callerMessage(who), change.request(f.open.ID())) // SetAttr meets the error again
+		a, ok, _ = f.c.pending.SetAttrWriteBack(ctx, callerMessage(who), change.request(f.open.ID())) // SetAttr meets the error again
 		if ok && (change.Mtime != nil || change.MtimeNow) {
 			dated(time.Unix(0, a.Mtime))
 		}

@@ -7,7 +7,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Loose remembers the files of which a write may still take effect though nobody waits for it any
+// InDoubt remembers the files of which a write may still take effect though nobody waits for it any
 // more, or of which it is not known how far they have been written: their tails are left to the
 // master to settle, which makes sure of both. A file is forgotten once the master says that its
 // tail is not open, and all are with the session in which they were written, because to a later one
@@ -15,28 +15,28 @@ import (
 //
 // The memory is bounded. When there were too many, any file counts as one of them of which the
 // master has not said so since. Safe for concurrent use.
-type Loose struct {
+type InDoubt struct {
 	boot  *boottime.Clock
 	limit int
 
 	mu      sync.Mutex
 	files   map[dfs.InodeID]boottime.Instant // guarded by mu: and when each was added last
 	all     bool                             // guarded by mu: there were too many
-	settled map[dfs.InodeID]struct{}         // guarded by mu: files that are none of those; at most limit
+	finalized map[dfs.InodeID]struct{}         // guarded by mu: files that are none of those; at most limit
 	addedAt boottime.Instant                 // guarded by mu: of the latest
 }
 
-// NewLoose returns a memory of at most limit files.
-func NewLoose(boot *boottime.Clock, limit int) *Loose {
-	return &Loose{boot: boot, limit: limit, files: map[dfs.InodeID]boottime.Instant{}, settled: map[dfs.InodeID]struct{}{}}
+// NewInDoubt returns a memory of at most limit files.
+func NewInDoubt(boot *boottime.Clock, limit int) *InDoubt {
+	return &InDoubt{boot: boot, limit: limit, files: map[dfs.InodeID]boottime.Instant{}, finalized: map[dfs.InodeID]struct{}{}}
 }
 
 // Add adds a file.
-func (l *Loose) Add(inode dfs.InodeID) {
+func (l *InDoubt) Add(inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.addedAt = l.boot.Now()
-	delete(l.settled, inode)
+	delete(l.finalized, inode)
 	if _, ok := l.files[inode]; !ok && len(l.files) >= l.limit {
 		l.all = true
 		return
@@ -45,43 +45,43 @@ func (l *Loose) Add(inode dfs.InodeID) {
 }
 
 // Has reports whether a file is one.
-func (l *Loose) Has(inode dfs.InodeID) bool {
+func (l *InDoubt) Has(inode dfs.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.files[inode]; ok || !l.all {
 		return ok
 	}
-	_, ok := l.settled[inode]
+	_, ok := l.finalized[inode]
 	return !ok
 }
 
-// Settled says that the tail of a file was not open at some time after it was added last.
-func (l *Loose) Settled(inode dfs.InodeID) {
+// Finalized says that the tail of a file was not open at some time after it was added last.
+func (l *InDoubt) Finalized(inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.files, inode)
 	if !l.all {
 		return
 	}
-	if _, ok := l.settled[inode]; !ok && len(l.settled) >= l.limit {
-		clear(l.settled)
+	if _, ok := l.finalized[inode]; !ok && len(l.finalized) >= l.limit {
+		clear(l.finalized)
 	}
-	l.settled[inode] = struct{}{}
+	l.finalized[inode] = struct{}{}
 }
 
-// SettledAsOf is Settled by an answer to a question that was asked at a time: it tells nothing of
+// FinalizedAsOf is Settled by an answer to a question that was asked at a time: it tells nothing of
 // what was added since.
-func (l *Loose) SettledAsOf(asked boottime.Instant, inode dfs.InodeID) {
+func (l *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
 	l.mu.Lock()
 	old := !l.addedAt.Before(asked)
 	l.mu.Unlock()
 	if !old {
-		l.Settled(inode)
+		l.Finalized(inode)
 	}
 }
 
 // SessionBegan forgets what was added before a session was asked for.
-func (l *Loose) SessionBegan(asked boottime.Instant) {
+func (l *InDoubt) SessionBegan(asked boottime.Instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for inode, at := range l.files {
@@ -91,6 +91,6 @@ func (l *Loose) SessionBegan(asked boottime.Instant) {
 	}
 	if l.addedAt.Before(asked) {
 		l.all = false
-		clear(l.settled)
+		clear(l.finalized)
 	}
 }

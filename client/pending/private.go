@@ -24,7 +24,7 @@ const (
 // home is the directory of a file that nobody else uses, and cannot come to use as long as the
 // right on the directory stands.
 type home struct {
-	*right
+	*delegation
 	// older: the file is older than the right. A program may just have been opening it when the
 	// master was asked; that one can do without knowing for a moment that it has lost its name.
 	older bool
@@ -38,23 +38,23 @@ func (l *Log) setHomeLocked(inode dfs.InodeID, h home) {
 }
 
 // homeLocked returns the right under which nobody else knows an inode, nil when there is none.
-func (l *Log) homeLocked(inode dfs.InodeID) *right {
-	if h := l.homes[inode]; h.right != nil && h.state == standing && !h.older {
-		return h.right
+func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
+	if h := l.homes[inode]; h.delegation != nil && h.state == active && !h.older {
+		return h.delegation
 	}
 	return nil
 }
 
-// Unknown reports whether nobody else has ever known the file.
-func (f *File) Unknown() bool {
+// Private reports whether nobody else has ever known the file.
+func (f *File) Private() bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	return f.l.homeLocked(f.inode) != nil
 }
 
-// shown says that others may get to know files, by what the master is about to be told of them;
+// expose says that others may get to know files, by what the master is about to be told of them;
 // without any named, of any file.
-func (l *Log) shown(inodes ...dfs.InodeID) {
+func (l *Log) expose(inodes ...dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, inode := range inodes {
@@ -65,8 +65,8 @@ func (l *Log) shown(inodes ...dfs.InodeID) {
 	}
 }
 
-// changeAtHome is change for an inode that nobody else knows, under the right on its home.
-func (l *Log) changeAtHome(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
+// changePrivate is change for an inode that nobody else knows, under the right on its home.
+func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
 	l.mu.Lock()
 	r := l.homeLocked(inode)
 	l.mu.Unlock()
@@ -74,7 +74,7 @@ func (l *Log) changeAtHome(ctx context.Context, who *dfsv1.Caller, inode dfs.Ino
 		return nil
 	}
 	return l.change(ctx, who, []dfs.InodeID{r.inode}, func(e *edit) (ch *change) {
-		if e.alone(inode) {
+		if e.isPrivate(inode) {
 			ch = fn(e)
 		}
 		if ch != nil {
@@ -84,16 +84,16 @@ func (l *Log) changeAtHome(ctx context.Context, who *dfsv1.Caller, inode dfs.Ino
 	})
 }
 
-// alone reports whether nobody else knows an inode, as long as the right on the first directory
+// isPrivate reports whether nobody else knows an inode, as long as the right on the first directory
 // stands.
-func (e *edit) alone(inode dfs.InodeID) bool { return e.l.homes[inode] == home{right: e.rights[0]} }
+func (e *edit) isPrivate(inode dfs.InodeID) bool { return e.l.homes[inode] == home{delegation: e.delegations[0]} }
 
 // othersMaySee reports whether others may see what becomes of the link count and ctime of a file in
 // the first directory. Then asks are the files there of which the master is to be asked whether it
 // is so.
 func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
-	r := e.rights[0]
-	if h := e.l.homes[a.ID]; h.right == r && (!h.older || a.Nlink == 1) {
+	r := e.delegations[0]
+	if h := e.l.homes[a.ID]; h.delegation == r && (!h.older || a.Nlink == 1) {
 		return false, nil
 	}
 	r.asks = min(max(4*r.asks, firstAsked), dfs.FilesAsked)
@@ -108,12 +108,12 @@ func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
 func (l *Log) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.InodeID, limit int) []dfs.InodeID {
 	return tree.Some(dir, limit, func(inode dfs.InodeID, a metacache.Attr) bool {
 		h := l.homes[inode]
-		return a.Nlink == 1 && !a.IsDir() && (h.right == nil || h.state != standing)
+		return a.Nlink == 1 && !a.IsDir() && (h.delegation == nil || h.state != active)
 	})
 }
 
 // filesToAskFor returns those to ask about with a question for the right on their directory.
-func (l *Log) filesToAskFor(q *question) (files []uint64) {
+func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cfg.Tree.Edit(q.gen, func(tree metacache.Edit[metacache.Attr]) {
@@ -126,8 +126,8 @@ func (l *Log) filesToAskFor(q *question) (files []uint64) {
 
 // unusedLocked notes that nobody else used an older file when the master was asked, under a right
 // on its directory.
-func (l *Log) unusedLocked(inode dfs.InodeID, r *right) {
-	if r != nil && r.state == standing {
+func (l *Log) unusedLocked(inode dfs.InodeID, r *delegation) {
+	if r != nil && r.state == active {
 		l.setHomeLocked(inode, home{r, true})
 	}
 }

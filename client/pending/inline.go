@@ -52,7 +52,7 @@ func overlaid(data, p []byte, off int64) []byte {
 // WriteInline writes bytes that stay in the inode, at its end if appends. It returns where; false:
 // the master has to be asked.
 func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off int64, appends bool) (at int64, ok bool) {
-	ch := f.l.changeAtHome(ctx, who, f.inode, func(e *edit) *change {
+	ch := f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
 		if appends {
 			off = n.Length
@@ -79,9 +79,9 @@ func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off
 // Record records how far a file without holes was written, and when; false: the master has to be
 // asked. Should the master refuse it, again is called, with whether the handle is closed by then.
 func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
-	return nil != f.l.changeAtHome(ctx, who, f.inode, func(e *edit) *change {
+	return nil != f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
-		if err != nil || n.Holes != 0 || f.l.onItsWayLocked(f.recording) {
+		if err != nil || n.Holes != 0 || f.l.uncommittedLocked(f.recording) {
 			return nil
 		}
 		n.Mtime, n.Ctime, n.Version = r.GetModifiedNs(), max(n.Ctime, r.GetModifiedNs()), e.env(f.inode).Index
@@ -103,19 +103,19 @@ type Move struct {
 	asked func(number uint64)
 }
 
-// wholeRoom is how long the client assumes that the chunkservers have free space after the master
+// freeSpaceTTL is how long the client assumes that the chunkservers have free space after the master
 // has said so. If the assumption is wrong, ENOSPC comes from close instead of the write.
-const wholeRoom = 2 * time.Second
+const freeSpaceTTL = 2 * time.Second
 
 // Move begins one, and Chunk follows; nil: the chunk has to be asked for. behind says that the
 // right to write the file behind is wanted. p, if there is any, counts as written at off from then
 // on (docs/adr/0022-write-behind.md).
-func (f *File) Move(behind bool, p []byte, off int64) *Move {
+func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	l := f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := &Move{f: f, whole: len(p) > 0, grows: len(p) > 0}
-	if f.maker == nil || f.maker.sent && !m.whole || m.whole && !f.takesWholeLocked() {
+	if f.creation == nil || f.creation.sent && !m.whole || m.whole && !f.takesWholeLocked() {
 		return nil
 	}
 	var writes []*change
@@ -138,17 +138,17 @@ func (f *File) Move(behind bool, p []byte, off int64) *Move {
 			ch.void = true
 		}
 		m.Held = overlaid(data, p, off)
-		m.Flight = f.flightLocked(0, int64(len(m.Held)), f.maker.rights...)
+		m.Flight = f.flightLocked(0, int64(len(m.Held)), f.creation.delegations...)
 	}
 	if m.whole {
 		f.chunked()
 		l.cfg.Tree.Accepted(f.inode, int64(len(m.Held)))
 	}
 	var stream uint64
-	stream, m.asked = f.askLocked(behind)
-	if f.moving = true; !f.maker.sent { // else the chunk is asked for once the file is there
-		r := f.maker.msg.GetCreate()
-		r.WantChunk, r.NearServer, f.maker.msg.Behind = true, uint64(l.cfg.Masters.NearForPlacing()), stream != 0
+	stream, m.asked = f.askLocked(writeBack)
+	if f.moving = true; !f.creation.sent { // else the chunk is asked for once the file is there
+		r := f.creation.msg.GetCreate()
+		r.WantChunk, r.NearServer, f.creation.msg.Behind = true, uint64(l.cfg.Masters.NearForPlacing()), stream != 0
 	}
 	return m
 }
@@ -157,13 +157,13 @@ func (f *File) Move(behind bool, p []byte, off int64) *Move {
 // has been told of the file, it awaits the first bytes only as long as nothing has been done to it.
 func (f *File) takesWholeLocked() bool {
 	a, _ := f.l.cfg.Tree.Attr(f.inode)
-	return f.mayHoldLocked() && (!f.maker.sent || a.Length == 0 && a.Mtime == a.Btime)
+	return f.mayHoldLocked() && (!f.creation.sent || a.Length == 0 && a.Mtime == a.Btime)
 }
 
 // mayHoldLocked reports whether nobody else knows the file, and there is room.
 func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
-	return l.bytes+dfs.SmallMax <= flightsMax && now.Sub(l.roomAt) < wholeRoom && !now.Before(l.fullTo) && l.usableLocked(l.homeLocked(f.inode))
+	return l.bytes+dfs.SmallMax <= flightsMax && now.Sub(l.freeSpaceAt) < freeSpaceTTL && !now.Before(l.noSpaceUntil) && l.usableLocked(l.homeLocked(f.inode))
 }
 
 // Extend takes a write at the end of Held, and reports whether it has: tar writes a file in pieces.
@@ -191,9 +191,9 @@ func (f *File) chunked() {
 func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	f := m.f
 	var made *dfsv1.MadeChunk
-	err := f.l.tell(ctx, f.maker.seq, !m.whole)
+	err := f.l.awaitCommit(ctx, f.creation.seq, !m.whole)
 	if err == nil {
-		made = f.maker.chunk
+		made = f.creation.chunk
 	}
 	if m.asked(made.GetBehind()); made != nil {
 		f.chunked()
@@ -204,18 +204,18 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	return made.GetChunk(), err
 }
 
-// Board has Held fly under the right to write the file behind, and reports whether there is one.
+// UseFileDelegation has Held fly under the right to write the file behind, and reports whether there is one.
 // Others may find the file from then on: they wait for the flight.
-func (m *Move) Board() bool {
+func (m *Move) UseFileDelegation() bool {
 	l, fl := m.f.l, m.Flight
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := m.f.right
+	r := m.f.delegation
 	if !l.usableLocked(r) {
 		return false
 	}
 	r.pending++
-	l.releaseLocked(fl.rights...)
-	fl.rights = []*right{r}
+	l.releaseLocked(fl.delegations...)
+	fl.delegations = []*delegation{r}
 	return true
 }

@@ -40,7 +40,7 @@ func (c *Client) TryLock(ctx context.Context, path string) (*Lock, context.Conte
 }
 
 func (c *Client) guard(ctx context.Context, path string, wait bool) (*Lock, context.Context, error) {
-	if err := c.need(ctx, "guarded locks"); err != nil {
+	if err := c.requireLevel(ctx, "guarded locks"); err != nil {
 		return nil, nil, pathErr("lock", path, err)
 	}
 	for {
@@ -78,7 +78,7 @@ func (l *Lock) take(ctx context.Context, wait bool) (_ context.Context, err erro
 		err = dfserr.ErrStaleInode
 	}
 	if err != nil {
-		return nil, bare(err)
+		return nil, stripPath(err)
 	}
 	certain, err := f.open.Locks.Certain(ctx)
 	if err != nil {

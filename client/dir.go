@@ -29,9 +29,9 @@ func Below(ctx context.Context, path string, dir Dir) context.Context {
 	return context.WithValue(ctx, dirKey(strings.TrimRight(path, "/")), dir)
 }
 
-// within returns a reference to the directory that a path stands for under ctx, nil if it is to be
+// pinnedDir returns a reference to the directory that a path stands for under ctx, nil if it is to be
 // looked up.
-func within(ctx context.Context, path string) *dfsv1.Ref {
+func pinnedDir(ctx context.Context, path string) *dfsv1.Ref {
 	dir, ok := ctx.Value(dirKey(strings.TrimRight(path, "/"))).(Dir)
 	if !ok {
 		return nil

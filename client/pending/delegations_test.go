@@ -53,14 +53,14 @@ func (b *bench) open(inode dfs.InodeID) *File {
 }
 
 // ask begins a question, as if there was a stream.
-func (b *bench) ask(inode dfs.InodeID) *question {
+func (b *bench) ask(inode dfs.InodeID) *grantRequest {
 	gen, _ := b.cfg.Tree.Trusted()
-	q := &question{inode: inode, gen: gen}
-	b.questions[q] = struct{}{}
+	q := &grantRequest{inode: inode, gen: gen}
+	b.grantRequests[q] = struct{}{}
 	return q
 }
 
-func (b *bench) answer(f *File, q *question, number uint64) {
+func (b *bench) answer(f *File, q *grantRequest, number uint64) {
 	if r := b.answeredLocked(q, f.inode, number); r != nil {
 		f.grantLocked(r)
 	}
@@ -69,11 +69,11 @@ func (b *bench) answer(f *File, q *question, number uint64) {
 func (b *bench) grant(f *File, number uint64) { b.answer(f, b.ask(f.inode), number) }
 
 func (b *bench) end(inode, number uint64) {
-	b.End([]*dfsv1.BehindRight{{Inode: inode, Number: number}})
+	b.RecallDelegations([]*dfsv1.BehindRight{{Inode: inode, Number: number}})
 }
 
-// fly begins a write; nil: it may not be behind.
-func fly(t *testing.T, f *File) *Flight {
+// beginWrite begins a write; nil: it may not be behind.
+func beginWrite(t *testing.T, f *File) *Flight {
 	fl, err := f.Begin(t.Context(), 0, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -84,24 +84,24 @@ func fly(t *testing.T, f *File) *Flight {
 // Rights that one command has granted, with files made together, have one number. The master is
 // asked about each of them when a stream begins: else the client would never be sure again of what
 // is on its way under the others.
-func TestRightsOfOneNumber(t *testing.T) {
+func TestDelegationsWithOneNumber(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
 		var flights []*Flight
 		for id := dfs.InodeID(1); id <= 3; id++ {
 			f := b.open(id)
 			b.grant(f, 7)
-			flights = append(flights, fly(t, f), fly(t, f))
+			flights = append(flights, beginWrite(t, f), beginWrite(t, f))
 		}
-		underWay := b.begin()
-		slices.SortFunc(underWay, func(a, b *dfsv1.BehindRight) int { return int(a.GetInode()) - int(b.GetInode()) })
-		if len(underWay) != 3 || underWay[0].GetInode() != 1 || underWay[1].GetInode() != 2 || underWay[2].GetInode() != 3 {
-			t.Fatalf("asked about %v", underWay)
+		inUse := b.begin()
+		slices.SortFunc(inUse, func(a, b *dfsv1.BehindRight) int { return int(a.GetInode()) - int(b.GetInode()) })
+		if len(inUse) != 3 || inUse[0].GetInode() != 1 || inUse[1].GetInode() != 2 || inUse[2].GetInode() != 3 {
+			t.Fatalf("asked about %v", inUse)
 		}
 		if _, err := flights[0].MaySend(); !errors.Is(err, dfserr.ErrBusy) {
 			t.Errorf("before the answer: %v", err)
 		}
-		b.Resumed(b.boot.Now(), underWay, underWay[1:2])
+		b.Resumed(b.boot.Now(), inUse, inUse[1:2])
 		for i, fl := range flights {
 			_, err := fl.MaySend()
 			if refused := i/2 == 1; refused != errors.Is(err, dfserr.ErrBehindLost) || refused != (fl.f.User.(*user).lost != nil) || !refused && err != nil {
@@ -113,23 +113,23 @@ func TestRightsOfOneNumber(t *testing.T) {
 
 // A right goes back when the master wants it and nothing is pending under it, once, and whatever
 // other rights the file has.
-func TestGivingBack(t *testing.T) {
+func TestReturningDelegations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
 		f := b.open(1)
 		b.grant(f, 7)
-		first, second := fly(t, f), fly(t, f)
+		first, second := beginWrite(t, f), beginWrite(t, f)
 		b.grant(f, 9)
-		later := fly(t, f)
+		later := beginWrite(t, f)
 		for _, step := range []struct {
 			what string
 			do   func()
 			want []string
 		}{
 			{"wanted", func() { b.end(1, 7) }, nil},
-			{"one has landed", func() { first.Landed(nil) }, nil},
-			{"both have", func() { second.Landed(nil) }, []string{"1#7"}},
-			{"one that nobody wants is idle", func() { later.Landed(nil) }, nil},
+			{"one has landed", func() { first.Finish(nil) }, nil},
+			{"both have", func() { second.Finish(nil) }, []string{"1#7"}},
+			{"one that nobody wants is idle", func() { later.Finish(nil) }, nil},
 			{"that is wanted", func() { b.end(1, 9) }, []string{"1#9"}},
 			{"one is wanted that the client has not", func() { b.end(2, 3) }, []string{"2#3"}},
 		} {
@@ -138,24 +138,24 @@ func TestGivingBack(t *testing.T) {
 				t.Errorf("%s: gave back %v, want %v", step.what, b.back, step.want)
 			}
 		}
-		if len(b.rights) > 0 || fly(t, f) != nil {
-			t.Errorf("rights are left: %v", b.rights)
+		if len(b.delegations) > 0 || beginWrite(t, f) != nil {
+			t.Errorf("rights are left: %v", b.delegations)
 		}
 	})
 }
 
 // A master refuses the right on a directory that it has not been told of yet, and grants it when
 // it is. So the next stream names that right again, or others would not wait for what is pending.
-func TestRightOnAnUntoldDirectory(t *testing.T) {
+func TestDelegationOnUncommittedDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
-		b.addLocked(&right{inode: 5, number: 7, dir: true, pending: 1})
+		b.addLocked(&delegation{inode: 5, number: 7, dir: true, pending: 1})
 		for stream := range 2 {
-			underWay := b.begin()
-			if len(underWay) != 1 {
-				t.Fatalf("stream %d begins with %v", stream, underWay)
+			inUse := b.begin()
+			if len(inUse) != 1 {
+				t.Fatalf("stream %d begins with %v", stream, inUse)
 			}
-			b.Resumed(b.boot.Now(), underWay, underWay)
+			b.Resumed(b.boot.Now(), inUse, inUse)
 		}
 	})
 }
@@ -170,9 +170,9 @@ func TestLateGrants(t *testing.T) {
 		"its end":                  {func(_ *testing.T, b *bench, _ *File) { b.end(1, 7) }, false},
 		"the end of another's":     {func(_ *testing.T, b *bench, _ *File) { b.end(2, 7) }, true},
 		"a new stream":             {func(_ *testing.T, b *bench, _ *File) { b.Resumed(b.boot.Now(), b.begin(), nil) }, false},
-		"a later one, and its end": {func(_ *testing.T, b *bench, f *File) { b.grant(f, 8); f.Settled() }, false},
+		"a later one, and its end": {func(_ *testing.T, b *bench, f *File) { b.grant(f, 8); f.Finalized() }, false},
 		"the same, and its loss":   {func(_ *testing.T, b *bench, f *File) { b.grant(f, 7); b.Lose() }, false},
-		"the same, which the client has ended with a write on its way": {func(t *testing.T, b *bench, f *File) { b.grant(f, 7); fly(t, f); f.Settled() }, true},
+		"the same, which the client has ended with a write on its way": {func(t *testing.T, b *bench, f *File) { b.grant(f, 7); beginWrite(t, f); f.Finalized() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestLateGrants(t *testing.T) {
 				f := b.open(1)
 				q := b.ask(1)
 				c.meanwhile(t, b, f)
-				if b.answer(f, q, 7); (fly(t, f) != nil) != c.usable {
+				if b.answer(f, q, 7); (beginWrite(t, f) != nil) != c.usable {
 					t.Errorf("usable: %v", !c.usable)
 				}
 			})
@@ -189,7 +189,7 @@ func TestLateGrants(t *testing.T) {
 }
 
 // A client changes names by itself only by rules that it knows.
-func TestLevelOfARight(t *testing.T) {
+func TestDelegationApplyLevel(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for level, want := range map[uint32]bool{0: true, namespace.Level: true, namespace.Level + 1: false} {
 			b := newBench()
@@ -205,7 +205,7 @@ func TestLevelOfARight(t *testing.T) {
 func TestMoveBesideChanges(t *testing.T) {
 	b := newBench()
 	f := b.open(1)
-	f.maker = &change{file: f, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{}}}}
+	f.creation = &change{file: f, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{}}}}
 	const times = 20_000
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -219,7 +219,7 @@ func TestMoveBesideChanges(t *testing.T) {
 			t.Error("the file is not made together with a chunk")
 			break
 		}
-		b.sendIntents(t.Context(), f.maker.seq) // there is no session, so nothing is sent
+		b.sendIntents(t.Context(), f.creation.seq) // there is no session, so nothing is sent
 	}
 	wg.Wait()
 }

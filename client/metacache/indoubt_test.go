@@ -11,9 +11,9 @@ import (
 
 // Files are forgotten when their tails have been settled, and all with the session; also when there
 // were too many to remember.
-func TestLoose(t *testing.T) {
+func TestInDoubt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := NewLoose(boottime.New(nil), 3)
+		l := NewInDoubt(boottime.New(nil), 3)
 		want := func(when string, loose ...dfs.InodeID) {
 			t.Helper()
 			for inode := dfs.InodeID(1); inode < 8; inode++ {
@@ -31,25 +31,25 @@ func TestLoose(t *testing.T) {
 		l.Add(2)
 		l.Add(2)
 		want("two", 1, 2)
-		l.Settled(1)
-		l.Settled(5)
+		l.Finalized(1)
+		l.Finalized(5)
 		want("one is settled", 2)
 		l.Add(1)
 		l.Add(3)
 		l.Add(4)
 		want("too many", 1, 2, 3, 4, 5, 6, 7)
-		l.Settled(5)
-		l.Settled(1)
+		l.Finalized(5)
+		l.Finalized(1)
 		want("two are settled", 2, 3, 4, 6, 7)
 		l.Add(5)
 		want("and one is written again", 2, 3, 4, 5, 6, 7)
 		for range 2 {
-			l.Settled(5)
-			l.Settled(6)
-			l.Settled(7)
+			l.Finalized(5)
+			l.Finalized(6)
+			l.Finalized(7)
 		}
 		want("three are settled", 1, 2, 3, 4) // what comes before is kept for as long as there is room
-		l.Settled(1)
+		l.Finalized(1)
 		want("one more than can be remembered", 2, 3, 4, 5, 6, 7)
 
 		time.Sleep(time.Second)

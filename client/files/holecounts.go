@@ -29,7 +29,7 @@ const countsPerCall = 1024
 // HasHoles reports whether a chunk that was written through the file since its modification time
 // was last recorded has bytes that hold nothing.
 func (f *File) HasHoles() bool {
-	if f.pending.Flying(true) {
+	if f.pending.InFlight(true) {
 		return true
 	}
 	f.mu.Lock()
@@ -59,10 +59,10 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 	return counts, false
 }
 
-// tellCounts tells the master of the holes in chunks that were written, but for the last
+// reportCounts tells the master of the holes in chunks that were written, but for the last
 // countsPerCall, which it returns: they go with the caller's own call. What a failed call did not
 // tell is lost: the master takes those chunks for full, or for as they were.
-func (f *File) tellCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
+func (f *File) reportCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 	for {
 		counts, more := f.takeCounts()
 		if !more {

@@ -7,26 +7,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// rightsMax bounds the inodes on which a client has rights.
-const rightsMax = 1 << 15
+// delegationsMax bounds the inodes on which a client has rights.
+const delegationsMax = 1 << 15
 
 // state is how a right stands. It never goes back from lost.
 type state uint8
 
 const (
-	standing state = iota
+	active state = iota
 	ending         // nothing new is done under it
 	lost           // and nothing is sent again
 )
 
-// right lets the client change an inode before the cluster knows: the names in a directory, or the
+// delegation lets the client change an inode before the cluster knows: the names in a directory, or the
 // bytes of a file. Several inodes can have rights of the same number.
-type right struct {
+type delegation struct {
 	inode   dfs.InodeID
 	number  uint64
 	gen     uint64 // of the Tree under which the client is sure of it
 	state   state
-	wanted  bool // the master waits for it, and is told when nothing is pending any more
+	recalled  bool // the master waits for it, and is told when nothing is pending any more
 	pending int  // changes and flights under it
 
 	dir   bool
@@ -35,30 +35,30 @@ type right struct {
 	asks  int     // of how many files in it the master was asked last whether others use them
 }
 
-func (r *right) message() *dfsv1.BehindRight {
+func (r *delegation) message() *dfsv1.BehindRight {
 	return &dfsv1.BehindRight{Inode: uint64(r.inode), Number: r.number}
 }
 
 // usableLocked reports whether something new may be done under a right; nil is none.
-func (l *Log) usableLocked(r *right) bool { return r != nil && r.state == standing && l.sureLocked(r) }
+func (l *Log) usableLocked(r *delegation) bool { return r != nil && r.state == active && l.confirmedLocked(r) }
 
-// sureLocked reports whether the client is sure to have a right.
-func (l *Log) sureLocked(r *right) bool {
+// confirmedLocked reports whether the client is sure to have a right.
+func (l *Log) confirmedLocked(r *delegation) bool {
 	gen, ok := l.cfg.Tree.Trusted()
 	return ok && gen == r.gen && r.state != lost
 }
 
 // newestLocked returns the latest right on an inode, nil when there is none.
-func (l *Log) newestLocked(inode dfs.InodeID) *right {
-	if list := l.rights[inode]; len(list) > 0 {
+func (l *Log) newestLocked(inode dfs.InodeID) *delegation {
+	if list := l.delegations[inode]; len(list) > 0 {
 		return list[len(list)-1]
 	}
 	return nil
 }
 
 // findLocked returns the right that a message names, nil when there is none.
-func (l *Log) findLocked(m *dfsv1.BehindRight) *right {
-	for _, r := range l.rights[dfs.InodeID(m.GetInode())] {
+func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
+	for _, r := range l.delegations[dfs.InodeID(m.GetInode())] {
 		if r.number == m.GetNumber() {
 			return r
 		}
@@ -67,8 +67,8 @@ func (l *Log) findLocked(m *dfsv1.BehindRight) *right {
 }
 
 // allLocked returns all rights, in a list that stays when they end.
-func (l *Log) allLocked() (all []*right) {
-	for _, list := range l.rights {
+func (l *Log) allLocked() (all []*delegation) {
+	for _, list := range l.delegations {
 		all = append(all, list...)
 	}
 	return all
@@ -76,47 +76,47 @@ func (l *Log) allLocked() (all []*right) {
 
 // addLocked takes a new right, which ends the one before on its inode. With too many it ends any
 // one under which nothing is pending: the master asks for that when somebody wants the inode.
-func (l *Log) addLocked(r *right) {
+func (l *Log) addLocked(r *delegation) {
 	l.endLocked(l.newestLocked(r.inode))
-	if len(l.rights) >= rightsMax {
-		for _, list := range l.rights {
+	if len(l.delegations) >= delegationsMax {
+		for _, list := range l.delegations {
 			if list[0].pending == 0 {
 				l.endLocked(list[0])
 				break
 			}
 		}
 	}
-	l.rights[r.inode] = append(l.rights[r.inode], r)
+	l.delegations[r.inode] = append(l.delegations[r.inode], r)
 }
 
 // endLocked ends a right as far as the client is concerned; nil is none.
-func (l *Log) endLocked(r *right) {
+func (l *Log) endLocked(r *delegation) {
 	if r == nil {
 		return
 	}
 	if r.state = max(r.state, ending); r.pending > 0 {
 		return
 	}
-	if l.rights[r.inode] = slices.DeleteFunc(l.rights[r.inode], func(o *right) bool { return o == r }); len(l.rights[r.inode]) == 0 {
-		delete(l.rights, r.inode)
+	if l.delegations[r.inode] = slices.DeleteFunc(l.delegations[r.inode], func(o *delegation) bool { return o == r }); len(l.delegations[r.inode]) == 0 {
+		delete(l.delegations, r.inode)
 	}
-	if r.wanted {
-		r.wanted = false
+	if r.recalled {
+		r.recalled = false
 		l.giveBack(r.message())
 	}
 }
 
 // releaseLocked notes that something is not pending any more under rights.
-func (l *Log) releaseLocked(rights ...*right) {
-	for _, r := range rights {
-		if r.pending--; r.state != standing {
+func (l *Log) releaseLocked(delegations ...*delegation) {
+	for _, r := range delegations {
+		if r.pending--; r.state != active {
 			l.endLocked(r)
 		}
 	}
 }
 
-// question is a request to a master that may be answered with a right.
-type question struct {
+// grantRequest is a request to a master that may be answered with a right.
+type grantRequest struct {
 	inode  dfs.InodeID // 0: the directory that the request makes
 	stream uint64
 	gen    uint64
@@ -125,31 +125,31 @@ type question struct {
 }
 
 // askLocked begins a question; nil: no right could be used now. answeredLocked follows.
-func (l *Log) askLocked(inode dfs.InodeID) *question {
+func (l *Log) askLocked(inode dfs.InodeID) *grantRequest {
 	if !l.cfg.Caches {
 		return nil
 	}
 	l.cfg.Masters.Wake()
 	gen, ok := l.cfg.Tree.Trusted()
-	q := &question{inode: inode, gen: gen, stream: l.cfg.Masters.Stream()}
+	q := &grantRequest{inode: inode, gen: gen, stream: l.cfg.Masters.Stream()}
 	if !ok || q.stream == 0 {
 		return nil
 	}
-	for other := range l.questions {
+	for other := range l.grantRequests {
 		if other.tree {
 			other.ended = append(other.ended, inode)
 		}
 	}
-	l.questions[q] = struct{}{}
+	l.grantRequests[q] = struct{}{}
 	return q
 }
 
 // answeredLocked ends a question. It returns the right on an inode that the answer grants, nil if
 // its number is 0 or the client cannot be sure of it.
-func (l *Log) answeredLocked(q *question, inode dfs.InodeID, number uint64) *right {
-	delete(l.questions, q)
-	r := &right{inode: inode, number: number, gen: q.gen}
-	if number == 0 || slices.Contains(q.ended, inode) || !l.sureLocked(r) {
+func (l *Log) answeredLocked(q *grantRequest, inode dfs.InodeID, number uint64) *delegation {
+	delete(l.grantRequests, q)
+	r := &delegation{inode: inode, number: number, gen: q.gen}
+	if number == 0 || slices.Contains(q.ended, inode) || !l.confirmedLocked(r) {
 		return nil
 	}
 	return r

@@ -42,14 +42,14 @@ func stretchOf(l *Location, r Replica, off int64) stretchKey {
 // stretch is what is known of one; keptPlans.mu guards it.
 type stretch struct {
 	key     stretchKey
-	edition uint64 // of the file, of which p is
+	dataVersion uint64 // of the file, of which p is
 	reads   int    // of that edition, without a plan
 	p       *plan  // nil: there is none
 	at      *list.Element
 }
 
-// keptPlans remembers plans of stretches.
-type keptPlans struct {
+// planCache remembers plans of stretches.
+type planCache struct {
 	mu     sync.Mutex              // a leaf
 	m      map[stretchKey]*stretch // guarded by mu
 	recent list.List               // guarded by mu: of *stretch, most recently used first
@@ -58,20 +58,20 @@ type keptPlans struct {
 
 // find returns the plan of a stretch that holds for an edition, nil when there is none. due says
 // that it is time to ask for it; keep or drop follows.
-func (t *keptPlans) find(key stretchKey, edition uint64) (p *plan, due bool) {
+func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.m[key]
 	if s == nil {
-		s = &stretch{key: key, edition: edition}
+		s = &stretch{key: key, dataVersion: dataVersion}
 		s.at = t.recent.PushFront(s)
 		t.m[key] = s
 		t.shrinkLocked()
 	}
 	t.recent.MoveToFront(s.at)
-	if s.edition != edition {
+	if s.dataVersion != dataVersion {
 		t.bytes -= s.p.memory()
-		s.edition, s.reads, s.p = edition, 0, nil
+		s.dataVersion, s.reads, s.p = dataVersion, 0, nil
 	}
 	if s.p != nil {
 		return s.p, false
@@ -81,10 +81,10 @@ func (t *keptPlans) find(key stretchKey, edition uint64) (p *plan, due bool) {
 }
 
 // keep remembers a plan that was asked for after the file was seen to be of an edition.
-func (t *keptPlans) keep(key stretchKey, edition uint64, p *plan) {
+func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.m[key]; s != nil && s.edition == edition {
+	if s := t.m[key]; s != nil && s.dataVersion == dataVersion {
 		t.bytes += p.memory() - s.p.memory()
 		s.p = p
 		t.shrinkLocked()
@@ -92,7 +92,7 @@ func (t *keptPlans) keep(key stretchKey, edition uint64, p *plan) {
 }
 
 // drop forgets a stretch.
-func (t *keptPlans) drop(key stretchKey) {
+func (t *planCache) drop(key stretchKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.m[key]; s != nil {
@@ -100,21 +100,21 @@ func (t *keptPlans) drop(key stretchKey) {
 	}
 }
 
-func (t *keptPlans) dropLocked(s *stretch) {
+func (t *planCache) dropLocked(s *stretch) {
 	delete(t.m, s.key)
 	t.recent.Remove(s.at)
 	t.bytes -= s.p.memory()
 }
 
 // shrinkLocked forgets what was not used for longest.
-func (t *keptPlans) shrinkLocked() {
+func (t *planCache) shrinkLocked() {
 	for t.recent.Len() > maxStretches || t.bytes > maxPlanBytes {
 		t.dropLocked(t.recent.Back().Value.(*stretch))
 	}
 }
 
 // clear forgets everything.
-func (t *keptPlans) clear() {
+func (t *planCache) clear() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.m)
@@ -139,17 +139,17 @@ func (p *plan) reaches(off int64) bool {
 // planFor returns a plan that tells what is at off and, unless it ends before, in the n bytes from
 // there. errNotLocal: none is worth asking for.
 func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
-	if q.edition != 0 {
+	if q.dataVersion != 0 {
 		key := stretchOf(q.l, q.r, off)
-		p, due := q.x.kept.find(key, q.edition)
+		p, due := q.x.plans.find(key, q.dataVersion)
 		if due {
 			var err error
 			from := key.index * stretchBytes
 			if p, err = q.x.planner.get(ctx, q.l, q.r, q.s, from, min(stretchBytes, q.l.ChunkSize-from)); err != nil {
-				q.x.kept.drop(key)
+				q.x.plans.drop(key)
 				return nil, err
 			}
-			q.x.kept.keep(key, q.edition, p)
+			q.x.plans.keep(key, q.dataVersion, p)
 		}
 		if p != nil && p.reaches(off) {
 			return p, nil

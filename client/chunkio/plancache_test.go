@@ -10,25 +10,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-func newKept() *keptPlans { return &keptPlans{m: map[stretchKey]*stretch{}} }
+func newPlanCache() *planCache { return &planCache{m: map[stretchKey]*stretch{}} }
 
-// TestKeptPlan: a plan holds for one edition of the file, and is worth asking for when some reads
+// TestCachedPlan: a plan holds for one edition of the file, and is worth asking for when some reads
 // have come.
-func TestKeptPlan(t *testing.T) {
-	kept, key, p := newKept(), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
-	want := func(edition uint64, plan *plan, due bool) {
+func TestCachedPlan(t *testing.T) {
+	kept, key, p := newPlanCache(), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
+	want := func(dataVersion uint64, plan *plan, due bool) {
 		t.Helper()
-		if got, d := kept.find(key, edition); got != plan || d != due {
-			t.Fatalf("edition %d: plan %p, due %v; want %p, %v", edition, got, d, plan, due)
+		if got, d := kept.find(key, dataVersion); got != plan || d != due {
+			t.Fatalf("edition %d: plan %p, due %v; want %p, %v", dataVersion, got, d, plan, due)
 		}
 	}
-	ask := func(edition uint64) {
+	ask := func(dataVersion uint64) {
 		t.Helper()
 		for range readsForPlan - 1 {
-			want(edition, nil, false)
+			want(dataVersion, nil, false)
 		}
-		want(edition, nil, true)
-		want(edition, nil, false) // it is being asked for
+		want(dataVersion, nil, true)
+		want(dataVersion, nil, false) // it is being asked for
 	}
 	ask(5)
 	kept.keep(key, 5, p)
@@ -45,10 +45,10 @@ func TestKeptPlan(t *testing.T) {
 	ask(6)
 }
 
-// TestKeptPlansBounded: neither their number nor their memory grows without end, and those used
+// TestPlanCacheBounded: neither their number nor their memory grows without end, and those used
 // last stay.
-func TestKeptPlansBounded(t *testing.T) {
-	kept := newKept()
+func TestPlanCacheBounded(t *testing.T) {
+	kept := newPlanCache()
 	check := func() {
 		t.Helper()
 		sum := int64(0)
@@ -89,19 +89,19 @@ func TestPlansForSmallReads(t *testing.T) {
 	withPlans(t, func(x *IO, s *planServer, _ func(off, n int64) chan error) {
 		loc := &Location{Chunk: 1, Version: 2, ChunkSize: 64 * dfs.MiB}
 		asked := [][2]int64{}
-		read := func(edition uint64, off, n int64, want error) {
+		read := func(dataVersion uint64, off, n int64, want error) {
 			t.Helper()
-			q := localRead{x: x, l: loc, edition: edition, small: n < localMin, r: Replica{Server: 7, Addr: "cs:1", Alive: true}, s: x.server(7)}
+			q := localRead{x: x, l: loc, dataVersion: dataVersion, small: n < localMin, r: Replica{Server: 7, Addr: "cs:1", Alive: true}, s: x.server(7)}
 			p, err := q.planFor(context.Background(), off, n)
 			if !errors.Is(err, want) || err == nil && !p.reaches(off) {
-				t.Fatalf("edition %d, %d bytes at %d: %v, want %v", edition, n, off, err, want)
+				t.Fatalf("edition %d, %d bytes at %d: %v, want %v", dataVersion, n, off, err, want)
 			}
 			s.wantAsked(t, asked...)
 		}
-		few := func(edition uint64) {
+		few := func(dataVersion uint64) {
 			t.Helper()
 			for i := range int64(readsForPlan - 1) {
-				read(edition, 9*dfs.MiB+i*dfs.BlockSize, dfs.BlockSize, errNotLocal)
+				read(dataVersion, 9*dfs.MiB+i*dfs.BlockSize, dfs.BlockSize, errNotLocal)
 			}
 		}
 		whole := [2]int64{8 * dfs.MiB, 8 * dfs.MiB}

@@ -11,7 +11,7 @@ import (
 
 // The number of a file's bytes stays the same while others may not have changed them and this
 // client has not, and is never told while it does.
-func TestEdition(t *testing.T) {
+func TestDataVersion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration
 		tree := NewTree(boottime.New(func() time.Duration { return suspended }), 100, 2*time.Second, kind)
@@ -24,7 +24,7 @@ func TestEdition(t *testing.T) {
 		// what has happened since the last step, and whether the bytes may be others.
 		step := func(what string, other bool) {
 			t.Helper()
-			got := tree.Edition(7)
+			got := tree.DataVersion(7)
 			if was, ok := seen[got]; other && ok || !other && got != last {
 				t.Fatalf("%s: edition %d after %d; %s", what, got, last, was)
 			}
@@ -32,7 +32,7 @@ func TestEdition(t *testing.T) {
 		}
 		none := func(what string) {
 			t.Helper()
-			if got := tree.Edition(7); got != 0 {
+			if got := tree.DataVersion(7); got != 0 {
 				t.Fatalf("%s: edition %d", what, got)
 			}
 		}

@@ -19,17 +19,17 @@ import (
 // (LockRequest.fence), and the number of each call to the master is used up by one that does
 // nothing.
 
-// GivenUp is what nobody here waits for any more, and may still happen to a file.
-type GivenUp struct {
+// Abandoned is what nobody here waits for any more, and may still happen to a file.
+type Abandoned struct {
 	writes atomic.Uint64 // of chunks, so far
 	fenced atomic.Uint64 // so many of them take no effect any more, unless they have
 
 	mu    sync.Mutex
-	calls []masters.GivenUp // guarded by mu: oldest first; the master takes none that are older than dfs.ReplyWindow
+	calls []masters.Abandoned // guarded by mu: oldest first; the master takes none that are older than dfs.ReplyWindow
 }
 
-// doubted returns the number of the latest write that may still take effect, 0 when there is none.
-func (g *GivenUp) doubted() uint64 {
+// lastUnfenced returns the number of the latest write that may still take effect, 0 when there is none.
+func (g *Abandoned) lastUnfenced() uint64 {
 	fenced, writes := g.fenced.Load(), g.writes.Load()
 	if writes == fenced {
 		return 0
@@ -37,51 +37,51 @@ func (g *GivenUp) doubted() uint64 {
 	return writes
 }
 
-// over notes that the first n writes take no effect any more.
-func (g *GivenUp) over(n uint64) {
+// markFenced notes that the first n writes take no effect any more.
+func (g *Abandoned) markFenced(n uint64) {
 	for old := g.fenced.Load(); old < n && !g.fenced.CompareAndSwap(old, n); old = g.fenced.Load() {
 	}
 }
 
-// underWay returns the calls that may still be carried out.
-func (g *GivenUp) underWay() []masters.GivenUp {
+// pendingCalls returns the calls that may still be carried out.
+func (g *Abandoned) pendingCalls() []masters.Abandoned {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.calls)
 }
 
 // Write notes a write to a chunk that was given up.
-func (g *GivenUp) Write() { g.writes.Add(1) }
+func (g *Abandoned) Write() { g.writes.Add(1) }
 
 // Call notes a call to a master that was.
-func (g *GivenUp) Call(call masters.GivenUp) {
+func (g *Abandoned) Call(call masters.Abandoned) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.calls = append(g.calls[max(0, len(g.calls)-dfs.ReplyWindow):], call)
 }
 
-func (g *GivenUp) remove(call masters.GivenUp) {
+func (g *Abandoned) remove(call masters.Abandoned) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.calls = slices.DeleteFunc(g.calls, func(c masters.GivenUp) bool { return c == call })
+	g.calls = slices.DeleteFunc(g.calls, func(c masters.Abandoned) bool { return c == call })
 }
 
-// nothing is a lock that nobody has: to unlock it changes nothing.
-func nothing() *dfsv1.LockSpec {
+// noopLock is a lock that nobody has: to unlock it changes nothing.
+func noopLock() *dfsv1.LockSpec {
 	return &dfsv1.LockSpec{Posix: true, Owner: task.ID(), Last: math.MaxInt64}
 }
 
-// useUp returns when no call about the file is carried out any more that was given up.
-func (h Handle) useUp(ctx context.Context, r masters.Ready, s *masters.Session) error {
-	for _, call := range h.givenUp.underWay() {
-		err := r.UseUp(ctx, s, call, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) error {
-			_, err := m.Lock(ctx, &dfsv1.LockRequest{Header: header, Inode: uint64(h.inode), Lock: nothing(), Unlock: true})
+// consumeSeqs returns when no call about the file is carried out any more that was given up.
+func (h Handle) consumeSeqs(ctx context.Context, r masters.Ready, s *masters.Session) error {
+	for _, call := range h.abandoned.pendingCalls() {
+		err := r.ConsumeSeq(ctx, s, call, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) error {
+			_, err := m.Lock(ctx, &dfsv1.LockRequest{Header: header, Inode: uint64(h.inode), Lock: noopLock(), Unlock: true})
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		h.givenUp.remove(call)
+		h.abandoned.remove(call)
 	}
 	return nil
 }
@@ -89,12 +89,12 @@ func (h Handle) useUp(ctx context.Context, r masters.Ready, s *masters.Session) 
 // Fence returns when nothing changes the file any more that this client has given up: a program
 // that hears of the end of another, or of a close, may have another client write the file next.
 func (h Handle) Fence(ctx context.Context) {
-	if h.givenUp.doubted() == 0 && len(h.givenUp.underWay()) == 0 {
+	if h.abandoned.lastUnfenced() == 0 && len(h.abandoned.pendingCalls()) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.t.callTimeout) // without a master others wait, too, and this goes on
 	defer cancel()
-	if err := h.Release(ctx, nothing()); err != nil {
+	if err := h.Release(ctx, noopLock()); err != nil {
 		h.t.log.Warn("a change of a file that was given up may still take effect", "inode", h.inode, "error", err)
 	}
 }
