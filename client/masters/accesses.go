@@ -12,22 +12,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Accesses are access times of which the masters do not know yet. A goroutine tells them,
-// accessDelay after the first and many at a time, so that reading costs no calls. What a client
-// that dies had noted is lost.
+// Accesses buffers access times that the leader does not have yet. A goroutine reports them in
+// batches, accessDelay after the first one, so that reads cost no RPCs. Buffered times are lost if
+// the client dies.
 type Accesses struct {
-	m       *Conn
-	reporting chan struct{} // held while the masters are being told
+	m         *Conn
+	reporting chan struct{} // held while a report is in progress
 
 	mu      sync.Mutex
 	times   map[dfs.InodeID]int64 // guarded by mu: nanoseconds since the epoch; at most maxAccesses
-	running bool                  // guarded by mu: the goroutine is
+	running bool                  // guarded by mu: the reporting goroutine is running
 	stopped bool                  // guarded by mu
 }
 
 const (
 	accessDelay     = time.Second
-	maxAccesses     = 1 << 16 // beyond that further ones are let go
+	maxAccesses     = 1 << 16 // further access times are dropped
 	accessesPerCall = 256
 )
 
@@ -35,7 +35,7 @@ func newAccesses(m *Conn) *Accesses {
 	return &Accesses{m: m, reporting: make(chan struct{}, 1), times: map[dfs.InodeID]int64{}}
 }
 
-// Add notes that an inode's content was read at a time.
+// Add records that an inode's content was read at the given time.
 func (q *Accesses) Add(inode dfs.InodeID, at time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -49,8 +49,7 @@ func (q *Accesses) Add(inode dfs.InodeID, at time.Time) {
 	}
 }
 
-// At returns when this client has read an inode's content, if the masters do not know yet: the zero
-// time otherwise.
+// At returns the inode's unreported access time, or the zero time if there is none.
 func (q *Accesses) At(inode dfs.InodeID) time.Time {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -60,7 +59,7 @@ func (q *Accesses) At(inode dfs.InodeID) time.Time {
 	return time.Time{}
 }
 
-// work tells the masters until there is nothing to tell.
+// work reports access times until none are left.
 func (q *Accesses) work() {
 	for {
 		timer := time.NewTimer(accessDelay)
@@ -83,7 +82,7 @@ func (q *Accesses) work() {
 	}
 }
 
-// report tells the masters of what there is.
+// report sends all buffered access times to the leader.
 func (q *Accesses) report(ctx context.Context) error {
 	select {
 	case q.reporting <- struct{}{}:
@@ -112,12 +111,12 @@ func (q *Accesses) report(ctx context.Context) error {
 
 func (q *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) error {
 	req.Session = q.m.SessionID()
-	_, err := Ask(ctx, q.m, Committed, dfsv1.MasterClient.Accessed, req) // the masters may not know the files yet
+	_, err := Ask(ctx, q.m, Committed, dfsv1.MasterClient.Accessed, req) // the leader may not know the files yet
 	if err != nil && (!Refused(err) || errors.Is(err, dfserr.ErrClosed)) {
-		return err // to be told again
+		return err // the next report retries these
 	}
 	if q.m.cache != nil {
-		q.m.cache.Accessed(req.GetAccesses()) // what is cached need not ask for it
+		q.m.cache.Accessed(req.GetAccesses()) // keep cached attributes current
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -129,8 +128,8 @@ func (q *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) 
 	return nil
 }
 
-// Drop forgets the access time of an inode that is about to be given another, and waits until the
-// masters are not being told of it.
+// Drop discards the buffered access time of an inode whose atime is about to be set, and waits for
+// any report in progress that may contain it.
 func (q *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
 	q.mu.Lock()
 	_, ok := q.times[inode]
@@ -148,7 +147,7 @@ func (q *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
 	}
 }
 
-// Stop takes no more, and tells the masters of what there is before ctx ends.
+// Stop rejects further access times, and reports the buffered ones before ctx ends.
 func (q *Accesses) Stop(ctx context.Context) {
 	q.mu.Lock()
 	q.stopped = true

@@ -16,10 +16,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Call makes one attempt of a call. It may be called again with another master.
+// Call makes one attempt of an RPC. It may be called again with another master.
 type Call func(ctx context.Context, c dfsv1.MasterClient) error
 
-// NewBackoff returns the pauses between attempts at a master.
+// NewBackoff returns the backoff between attempts of an RPC to a master.
 func NewBackoff() rpc.Backoff {
 	return rpc.Backoff{First: 10 * time.Millisecond, Last: time.Second}
 }
@@ -31,29 +31,29 @@ func (m *Conn) saveMasters(addrs []string) {
 	}
 }
 
-// learn takes a leader's list of masters, if a reply has one.
+// learn passes the list of masters in a reply, if it has one, to the resolver.
 func (m *Conn) learn(reply any) {
 	if r, ok := reply.(interface{ GetMasters() []string }); ok {
 		m.leader.Learn(r.GetMasters())
 	}
 }
 
-// markFailed reports that the chosen master has failed a call, so that the next goes elsewhere.
+// markFailed tells the resolver that the chosen master failed a call, so that the next attempt goes
+// to another master.
 func (m *Conn) markFailed(c *resolver.Choice, err error) {
 	m.cluster.CompareAndSwap(0, dfserr.RedirectOf(err).Cluster)
 	m.leader.Failed(c, err)
 }
 
-// Call makes attempts until one gives an answer: success, or an error that trying again does not
-// change. Attempts that end in a Backoff-class error, a broken connection or the attempt's own
-// time-out are repeated until ctx ends, at the next master when the one tried does not lead or does
-// not answer.
+// Call retries call until it succeeds, fails with a permanent error, or ctx ends. It retries after
+// a Backoff-class error, a broken connection or a timeout of the attempt, and moves to the next
+// master if the current one is not the leader or does not answer.
 func (r Ready) Call(ctx context.Context, call Call) error {
 	_, err := r.call(ctx, call)
 	return err
 }
 
-// call is Call. doubt: an attempt may have reached a master without its answer reaching us.
+// call implements Call. doubt is true if an attempt may have reached a master whose reply was lost.
 func (r Ready) call(ctx context.Context, call Call) (doubt bool, err error) {
 	m := r.m
 	var pause resolver.Backoff
@@ -82,7 +82,7 @@ func (r Ready) call(ctx context.Context, call Call) (doubt bool, err error) {
 			}
 			return true, m.GaveUp(ctx.Err(), last)
 		case m.leader.Elsewhere(chosen, err):
-			// The doubt holds also for a canceled call: a master that stops cancels its handlers.
+			// A canceled call is in doubt too, because a stopping master cancels its handlers.
 			doubt = doubt || !errors.Is(err, dfserr.ErrNotLeader) && !rpc.IsRefused(err) && !rpc.IsForeign(err)
 			m.markFailed(chosen, err)
 		case m.login.shouldRetry(ctx, held, err):
@@ -91,7 +91,7 @@ func (r Ready) call(ctx context.Context, call Call) (doubt bool, err error) {
 			m.answered(chosen)
 			return doubt, err
 		}
-		if last == nil || !rpc.IsRefused(err) { // where another one runs, the cluster does
+		if last == nil || !rpc.IsRefused(err) { // a refused connection says less than a running master's error
 			last = err
 		}
 		m.failed.Store(&err)
@@ -101,7 +101,7 @@ func (r Ready) call(ctx context.Context, call Call) (doubt bool, err error) {
 	}
 }
 
-// Once makes one attempt, for callers that have another way when it fails.
+// Once makes a single attempt. It is for callers that have a fallback.
 func (r Ready) Once(ctx context.Context, call Call) error {
 	c, _, err := r.m.pick()
 	if err != nil {
@@ -122,9 +122,9 @@ func (m *Conn) pick() (dfsv1.MasterClient, *resolver.Choice, error) {
 	return dfsv1.NewMasterClient(callConn{cc, m}), chosen, nil
 }
 
-// expectedCluster returns the cluster that a master must be of, 0 for any: that of an address which the
-// client was told by others, where another cluster may be by now. Certificates say so by
-// themselves.
+// expectedCluster returns the cluster to which the master at addr must belong, or 0 for any. Only
+// learned addresses are checked, because another cluster may use them by now. With certificates,
+// the handshake makes this check.
 func (m *Conn) expectedCluster(addr string) dfs.ServerID {
 	if slices.Contains(m.cfg.Addrs, addr) {
 		return 0
@@ -132,8 +132,8 @@ func (m *Conn) expectedCluster(addr string) dfs.ServerID {
 	return m.ownCluster()
 }
 
-// ownCluster returns the client's cluster as masters compare it on plain connections, 0 where there are
-// certificates.
+// ownCluster returns the cluster id that masters check on plaintext connections, or 0 if the client
+// has a certificate.
 func (m *Conn) ownCluster() dfs.ServerID {
 	if m.cfg.Member != nil {
 		return 0
@@ -141,7 +141,8 @@ func (m *Conn) ownCluster() dfs.ServerID {
 	return dfs.ServerID(m.cluster.Load())
 }
 
-// callConn is a connection on which requests show their permits, and whose replies are noted.
+// callConn wraps a connection. It attaches permits to requests, and records the index, cluster id,
+// master list and permits of replies.
 type callConn struct {
 	grpc.ClientConnInterface
 	m *Conn
@@ -169,7 +170,7 @@ func (l callConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	return nil
 }
 
-// observe notes the index of a reply.
+// observe records the Raft index of a reply.
 func (m *Conn) observe(index uint64) {
 	for {
 		old := m.seen.Load()
@@ -179,11 +180,11 @@ func (m *Conn) observe(index uint64) {
 	}
 }
 
-// Seen returns the index that reads must reflect, so that this client sees no state that is older
-// than one it has seen.
+// Seen returns the highest Raft index in any reply. Reads must reflect it, so that the client never
+// sees the state go back in time.
 func (m *Conn) Seen() uint64 { return m.seen.Load() }
 
-// answered notes that an attempt got an answer.
+// answered records that a master answered an attempt.
 func (m *Conn) answered(c *resolver.Choice) {
 	m.leader.Answered(c)
 	if m.failed.Load() != nil {
@@ -191,7 +192,7 @@ func (m *Conn) answered(c *resolver.Choice) {
 	}
 }
 
-// LastFailure returns why the latest attempt of a call got no answer, nil when it got one.
+// LastFailure returns why the latest attempt got no answer, or nil if it got one.
 func (m *Conn) LastFailure() error {
 	if err := m.failed.Load(); err != nil {
 		return *err
@@ -202,8 +203,8 @@ func (m *Conn) LastFailure() error {
 // Probe sends a health probe to the master at an address, as resolver.Resolver.Probe does.
 func (m *Conn) Probe(ctx context.Context, addr string) error { return m.leader.Probe(ctx, addr) }
 
-// GaveUp says why something ended without an answer, by the end of its context and the last failure
-// before that. When time ran out it is the failure that counts.
+// GaveUp returns the error for an operation that ended without an answer, given its context's error
+// and the last failure. After a timeout, the last failure takes precedence.
 func (m *Conn) GaveUp(ctxErr, last error) error {
 	if last == nil || errors.Is(ctxErr, context.Canceled) {
 		return ctxErr
@@ -214,8 +215,8 @@ func (m *Conn) GaveUp(ctxErr, last error) error {
 	return fmt.Errorf("gave up: %w", last)
 }
 
-// Refused reports whether an error is a master's answer that a change was not made, rather than the
-// lack of one.
+// Refused reports whether err is the leader's definite answer that a change was not applied, as
+// opposed to an unknown outcome.
 func Refused(err error) bool {
 	return dfserr.ClassOf(err) == dfserr.GiveUp && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) &&
 		!errors.Is(err, dfserr.ErrUnknownSession)

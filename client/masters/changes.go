@@ -9,23 +9,23 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Each change is made once: every attempt carries the same session and number, under which the
-// masters keep their reply.
+// Each change is applied exactly once: all its attempts carry the same session and sequence number,
+// under which the masters store the reply.
 
 // Change makes one attempt of a change. It may be called again, with the same header.
 type Change func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) error
 
-// window is how many changes may be outstanding: half of what the masters remember per session, so
-// the reply of a request that is still being repeated is never overwritten.
+// window bounds the outstanding changes. It is half the number of replies that the masters store
+// per session, so the reply to a request that is still being retried is never overwritten.
 const window = dfs.ReplyWindow / 2
 
-// seqWindow are those of a session's changes. Multiples of dfs.ReplyWindow are for ChangeNames, which
-// is called once at a time: it need not wait for calls that cannot be finished.
+// seqWindow hands out a session's sequence numbers. Multiples of dfs.ReplyWindow are reserved for
+// ChangeNames, whose calls are serial, so that it never waits for calls that cannot finish.
 type seqWindow struct {
-	acquiring  chan struct{}         // held while one is being drawn
-	next  uint64                // guarded by turn
-	slots [window]chan struct{} // full while the number with this remainder is free
-	names uint64                // ChangeNames calls so far; used by ChangeNames alone
+	acquiring chan struct{}         // held during acquire
+	next      uint64                // guarded by acquiring
+	slots     [window]chan struct{} // holds a token while the number with this remainder is free
+	names     uint64                // ChangeNames calls so far; only ChangeNames uses it
 }
 
 func newSeqWindow() (n seqWindow) {
@@ -37,8 +37,8 @@ func newSeqWindow() (n seqWindow) {
 	return n
 }
 
-// acquire returns the next number; release ends its use. Numbers are given out in order, and never one
-// that is window or more above one still in use.
+// acquire returns the next sequence number, and a function that releases it. Numbers are handed out
+// in order, and stay less than window ahead of the oldest one in use.
 func (n *seqWindow) acquire(ctx context.Context) (seq uint64, release func(), err error) {
 	select {
 	case n.acquiring <- struct{}{}:
@@ -60,9 +60,9 @@ func (n *seqWindow) acquire(ctx context.Context) (seq uint64, release func(), er
 	return seq, func() { slot <- struct{}{} }, nil
 }
 
-// Change makes a change in whatever session there is. When that is lost, a request that cannot have
-// been carried out yet is made again in a new one; one whose outcome is in doubt gives
-// ErrUnknownSession.
+// Change applies a change in the current session, which it opens if necessary. If the session is
+// lost, Change retries in a new one, provided that the request cannot have been applied. If the
+// outcome is in doubt, it returns ErrUnknownSession.
 func (r Ready) Change(ctx context.Context, change Change) error {
 	ctx, cancel := r.m.opContext(ctx)
 	defer cancel()
@@ -82,13 +82,13 @@ func (r Ready) Change(ctx context.Context, change Change) error {
 	}
 }
 
-// ChangeIn makes a change in one session.
+// ChangeIn applies a change in the given session.
 func (r Ready) ChangeIn(ctx context.Context, s *Session, change Change) error {
 	_, err := r.changeIn(ctx, s, change)
 	return err
 }
 
-// changeIn is ChangeIn. doubt: it may have been made although there is no answer.
+// changeIn implements ChangeIn. doubt is true if the change may have been applied without a reply.
 func (r Ready) changeIn(ctx context.Context, s *Session, change Change) (doubt bool, err error) {
 	seq, release, err := s.seqs.acquire(ctx)
 	if err != nil {
@@ -98,15 +98,14 @@ func (r Ready) changeIn(ctx context.Context, s *Session, change Change) (doubt b
 	return r.changeAs(ctx, s, seq, change)
 }
 
-// ChangeNames tells the masters of changes that the client has made by itself. It is called once at
-// a time.
+// ChangeNames commits a batch of write-back changes. Calls must not overlap.
 func (s *Session) ChangeNames(ctx context.Context, change Change) error {
 	s.seqs.names++
 	_, err := s.m.NoBarrier().changeAs(ctx, s, s.seqs.names*dfs.ReplyWindow, change)
 	return err
 }
 
-// changeAs makes a change with a number.
+// changeAs applies a change under the given sequence number.
 func (r Ready) changeAs(ctx context.Context, s *Session, seq uint64, change Change) (doubt bool, err error) {
 	h := &dfsv1.MutationHeader{Session: s.ID, Seq: seq, Caller: r.m.cfg.Caller}
 	doubt, err = r.call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error { return change(ctx, c, h) })
@@ -116,9 +115,11 @@ func (r Ready) changeAs(ctx context.Context, s *Session, seq uint64, change Chan
 	return doubt, err
 }
 
-// InSession makes a call that names the session without being a numbered change (Open), after
-// Await.
-func (m *Conn) InSession(ctx context.Context, p Barrier, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID) error {
+// InSession waits for a barrier, and then makes a call that names the session but has no sequence
+// number, such as Open.
+func (m *Conn) InSession(
+	ctx context.Context, p Barrier, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID,
+) error {
 	r, err := m.Await(ctx, p, about...)
 	if err != nil {
 		return err
@@ -138,7 +139,7 @@ func (m *Conn) InSession(ctx context.Context, p Barrier, call func(ctx context.C
 	}
 }
 
-// Abandoned is a change that nobody waits for any more, and that may still be made.
+// Abandoned identifies a change whose caller has stopped waiting, and which may still be applied.
 type Abandoned struct {
 	session *Session
 	seq     uint64
@@ -146,18 +147,18 @@ type Abandoned struct {
 
 type abandonKey struct{}
 
-// OnAbandon returns a context under which note is told of each change that is given up when the
-// context ends.
+// OnAbandon returns a context that calls notify for each change that is in doubt when the context
+// ends.
 func OnAbandon(ctx context.Context, notify func(Abandoned)) context.Context {
 	return context.WithValue(ctx, abandonKey{}, notify)
 }
 
-// ConsumeSeq makes a change that changes nothing under the number of one that was given up: that is not
-// made any more then, unless it has been. s is the present session; others have ended, and with
-// them their changes. An error is that of ctx.
+// ConsumeSeq fences an abandoned change by applying noop under its sequence number. Afterwards the
+// change has either been applied or never will be. s is the current session; changes of earlier
+// sessions ended with them. The only error is that of ctx.
 func (r Ready) ConsumeSeq(ctx context.Context, s *Session, g Abandoned, noop Change) error {
 	if g.session == s {
-		_, _ = r.changeAs(ctx, s, g.seq, noop) // an error is that of the change, which has been made
+		_, _ = r.changeAs(ctx, s, g.seq, noop) // an error is the stored reply to the abandoned change
 	}
 	return ctx.Err()
 }

@@ -7,31 +7,31 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Clock tells the time of the cluster, by which files are dated: that of the master, as its answers
-// to keep-alive messages have it. Until there is one, and with masters that do not tell the time,
-// it is that of the host.
+// Clock estimates the cluster's time, which is used for file timestamps. It follows the leader's
+// time in keep-alive replies. Before the first reply, or if the masters do not send their time, it
+// returns the host's time.
 //
-// An answer leaves the time open by as long as it took. The clock is put right only when it is
-// outside of that, so that it does not jump with every answer. What it tells is always later than
-// what it told before.
+// A reply determines the time only to within its round trip. The clock is corrected only when it
+// lies outside that interval, so that it does not jump with every reply. Each reading is later than
+// the previous one.
 type Clock struct {
 	mu   sync.Mutex
 	host func() time.Time // guarded by mu
-	time time.Time        // guarded by mu: of the cluster, when the host's was at; zero: not known
+	time time.Time        // guarded by mu: cluster time at host time at; zero if unknown
 	at   time.Time        // guarded by mu
-	last time.Time        // guarded by mu: what it told last
+	last time.Time        // guarded by mu: the latest reading
 }
 
 func newClock() *Clock { return &Clock{host: time.Now} }
 
-// SetHost gives the clock another host, in tests.
+// SetHost replaces the host's clock, for tests.
 func (c *Clock) SetHost(host func() time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.host = host
 }
 
-// Now returns the time.
+// Now returns the estimated cluster time.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,10 +43,10 @@ func (c *Clock) Now() time.Time {
 	return c.last
 }
 
-// estimateLocked returns the cluster's time, when it is known, for one of the host. That the host's
-// clock is set does not matter: its monotonic reading goes on. But that stands still while the
-// machine is suspended. Where the two are far apart, that is taken to be why, until the next
-// answer.
+// estimateLocked converts a host time to cluster time, which must be known. It uses the monotonic
+// clock, so setting the host's clock has no effect. However, the monotonic clock stops while the
+// machine is suspended. If the wall clock is far ahead of it, estimateLocked assumes a suspension
+// and uses the wall clock until the next reply.
 func (c *Clock) estimateLocked(now time.Time) time.Time {
 	passed := now.Sub(c.at)
 	if wall := now.Round(0).Sub(c.at.Round(0)); wall-passed >= dfs.ClocksApart {
@@ -55,8 +55,8 @@ func (c *Clock) estimateLocked(now time.Time) time.Time {
 	return c.time.Add(passed)
 }
 
-// learn takes an answer that has just come, with the time when it was given. took is how long
-// question and answer were on their way.
+// learn corrects the clock from a reply that has just arrived. answered is the leader's time in the
+// reply, and took is the round-trip time.
 func (c *Clock) learn(answered time.Time, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +73,8 @@ func (c *Clock) learn(answered time.Time, took time.Duration) {
 	}
 }
 
-// Later returns now, or the first instant after last if that is a little ahead: what happens now is
-// not dated before what has happened.
+// Later returns now, or the first instant after last if last is slightly ahead. This keeps
+// timestamps in causal order despite small clock skew.
 func Later(now, last time.Time) time.Time {
 	if ahead := last.Sub(now); ahead >= 0 && ahead < dfs.ClocksApart {
 		return last.Add(1)

@@ -8,8 +8,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Whatever the host's clock shows, and however answers dawdle, the time told is as right as the
-// quickest answer allows, and never goes back.
+// Whatever the host's clock shows and however slow replies are, the clock is as accurate as the
+// fastest reply allows, and never goes back.
 func TestClock(t *testing.T) {
 	const slowest = 200 * time.Millisecond
 	for seed := range uint64(200) {
@@ -22,7 +22,7 @@ func TestClock(t *testing.T) {
 		}
 		best := slowest
 		for step := range 100 {
-			if rnd.IntN(20) == 0 { // the machine was suspended, or somebody has set a clock without a monotonic reading: until the next answer the time may be wrong
+			if rnd.IntN(20) == 0 { // a suspension, or a clock step without a monotonic reading: the time may be wrong until the next reply
 				by := 2*dfs.ClocksApart + upTo(5*time.Hour)
 				if rnd.IntN(2) == 0 {
 					by = -by

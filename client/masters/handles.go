@@ -11,50 +11,49 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Handles are a client's open files as the masters count them. They keep a file that has no name
-// any more for as long as it has handles, and new masters are told of all of them.
+// Handles tracks the client's open files as the leader counts them. The leader keeps an orphan for
+// as long as it has handles, and the client announces all handles to each new leader.
 //
-// A client that caches opens files for reading without a call
-// (docs/adr/0026-opens-under-a-lease.md). Most of them are closed again before the masters could
-// make use of knowing. They are told of the others with the next message on the stream, and
-// whatever gives a lease up tells them of the handles that were opened under it. So the masters
-// know of a handle before anything happens to a file for which it matters. Closes are told on the
-// stream, too.
+// A caching client opens files for reading without an RPC (docs/adr/0026-opens-under-a-lease.md).
+// Most such handles are closed before the leader needs to know of them. The client reports the
+// others in the next keep-alive message, and any message that gives up a lease reports the handles
+// opened under it. The leader therefore knows of a handle before any change to which it matters. A
+// caching client also reports closes on the keep-alive stream.
 type Handles struct {
 	m *Conn
 
 	mu    sync.Mutex
-	open  map[dfs.InodeID]int // guarded by mu: handles that the masters count, and those in untold
-	count int                 // guarded by mu: in open
+	open  map[dfs.InodeID]int // guarded by mu: handles that the leader counts, and unreported ones
+	count int                 // guarded by mu: sum of open
 
-	// On the stream of a client that caches.
-	stream uint64                 // guarded by mu: number of the one on which they are told
-	unreported map[uint64]*unreportedOpen // guarded by mu: by handle, those of which the masters may not know
-	closes []*unreportedClose         // guarded by mu: of which they may not know, oldest first
+	// Reports on the keep-alive stream of a caching client.
+	stream     uint64                     // guarded by mu: number of the current stream
+	unreported map[uint64]*unreportedOpen // guarded by mu: opens not acknowledged yet, by handle
+	closes     []*unreportedClose         // guarded by mu: closes not acknowledged yet, oldest first
 
-	// By calls, in the background.
+	// Closes that background goroutines report by RPC.
 	queue   []*dfsv1.CloseRequest // guarded by mu
-	running int                   // guarded by mu: goroutines at work
+	running int                   // guarded by mu: number of goroutines
 	stopped bool                  // guarded by mu
 }
 
-// unreportedOpen is a handle for reading of which the masters do not know, as far as they have said.
+// unreportedOpen is a read handle that the leader has not acknowledged.
 type unreportedOpen struct {
 	inode  dfs.InodeID
-	sent   bool   // on some stream: they may know
-	number uint64 // of the message on the present stream whose answer will say that they know; 0: none has told it
+	sent   bool   // sent on some stream, so the leader may know it
+	number uint64 // message on the current stream whose reply acknowledges it; 0 if not sent on it
 }
 
-// unreportedClose is a closed handle of which the masters do not know, as far as they have said.
+// unreportedClose is a close that the leader has not acknowledged.
 type unreportedClose struct {
 	req    *dfsv1.CloseRequest
-	number uint64 // as of untoldOpen
+	number uint64 // as in unreportedOpen
 }
 
 const (
 	closesPerMessage = 4096
 	maxCloses        = 4 * closesPerMessage
-	// closersMax is how many closes are told at a time by calls.
+	// closersMax bounds the concurrent Close RPCs.
 	closersMax = 8
 )
 
@@ -62,22 +61,22 @@ func newHandles(m *Conn) *Handles {
 	return &Handles{m: m, open: map[dfs.InodeID]int{}, unreported: map[uint64]*unreportedOpen{}}
 }
 
-// Full reports whether the masters are to refuse the next handle, and not to learn of it when it is
-// open.
+// Full reports whether the client has reached the limit of open handles. Opens must then go to the
+// leader, so that it can refuse them.
 func (h *Handles) Full() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.count >= dfs.MaxOpen
 }
 
-// Opened counts a handle that the masters have counted, too.
+// Opened counts a handle that the leader has counted too.
 func (h *Handles) Opened(inode dfs.InodeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.countLocked(inode)
 }
 
-// OpenedUnreported counts a handle for reading of which the masters do not know.
+// OpenedUnreported counts a read handle that the leader does not know yet.
 func (h *Handles) OpenedUnreported(inode dfs.InodeID, handle uint64) {
 	h.mu.Lock()
 	h.countLocked(inode)
@@ -93,7 +92,7 @@ func (h *Handles) countLocked(inode dfs.InodeID) {
 	h.count++
 }
 
-// Closed takes back a handle that the masters do not count any more.
+// Closed stops counting a handle that the leader no longer counts.
 func (h *Handles) Closed(inode dfs.InodeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -115,15 +114,14 @@ func (h *Handles) none() bool {
 	return len(h.open) == 0
 }
 
-// IsOpen reports whether there are handles on an inode. The masters may not know of all of them
-// yet.
+// IsOpen reports whether an inode has handles, reported or not.
 func (h *Handles) IsOpen(inode dfs.InodeID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.open[inode] > 0
 }
 
-// HasUnreported reports whether there are handles on an inode of which the masters may not know.
+// HasUnreported reports whether an inode has handles that the leader may not know.
 func (h *Handles) HasUnreported(inode dfs.InodeID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -137,16 +135,16 @@ func (h *Handles) HasUnreported(inode dfs.InodeID) bool {
 	return false
 }
 
-// Abandon tells the masters that a handle is not in use whose open has failed with err, unless that
-// was their answer.
+// Abandon cleans up after an open that failed with err. Unless the leader refused the open, it may
+// have counted the handle, so Abandon reports a close.
 func (h *Handles) Abandon(handle uint64, err error) {
 	if s := h.m.Session(); s != nil && !Refused(err) {
 		h.closeByCall(&dfsv1.CloseRequest{Session: s.ID, Handle: handle})
 	}
 }
 
-// Release ends the masters' count of a handle: with the next keep-alive message of a client that
-// caches, else at once when it was for writing, or in the background.
+// Release reports a close to the leader. A caching client reports it in the next keep-alive
+// message. Other clients report write handles synchronously, and read handles in the background.
 func (h *Handles) Release(ctx context.Context, inode dfs.InodeID, handle uint64, write bool) {
 	u := h.takeUnreported(handle)
 	if u != nil && !u.sent {
@@ -162,18 +160,17 @@ func (h *Handles) Release(ctx context.Context, inode dfs.InodeID, handle uint64,
 		return
 	}
 	if u != nil {
-		r.Inode = 0 // else the master, if this overtakes the message about the open, would take another handle for it
+		r.Inode = 0 // if this overtakes the report of the open, the leader must not uncount another handle
 	}
 	h.Closed(inode)
 	if write && h.sendClose(ctx, r) == nil {
 		return
 	}
-	h.closeByCall(r) // the data is safe: only the count is late
+	h.closeByCall(r) // the data is safe; only the handle count is late
 }
 
-// takeUnreported takes a handle off the list of those that the masters may not know of, and returns
-// what was known of it; nil: it is not on the list. One that was never told is not counted any
-// more.
+// takeUnreported removes a handle from the unreported opens and returns its entry, or nil if it has
+// none. It also uncounts a handle that was never sent.
 func (h *Handles) takeUnreported(handle uint64) *unreportedOpen {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -185,8 +182,8 @@ func (h *Handles) takeUnreported(handle uint64) *unreportedOpen {
 	return u
 }
 
-// closeOnStream has the masters told of a close with the next message, within half a second as a
-// rule. false: too many wait already, or the session has ended.
+// closeOnStream queues a close for the next keep-alive message, which normally leaves within half a
+// second. It returns false if the queue is full or the session has ended.
 func (h *Handles) closeOnStream(s *Session, r *dfsv1.CloseRequest) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -197,8 +194,8 @@ func (h *Handles) closeOnStream(s *Session, r *dfsv1.CloseRequest) bool {
 	return true
 }
 
-// ClosedSoon takes back a handle for writing that the masters count. They are told with the next
-// message.
+// ClosedSoon uncounts a write handle that the leader counts, and queues the close for the next
+// keep-alive message.
 func (h *Handles) ClosedSoon(s *Session, inode dfs.InodeID, handle uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -211,37 +208,36 @@ func (h *Handles) closeLocked(r *dfsv1.CloseRequest) {
 	h.m.Wake()
 }
 
-// closing reports whether there are closes on the stream that the masters have not confirmed.
+// closing reports whether any close on the stream is unacknowledged.
 func (h *Handles) closing() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.closes) > 0
 }
 
-// lost forgets what the masters were to be told of a session that has ended: with it went its
-// handles.
+// lost discards the queued closes of a lost session, whose handles ended with it.
 func (h *Handles) lost() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.closes = nil
 }
 
-// announce begins a stream, and returns the handles that are open, an inode as often as it is, but
-// for those that toTell is about to return.
+// announce switches to a new stream and returns the open inodes, once per handle. It omits the
+// handles that toReport is about to return.
 func (h *Handles) announce(stream uint64) (list []uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.stream = stream
 	counts := maps.Clone(h.open)
 	for _, u := range h.unreported {
-		u.number = 0 // the answer may be lost, so it is told again, as are closes
+		u.number = 0 // the reply may have been lost, so opens and closes are sent again
 		counts[u.inode]--
 	}
 	for _, c := range h.closes {
 		c.number = 0
 		c.req = &dfsv1.CloseRequest{
 			Session: c.req.GetSession(), Inode: c.req.GetInode(), Write: c.req.GetWrite(), Handle: c.req.GetHandle(),
-			Unannounced: true, // it is not in the list
+			Unannounced: true, // the handle is not in the returned list
 		}
 	}
 	for inode, n := range counts {
@@ -252,9 +248,9 @@ func (h *Handles) announce(stream uint64) (list []uint64) {
 	return list
 }
 
-// toReport returns the handles that the masters have not been told of on a stream, for a message that
-// is about to be sent on it. The answer to message number will come after it. An error: another
-// stream has begun, and the message must not be sent, for it could confirm a recall without them.
+// toReport returns the opens not yet sent on the stream, for inclusion in its next message. The
+// reply to message number will acknowledge them. toReport fails if another stream has begun. The
+// caller must then drop the message, which could otherwise confirm a recall without these opens.
 func (h *Handles) toReport(stream, number uint64) (list []*dfsv1.OpenedHandle, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -270,7 +266,7 @@ func (h *Handles) toReport(stream, number uint64) (list []*dfsv1.OpenedHandle, e
 	return list, nil
 }
 
-// toClose returns the closes to be told with a message on a stream.
+// toClose returns the closes to include in the stream's next message.
 func (h *Handles) toClose(stream, number uint64) (list []*dfsv1.CloseRequest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -283,7 +279,7 @@ func (h *Handles) toClose(stream, number uint64) (list []*dfsv1.CloseRequest) {
 	return list
 }
 
-// acknowledged notes that a message was answered.
+// acknowledged drops the opens and closes that the reply to message number covers.
 func (h *Handles) acknowledged(number uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -293,7 +289,7 @@ func (h *Handles) acknowledged(number uint64) {
 	maps.DeleteFunc(h.unreported, func(_ uint64, u *unreportedOpen) bool { return u.number != 0 && u.number <= number })
 }
 
-// closeByCall tells the masters of a close, soon.
+// closeByCall reports a close by a background RPC.
 func (h *Handles) closeByCall(r *dfsv1.CloseRequest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -324,20 +320,20 @@ func (h *Handles) work() {
 	}
 }
 
-// sendClose makes the call.
+// sendClose makes the Close RPC.
 func (h *Handles) sendClose(ctx context.Context, r *dfsv1.CloseRequest) error {
 	ctx, cancel := h.m.opContext(ctx)
 	defer cancel()
 	return h.m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.Close(ctx, r)
 		if errors.Is(err, dfserr.ErrUnknownSession) {
-			return nil // with the session went its handles
+			return nil // the handles ended with the session
 		}
 		return err
 	})
 }
 
-// stop ends telling by calls.
+// stop discards the queued Close RPCs and prevents new ones.
 func (h *Handles) stop() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -11,21 +11,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// login is the certificate of a client. When the machine logs in anew ('dfs login'), the old one
-// ends at once: the client finds the new one and goes on, with its session.
+// login tracks the client's certificate. When the machine logs in again ('dfs login'), the old
+// certificate becomes invalid at once. The client then loads the new one and keeps its session.
 type login struct {
 	m *Conn
 
-	mu sync.Mutex // held while another certificate is looked for
-	// waitForNext says of a certificate that has counted, and has been refused once, that the next one
-	// is waited for: 'dfs login' stores it just after the old one has ended.
-	waitForNext bool // guarded by turn
+	mu sync.Mutex // held while looking for a new certificate
+	// waitForNext is set once the leader has accepted the certificate. After the first refusal the
+	// client then waits for a new one, which 'dfs login' stores just after revoking the old.
+	waitForNext bool // guarded by mu
 }
 
-// loginTimeout is how long a client waits for the next certificate.
+// loginTimeout is how long a client waits for the new certificate.
 const loginTimeout = 5 * time.Second
 
-// users returns on whose behalf the client may ask, and for what.
+// users returns the users for which the client may act, and its restrictions.
 func (l *login) users() auth.Users {
 	if l.m.cfg.Member == nil {
 		return auth.Users{}
@@ -33,7 +33,7 @@ func (l *login) users() auth.Users {
 	return l.m.cfg.Member.Holder.Users()
 }
 
-// held tells the present certificate from others.
+// held returns a comparable value that identifies the current certificate.
 func (l *login) held() any {
 	if l.m.cfg.Member == nil {
 		return nil
@@ -41,8 +41,8 @@ func (l *login) held() any {
 	return l.m.cfg.Member.Holder.Held()
 }
 
-// Reach returns once a master has answered. Sessions begin with the first call that needs one,
-// unless the client caches or has to know which cluster it is.
+// Reach returns once a master has answered. It opens a session only if the client caches or must
+// verify the cluster id. Otherwise the first call that needs a session opens it.
 func (m *Conn) Reach(ctx context.Context) error {
 	var err error
 	if m.cfg.ClusterID != 0 || m.cache != nil {
@@ -59,14 +59,14 @@ func (m *Conn) Reach(ctx context.Context) error {
 	return nil
 }
 
-// statFS is a call that masters answer everybody with a certificate.
+// statFS is a call that masters answer for any valid certificate.
 func statFS(ctx context.Context, c dfsv1.MasterClient) error {
 	_, err := c.StatFs(ctx, &dfsv1.StatFsRequest{})
 	return err
 }
 
-// shouldRetry reports whether a call is to be made again that was refused, as it was made with another
-// certificate than the client has by now. err is the refusal, and held told the certificate.
+// shouldRetry reports whether to retry a call that failed with err, because the client now has a
+// different certificate. held identifies the certificate that the call used.
 func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	member, log := l.m.cfg.Member, l.m.cfg.Logger
 	if member == nil || !errors.Is(err, dfserr.ErrNoAccess) {
@@ -78,7 +78,7 @@ func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 		return true
 	}
 	if l.accepted(ctx) {
-		return false // it was for what was asked
+		return false // the certificate is valid; the request itself was denied
 	}
 	pause, until := NewBackoff(), time.Now().Add(loginTimeout)
 	for {
@@ -96,5 +96,5 @@ func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	}
 }
 
-// accepted reports whether a master answers the client what it answers everybody with a certificate.
+// accepted reports whether a master accepts the current certificate.
 func (l *login) accepted(ctx context.Context) bool { return l.m.NoBarrier().Once(ctx, statFS) == nil }

@@ -1,27 +1,30 @@
-// Package masters is a client's line to its masters. It finds the one that leads, repeats a call
-// until it is answered, and has each change made once, in a session that a stream of keep-alive
-// messages keeps. What is called, and what is cached, it does not know: it tells the Holder and the
-// Cache what becomes of that.
+// Package masters is a client's connection to the masters. It finds the leader, retries RPCs until
+// they are answered, and applies each change exactly once, in a session that a keep-alive stream
+// renews. It does not know what the RPCs mean or what the client caches: it reports session and
+// stream events to a [Holder] and a [Cache]. The package is implementation and may change.
 //
-// # What ends when
+// # Lifetimes
 //
-// Sessions, streams and trust end apart from one another.
+// Sessions, streams and cache trust end independently.
 //
-//   - A session ends when the masters have not heard of the client for its lifetime. With it go
-//     locks, handles, and what the client had begun to do by itself. The next call opens another.
-//   - A stream ends with its connection, or when its master does not lead any more. The session
-//     goes on, and so does all that was granted in it: the next stream begins with what is under
-//     way.
-//   - Trust is for how long the client answers from its cache without asking. It ends some time
-//     after the last answer on a stream, whether that stream is still there or not. Masters count
-//     on no more than that. For now it also ends with the stream.
+//   - A session expires when the masters have not heard from the client for its TTL. Its locks,
+//     handles and pending write-back end with it. The next call opens a new session.
+//   - A stream ends when its connection breaks or its master stops leading. The session and its
+//     grants continue, and the next stream announces the delegations that are in use.
+//   - Trust is the period in which the client may answer from its cache. It ends a fixed time after
+//     the last keep-alive reply, whether or not the stream is still open, and the masters rely on
+//     nothing more. At present the client also ends trust when the stream ends.
 //
 // # Concurrency
 //
-// Everything here is safe for concurrent use. Conn.mu is held while the Holder and the Cache are
-// told something, where their methods say so; they must not come back then by the methods that take
-// it: OpenSession, Lose, End, DropCache and Session.Sure. Handles, Permits, Accesses and Clock have
-// locks of their own, under which nothing else is locked but, under that of Permits, the Cache.
+// All types are safe for concurrent use. Some Holder and Cache methods are called with Conn.mu
+// held, as their comments say. They must not call the methods that take it: OpenSession, Lose, End,
+// DropCache and Session.Confirmed. Handles, Permits, Accesses and Clock have their own mutexes.
+// These are leaves, except that the Cache may be locked under that of Permits.
+//
+// Each session has a keep-alive goroutine. Each stream adds one that receives and one that
+// processes recalls, and one per request about locks or names. Handles and Accesses start
+// goroutines while they have something to report. Close joins them all.
 package masters
 
 import (
@@ -41,81 +44,80 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Config is what a Conn is made of. Member may be nil.
+// Config configures a Conn.
 type Config struct {
-	Addrs   []string         // of the masters, tried in turn
-	Pool    *rpc.Pool        // connects to them; the Conn closes it
-	Network rpc.Network      // on which a new certificate is looked for
-	Member  *join.Membership // whose certificate the client has; nil: none
+	Addrs   []string         // master addresses, tried in order
+	Pool    *rpc.Pool        // connections to the masters; the Conn closes it
+	Network rpc.Network      // used to fetch a new certificate
+	Member  *join.Membership // holds the client's certificate; nil if there is none
 	Boot    *boottime.Clock
 	Logger  hclog.Logger
 
-	Name       string // of the client, in the masters' lists
+	Name       string // the client's name in the masters' listings
 	ClusterID  dfs.ClusterID
 	NearServer dfs.ServerID
 	Rack       string
-	Caller     *dfsv1.Caller // on whose behalf changes are made that name nobody else
+	Caller     *dfsv1.Caller // the default caller of changes
 
 	OpTimeout   time.Duration // bounds one operation
 	CallTimeout time.Duration // bounds one attempt of a call
 }
 
-// Holder has what a client is given in a session, and what it has done and not told yet.
+// Holder owns the client's per-session state: its locks and its pending write-back.
 type Holder interface {
-	// Await returns once a promise holds of all that the client has done to some inodes before the
-	// call; to all inodes if none is named.
+	// Await waits until the client's earlier changes to the given inodes have passed a barrier.
+	// With no inodes, it covers all changes.
 	Await(ctx context.Context, p Barrier, about ...dfs.InodeID) error
-	// AwaitUnlocks returns once all locks on a file have been given up that nobody had any more
-	// when it was called. Until then the masters refuse nobody else a lock because of this
-	// client's.
+	// AwaitUnlocks waits until the client has released every lock on the file whose owner was
+	// already gone at the time of the call. Until it returns, the leader does not refuse another
+	// session a lock because of this client's locks.
 	AwaitUnlocks(ctx context.Context, inode dfs.InodeID) error
-	// Began says that there is another session, for which the masters were asked at a time. Conn.mu
-	// is held.
+	// Began reports a new session, which was requested at the given time. Conn.mu is held.
 	Began(asked boottime.Instant)
-	// Lost says that the session has been lost, and all that was given in it. Conn.mu is held.
+	// Lost reports that the session and all its grants are lost. Conn.mu is held.
 	Lost()
 }
 
-// Cache has what the masters let a client know, and change, by itself: attributes and names under
-// leases, and rights to change files and directories first and to tell the masters afterwards.
+// Cache holds what the leader has granted to the client: cache leases on attributes and names, and
+// delegations, which permit write-back. The wire protocol calls a delegation a BehindRight.
 type Cache interface {
-	// Begin says that a stream is about to begin. All rights end with that. Those are returned
-	// under which something is under way; the masters take the others for given back. Trust is not
-	// concerned: what is cached may be used for as long as it lasts. giveBack tells the masters,
-	// until the next Begin, that a right has ended which they wanted back. It never waits.
+	// Begin reports that a stream is about to start, which ends all delegations. It returns those
+	// with pending write-back; the leader considers the others returned. Begin does not affect
+	// trust, so cached state may be used while trust lasts. Until the next Begin, giveBack returns
+	// a recalled delegation to the leader. It never blocks.
 	Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight)
-	// Resumed takes the first answer on a stream: refused are those rights of underWay that do not
-	// stand any more. There is trust from now on, as after Trusted. Conn.mu is held.
+	// Resumed handles the first reply on a stream. refused lists the delegations of inUse that are
+	// no longer valid. Trust starts now, as after Trusted. Conn.mu is held.
 	Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight)
-	// Trusted takes each later answer, to a message that was sent at a time. From then there is
-	// trust for dfs.CacheTrust. false: it had ended, and the masters may have taken rights under
-	// which something is under way. Which, they say at the beginning of a stream. Conn.mu is held.
+	// Trusted handles each later reply, to a message sent at asked, and extends trust until
+	// dfs.CacheTrust after that. It returns false if trust had lapsed, so that the leader may have
+	// revoked delegations in use. Only a new stream reveals which ones. Conn.mu is held.
 	Trusted(asked boottime.Instant) bool
 	// Distrust ends trust at once.
 	Distrust()
 
-	// Recall says that others are about to change inodes. Nothing is answered from the cache about
-	// them any more; forget returns once nobody uses copies of what was.
+	// Recall invalidates inodes that another session is about to change. forget waits until
+	// external copies of their attributes are no longer in use.
 	Recall(inodes []dfs.InodeID) (forget func())
-	// Named returns those of some directories whose names a kernel may still use; without any
-	// named, all. It never waits.
+	// Named returns those of dirs whose names a kernel may still have cached. With no arguments it
+	// returns all such directories. It never blocks.
 	Named(dirs ...dfs.InodeID) []dfs.InodeID
-	// ForgetName has the kernel forget the name of a directory, if it can.
+	// ForgetName makes the kernel forget a directory's name, if possible.
 	ForgetName(dir dfs.InodeID)
-	// RecallDelegations says that others want what the client has rights on.
+	// RecallDelegations reports that the leader wants these delegations back.
 	RecallDelegations(delegations []*dfsv1.BehindRight)
-	// Accessed says when others have read files.
+	// Accessed applies access times that other sessions have reported.
 	Accessed(list []*dfsv1.Access)
 
-	// UsedSince reports whether the cache has been used since a time, or is in use.
+	// UsedSince reports whether the cache is in use, or has been used since at.
 	UsedSince(at boottime.Instant) bool
-	// Permit returns the permit that is cached with an inode, 0 if none is.
+	// Permit returns the permit cached with an inode, or 0.
 	Permit(inode dfs.InodeID) uint64
-	// Permitted gives an inode that was made by the client itself its permit.
+	// Permitted stores the permit of an inode that write-back created.
 	Permitted(inode dfs.InodeID, permit uint64)
 }
 
-// Conn is a client's line to its masters.
+// Conn is a client's connection to the masters.
 type Conn struct {
 	Handles  *Handles
 	Accesses *Accesses
@@ -124,35 +126,35 @@ type Conn struct {
 
 	cfg     Config
 	holder  Holder
-	cache   Cache           // nil: the client does not cache
+	cache   Cache           // nil if the client does not cache
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	stopped atomic.Bool // Stop was called
 
-	// Of calls (calls.go).
+	// RPC state (calls.go).
 	login   login
 	leader  *resolver.Resolver
-	cluster atomic.Uint64         // of the first master that has said so
-	seen    atomic.Uint64         // the highest Raft index in any reply: what later reads must reflect
-	failed  atomic.Pointer[error] // why the latest attempt of a call got no answer; nil: it got one
+	cluster atomic.Uint64         // cluster id from the first master that reported one
+	seen    atomic.Uint64         // highest Raft index in any reply; later reads must reflect it
+	failed  atomic.Pointer[error] // why the latest attempt got no answer; nil if it got one
 	near    atomic.Pointer[near]  // nil before the first session
 
-	// Of sessions and streams (session.go, stream.go).
-	opening chan struct{}                    // held while a session is being opened
-	busy    chan struct{}                    // one token: the cache is about to be used
-	asksNames  atomic.Bool                      // the masters ask before a directory loses its name
-	idle atomic.Bool                      // the stream's next message may be seconds away
-	silentSince  atomic.Pointer[boottime.Instant] // since when no master has answered on a stream; nil: none is without an answer
+	// Session and stream state (session.go, stream.go).
+	opening     chan struct{}                    // held while a session is being opened
+	busy        chan struct{}                    // signals that the cache is about to be used
+	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
+	idle        atomic.Bool                      // the next keep-alive message may be seconds away
+	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is
 
-	mu      sync.Mutex
-	session atomic.Pointer[Session] // written with mu: nil before the first and after a lost one
-	streams uint64                  // guarded by mu: begun so far, by a client that caches
-	stream  atomic.Uint64           // written with mu: number of the present one; 0: none
-	cancelStream     context.CancelFunc      // guarded by mu: ends it
+	mu           sync.Mutex
+	session      atomic.Pointer[Session] // written under mu; nil before the first session and after a loss
+	streams      uint64                  // guarded by mu: streams that a caching client has begun
+	stream       atomic.Uint64           // written under mu: number of the current stream, or 0
+	cancelStream context.CancelFunc      // guarded by mu: ends the current stream
 }
 
-// New returns a Conn. Attach follows. It calls nobody before it is used.
+// New returns a Conn without making any RPC. The caller must call Attach before using it.
 func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -162,33 +164,33 @@ func New(cfg Config) *Conn {
 	return m
 }
 
-// Attach says whom the Conn tells what becomes of sessions and streams. cache is nil for a client
-// that does not cache.
+// Attach sets the receivers of session and stream events. cache is nil if the client does not
+// cache.
 func (m *Conn) Attach(holder Holder, cache Cache) { m.holder, m.cache = holder, cache }
 
-// Users returns on whose behalf the client may ask, and for what.
+// Users returns the users for which the client may act, and its restrictions.
 func (m *Conn) Users() auth.Users { return m.login.users() }
 
-// Stop has Await give nothing any more, and no session begin. Closes are not told by calls any
-// longer: the end of the session closes everything.
+// Stop makes Await fail and prevents new sessions. It also stops Close RPCs, because ending the
+// session closes all handles.
 func (m *Conn) Stop() {
 	m.stopped.Store(true)
 	m.Handles.stop()
 }
 
-// Close ends all connections, and returns once nothing is under way.
+// Close closes all connections and joins the goroutines.
 func (m *Conn) Close() {
 	m.cancel()
 	m.cfg.Pool.Close()
 	m.wg.Wait()
 }
 
-// opContext bounds one operation.
+// opContext bounds one operation by OpTimeout.
 func (m *Conn) opContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, m.cfg.OpTimeout)
 }
 
-// poke leaves a token in a channel that has room for one.
+// poke signals a channel of capacity one without blocking.
 func poke(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -8,30 +8,30 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// near is what this client has near it, as a master has said. It is read without a lock, for
-// whoever places or reads a chunk may hold any.
+// near is the client's locality, as reported by the leader. It is read without a lock, because the
+// callers that place or read chunks may hold any lock.
 type near struct {
-	server dfs.ServerID // on this machine, or the one that the configuration names; 0: none
-	rack   string       // of that chunkserver, or the one that the configuration names; "": not known
-	inRack []uint64     // without a server: the chunkservers in rack
+	server dfs.ServerID // the chunkserver on this machine, or the configured one; 0 if none
+	rack   string       // that chunkserver's rack, or the configured one; "" if unknown
+	inRack []uint64     // the chunkservers in rack, if server is 0
 }
 
 func nearOf(r *dfsv1.OpenSessionReply) *near {
 	return &near{server: dfs.ServerID(r.GetNearServer()), rack: r.GetNearRack(), inRack: r.GetRackServers()}
 }
 
-// NearForReading returns the chunkserver to prefer for reading, 0 for none, and the rack whose
-// others come next, "" for none.
+// NearForReading returns the preferred chunkserver for reads, or 0, and the rack to prefer next, or
+// "".
 func (m *Conn) NearForReading() (dfs.ServerID, string) {
 	n := m.near.Load()
 	if n == nil {
 		return m.cfg.NearServer, ""
 	}
-	return cmp.Or(m.cfg.NearServer, n.server), n.rack // earlier masters name no server
+	return cmp.Or(m.cfg.NearServer, n.server), n.rack // older masters report no server
 }
 
-// NearForPlacing returns the chunkserver to prefer for a new chunk, 0 for none: that of
-// NearForReading, or else any in the rack.
+// NearForPlacing returns the preferred chunkserver for a new chunk: that of NearForReading, or else
+// a random one in the rack, or 0.
 func (m *Conn) NearForPlacing() dfs.ServerID {
 	server, _ := m.NearForReading()
 	if n := m.near.Load(); server == 0 && n != nil && len(n.inRack) > 0 {

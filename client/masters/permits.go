@@ -9,25 +9,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Permits are those of a client that may ask on behalf of some users only. The masters give one
-// with whatever they tell of an inode, and take the number of an inode only together with its
-// permit (docs/adr/0040-users-and-permits.md). They are kept for all inodes that somebody may ask
-// about at any time, and for a while for the others. What is cached has them, too.
+// Permits holds the permits of a client that may act only for some users. The leader returns a
+// permit with every inode that it describes, and accepts an inode number only together with its
+// permit (docs/adr/0040-users-and-permits.md). Permits of inodes pinned by Keep stay until Drop.
+// The others age out in two generations. Cached attributes also carry their permits.
 type Permits struct {
 	m *Conn
 
 	mu     sync.Mutex
 	kept   map[dfs.InodeID]*keptPermit // guarded by mu
-	latest map[dfs.InodeID]uint64      // guarded by mu: that have come since the others were moved to before
-	before map[dfs.InodeID]uint64      // guarded by mu
+	latest map[dfs.InodeID]uint64      // guarded by mu: the current generation
+	before map[dfs.InodeID]uint64      // guarded by mu: the previous generation
 }
 
 type keptPermit struct {
-	permit uint64 // 0: not known yet, of a file that no master knows of yet
+	permit uint64 // 0 if not known yet, because the file's creation is uncommitted
 	users  int
 }
 
-// latestPermits is when latest becomes before.
+// latestPermits is the size at which a new generation starts.
 const latestPermits = 1 << 16
 
 func newPermits(m *Conn) *Permits {
@@ -37,7 +37,7 @@ func newPermits(m *Conn) *Permits {
 // needed reports whether the client needs permits now.
 func (p *Permits) needed() bool { return p.m.login.users().Limited() }
 
-// Keep has the permit for an inode stay until Drop has been called as often.
+// Keep pins an inode's permit until a matching call of Drop.
 func (p *Permits) Keep(inode dfs.InodeID) {
 	if !p.needed() {
 		return
@@ -47,13 +47,13 @@ func (p *Permits) Keep(inode dfs.InodeID) {
 	defer p.mu.Unlock()
 	k := p.kept[inode]
 	if k == nil {
-		k = &keptPermit{permit: cmp.Or(p.knownLocked(inode), permit)} // it may have come just now
+		k = &keptPermit{permit: cmp.Or(p.knownLocked(inode), permit)} // it may have arrived just now
 		p.kept[inode] = k
 	}
 	k.users++
 }
 
-// Drop ends what Keep began.
+// Drop undoes one Keep.
 func (p *Permits) Drop(inode dfs.InodeID) {
 	if !p.needed() {
 		return
@@ -63,12 +63,12 @@ func (p *Permits) Drop(inode dfs.InodeID) {
 	if k := p.kept[inode]; k != nil {
 		if k.users--; k.users == 0 {
 			delete(p.kept, inode)
-			p.learnLocked(inode, k.permit) // it may be asked about all the same: by who finds it in the cache, or tells what has just ended
+			p.learnLocked(inode, k.permit) // still needed after a cache hit, or to report the close
 		}
 	}
 }
 
-// of returns the permit for an inode, 0 when it is not known.
+// of returns the permit for an inode, or 0 if it is unknown.
 func (p *Permits) of(inode dfs.InodeID) uint64 {
 	p.mu.Lock()
 	permit := p.knownLocked(inode)
@@ -79,7 +79,7 @@ func (p *Permits) of(inode dfs.InodeID) uint64 {
 	return permit
 }
 
-// knownLocked is of without the cache.
+// knownLocked looks up a permit without consulting the cache.
 func (p *Permits) knownLocked(inode dfs.InodeID) uint64 {
 	if k := p.kept[inode]; k != nil {
 		return k.permit
@@ -101,7 +101,7 @@ func (p *Permits) learnLocked(inode dfs.InodeID, permit uint64) {
 	p.latest[inode] = permit
 }
 
-// learn takes the permits out of a reply.
+// learn stores the permits in a reply.
 func (p *Permits) learn(req, reply any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,7 +125,7 @@ func (p *Permits) learn(req, reply any) {
 	}
 }
 
-// attach puts permits into a request that has none yet.
+// attach adds the missing permits to a request.
 func (p *Permits) attach(req any) {
 	claim.Inodes(req, func(inode uint64, permit *uint64) {
 		if *permit == 0 && dfs.InodeID(inode) != dfs.RootInode {
@@ -134,10 +134,10 @@ func (p *Permits) attach(req any) {
 	})
 }
 
-// announcedPermits is for how many handles permits are announced: a message has no room for more.
+// announcedPermits bounds the permits in one keep-alive message, which must not grow too large.
 const announcedPermits = 1 << 17
 
-// attachOpen puts permits into a keep-alive message.
+// attachOpen adds the permits of announced handles to a keep-alive message.
 func (p *Permits) attachOpen(r *dfsv1.KeepAliveRequest) {
 	if p.needed() {
 		r.OpenPermits = make([]uint64, min(len(r.GetOpenInodes()), announcedPermits))
@@ -145,7 +145,7 @@ func (p *Permits) attachOpen(r *dfsv1.KeepAliveRequest) {
 	}
 }
 
-// AttachToChange puts permits into a change that the masters are told of later.
+// AttachToChange adds permits to a write-back change, which is sent later.
 func (p *Permits) AttachToChange(change *dfsv1.NameChange) {
 	if p.needed() {
 		p.attach(claim.Change(change))

@@ -16,8 +16,8 @@ type cached struct {
 func (c cached) Permit(inode dfs.InodeID) uint64            { return c.permits[inode] }
 func (c cached) Permitted(inode dfs.InodeID, permit uint64) { c.permits[inode] = permit }
 
-// TestPermitOfCachedFile: a file that was made behind can be used for as long as the cache has it,
-// however many others the master has told of since.
+// TestPermitOfCachedFile: a file created by write-back stays usable while it is cached, however
+// many other permits have arrived since.
 func TestPermitOfCachedFile(t *testing.T) {
 	const made, permit = dfs.InodeID(5), 77
 	m := New(Config{})

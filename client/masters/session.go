@@ -12,30 +12,30 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Session is one session of a client: opened on first need, kept alive by a stream, and replaced
-// when the masters no longer know it.
+// Session is a client's session at the masters. It is opened on first use, renewed by a keep-alive
+// stream, and replaced when the masters no longer know it.
 type Session struct {
 	ID  uint64
-	TTL time.Duration // how long it lives at the masters after their last word of the client
+	TTL time.Duration // how long the masters keep it after the client's last message
 
-	m       *Conn
-	life    context.Context    // ends when it is lost or closed
-	cancel  context.CancelFunc // ends life, and so its stream
-	lost    chan struct{}      // closed when the masters no longer know it
-	seqs seqWindow
+	m      *Conn
+	life   context.Context    // ends when the session is lost or closed
+	cancel context.CancelFunc // ends life, and with it the stream
+	lost   chan struct{}      // closed when the masters no longer know the session
+	seqs   seqWindow
 
-	until  atomic.Pointer[boottime.Instant] // written with Conn.mu: it lives on at the masters at least until then
-	confirmed   context.Context                  // guarded by Conn.mu: ends when that has passed, or the session is lost
-	unconfirm context.CancelFunc               // guarded by Conn.mu: ends sure
-	lapse  *time.Timer                      // guarded by Conn.mu: calls unsure in time
-	changed   chan struct{}                    // guarded by Conn.mu: closed when until moves, or the session is lost
+	until     atomic.Pointer[boottime.Instant] // written under Conn.mu: the earliest time at which it can expire
+	confirmed context.Context                  // guarded by Conn.mu: ends at until, or when the session is lost
+	unconfirm context.CancelFunc               // guarded by Conn.mu: ends confirmed
+	lapse     *time.Timer                      // guarded by Conn.mu: calls unconfirm at until
+	changed   chan struct{}                    // guarded by Conn.mu: closed when until advances or the session is lost
 }
 
-// Session returns the present session, nil when there is none. It takes no lock. Once it returns
-// another one, or nil, Holder.Lost has been or is about to be called for that before.
+// Session returns the current session, or nil. It takes no lock. Once it stops returning a lost
+// session, Holder.Lost has been called for that session or is about to be.
 func (m *Conn) Session() *Session { return m.session.Load() }
 
-// SessionID returns the number of the present session, 0 when there is none.
+// SessionID returns the id of the current session, or 0.
 func (m *Conn) SessionID() uint64 {
 	if s := m.Session(); s != nil {
 		return s.ID
@@ -43,7 +43,7 @@ func (m *Conn) SessionID() uint64 {
 	return 0
 }
 
-// OpenSession returns the present session, opening one if there is none.
+// OpenSession returns the current session, opening one if there is none.
 func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 	if s := m.Session(); s != nil {
 		return s, nil
@@ -105,7 +105,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	return s, nil
 }
 
-// Lose forgets a session that the masters do not know any more.
+// Lose discards a session that the masters no longer know.
 func (m *Conn) Lose(s *Session) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -122,7 +122,7 @@ func (m *Conn) Lose(s *Session) {
 	close(s.changed)
 }
 
-// End closes the session at the masters, after Stop, as well as can be done before ctx ends.
+// End closes the session at the masters, on a best-effort basis until ctx ends. It follows Stop.
 func (m *Conn) End(ctx context.Context) {
 	m.mu.Lock()
 	s := m.Session()
@@ -134,7 +134,7 @@ func (m *Conn) End(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	s.cancel() // what is written under its locks is not sent again (MaySend)
+	s.cancel() // stops retries of writes under its locks (MaySend)
 	m.mu.Lock()
 	s.stopLocked()
 	m.mu.Unlock()
@@ -147,7 +147,7 @@ func (m *Conn) End(ctx context.Context) {
 	}
 }
 
-// stopLocked ends what a session that is over keeps.
+// stopLocked stops the timer and the confirmed context of a session that has ended.
 func (s *Session) stopLocked() {
 	s.lapse.Stop()
 	s.unconfirm()
@@ -160,28 +160,29 @@ func (s *Session) Lost() <-chan struct{} { return s.lost }
 // another. No call under it is therefore made in a later session.
 func (s *Session) Life() context.Context { return s.life }
 
-// Confirmed returns a context that lives for as long as the session is sure to live on at the masters;
-// nil when it is not sure: then news is closed when there is something new to know.
+// Confirmed returns a context that lasts as long as the session cannot have expired. If it may have
+// expired already, alive is nil, and changed is closed when the session is renewed or lost.
 func (s *Session) Confirmed() (alive context.Context, changed <-chan struct{}) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
-	// The timer may be late, above all in a process that was stopped, or on a machine that was
-	// suspended.
+	// The timer may fire late, especially after the process was stopped or the machine suspended.
 	if !s.lives() || s.confirmed.Err() != nil {
-		s.m.Wake() // so that the masters are asked now
+		s.m.Wake() // send a keep-alive message now
 		return nil, s.changed
 	}
 	return s.confirmed, nil
 }
 
-// confirmLocked begins another time of being sure.
-func (s *Session) confirmLocked() { s.confirmed, s.unconfirm = context.WithCancel(context.Background()) }
+// confirmLocked starts a new period in which the session is confirmed.
+func (s *Session) confirmLocked() {
+	s.confirmed, s.unconfirm = context.WithCancel(context.Background())
+}
 
-// lives reports whether the session is sure to live on at the masters.
+// lives reports whether the session cannot have expired yet.
 func (s *Session) lives() bool { return s.m.cfg.Boot.Now().Before(*s.until.Load()) }
 
-// MaySend implements chunkio.Guard for changes under the session's locks. While the session may
-// have ended, it holds them back until a master confirms it or says that it is lost.
+// MaySend implements chunkio.Guard for mutations under the session's locks. While the session may
+// have expired, it holds them back until the leader renews the session or reports it lost.
 func (s *Session) MaySend() (changed <-chan struct{}, err error) {
 	switch {
 	case s.life.Err() != nil:
@@ -189,18 +190,18 @@ func (s *Session) MaySend() (changed <-chan struct{}, err error) {
 	case s.lives():
 		return nil, nil
 	}
-	s.m.Wake() // so that the masters are asked now
+	s.m.Wake() // send a keep-alive message now
 	return nil, dfserr.Errorf(dfserr.ErrBusy, "no master has confirmed the session that holds locks on the file")
 }
 
-// livesUntil is when a session ends at the earliest that was renewed by a message sent at a time. A
-// tenth of its time is for clocks that do not run alike, and for a write to arrive.
+// livesUntil returns the earliest expiry of a session that was renewed by a message sent at the
+// given time. A tenth of the TTL is a margin for clock drift and for writes in flight.
 func livesUntil(sent boottime.Instant, ttlMS int64) boottime.Instant {
 	ttl := time.Duration(ttlMS) * time.Millisecond
 	return sent.Add(ttl - ttl/10)
 }
 
-// renewed notes until when the session lives at least.
+// renewed advances the session's earliest expiry.
 func (s *Session) renewed(until boottime.Instant) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
@@ -216,8 +217,8 @@ func (s *Session) renewed(until boottime.Instant) {
 	s.changed = make(chan struct{})
 }
 
-// lapsed is called when the time has passed for which the session was sure to live, unless it was
-// renewed.
+// lapsed runs at the session's earliest expiry. It ends the confirmed context unless the session
+// was renewed meanwhile.
 func (s *Session) lapsed() {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()

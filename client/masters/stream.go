@@ -14,17 +14,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Wake says that the cache is about to be used, so that the stream of an idle client comes to life.
+// Wake signals that the cache is about to be used, so that an idle client renews its trust.
 func (m *Conn) Wake() { poke(m.busy) }
 
-// Stream returns the number of the stream on which leases and rights are granted, 0 when there is
-// none. It takes no lock.
+// Stream returns the number of the stream on which leases and delegations are granted, or 0 if
+// there is none. It takes no lock.
 func (m *Conn) Stream() uint64 { return m.stream.Load() }
 
-// AsksNames reports whether the masters call Cache.ForgetName before a directory loses its name.
+// AsksNames reports whether the leader triggers Cache.ForgetName before a directory loses its name.
 func (m *Conn) AsksNames() bool { return m.asksNames.Load() }
 
-// Silence returns for how long no master has answered on a stream that should have.
+// Silence returns how long a keep-alive reply has been outstanding, or 0.
 func (m *Conn) Silence() time.Duration {
 	if since := m.silentSince.Load(); since != nil {
 		return m.cfg.Boot.Since(*since)
@@ -32,7 +32,7 @@ func (m *Conn) Silence() time.Duration {
 	return 0
 }
 
-// DropCache ends trust in all that is cached, and gives up the leases by giving up the stream.
+// DropCache ends trust in the cache, and gives up all leases by closing the stream.
 func (m *Conn) DropCache() {
 	m.mu.Lock()
 	cancelStream := m.cancelStream
@@ -69,7 +69,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 	}
 }
 
-// reopen gets a new session at once when there are handles to announce, or to cache under.
+// reopen opens a new session at once if the client caches or has handles to announce.
 func (m *Conn) reopen() {
 	if m.stopped.Load() || m.cache == nil && m.Handles.none() {
 		return
@@ -81,8 +81,8 @@ func (m *Conn) reopen() {
 	}
 }
 
-// renew runs one stream: a message at a third of the TTL, each answered; more often while the cache
-// is in use. Recalls are carried out as they come.
+// renew runs one keep-alive stream. It sends a message every third of the TTL, or more often while
+// the cache is in use, and processes recalls as they arrive.
 func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error {
 	m.markWaiting()
 	c, chosen, err := m.pick()
@@ -107,7 +107,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	}
 	defer k.late.Stop()
 	if m.cache != nil {
-		k.inUse = m.cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
+		k.inUse = m.cache.Begin(k.giveBack) // first, because the leader assumes that a new stream has nothing cached
 		k.names.kept = m.cache.Named()
 		k.id = m.begin(cancel)
 		defer m.end(k.id)
@@ -127,8 +127,8 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	return err
 }
 
-// markWaiting notes that a master is about to be asked for a sign of life, and reports whether it owed
-// none.
+// markWaiting records that a keep-alive reply is outstanding. It reports whether none was
+// outstanding before.
 func (m *Conn) markWaiting() bool {
 	if m.silentSince.Load() != nil {
 		return false
@@ -137,7 +137,7 @@ func (m *Conn) markWaiting() bool {
 	return m.silentSince.CompareAndSwap(nil, &now)
 }
 
-// begin gives a new stream its number.
+// begin registers a new stream and returns its number.
 func (m *Conn) begin(cancelStream context.CancelFunc) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -147,7 +147,7 @@ func (m *Conn) begin(cancelStream context.CancelFunc) uint64 {
 	return m.streams
 }
 
-// end ends a stream, and for now also the trust in what was cached under it.
+// end unregisters a stream. At present it also ends trust in the cache.
 func (m *Conn) end(id uint64) {
 	m.mu.Lock()
 	if m.Stream() == id {
@@ -164,49 +164,49 @@ type stream struct {
 	s        *Session
 	conn     dfsv1.Master_KeepAliveClient
 	cancel   context.CancelFunc
-	id       uint64               // its number; 0: the client does not cache
+	id       uint64               // stream number; 0 if the client does not cache
 	open     []uint64             // handles to announce
-	inUse []*dfsv1.BehindRight // rights to announce
-	wake     chan struct{}        // one token: there is something to tell at once
-	recalls  chan recall          // to be carried out
-	late     *time.Timer          // runs while a message is without an answer
+	inUse    []*dfsv1.BehindRight // delegations to announce
+	wake     chan struct{}        // signals that an update must be sent at once
+	recalls  chan recall          // recalls to process
+	late     *time.Timer          // runs while a message is unanswered
 	answered func()
-	heard    bool // used by receive: there was an answer
+	heard    bool // a reply has arrived; only receive uses it
 
 	mu        sync.Mutex
-	number    uint64                      // guarded by mu: of the last message that wants an answer
-	sent      map[uint64]boottime.Instant // guarded by mu: messages without an answer yet, and when they were sent
-	unlocked  []uint64                    // guarded by mu: questions about locks to be answered
-	ended     []*dfsv1.BehindRight        // guarded by mu: rights to be given back
-	names     names                       // guarded by mu: to be told
-	recalled  uint64                      // guarded by mu: the last recall that was carried out
-	confirmed uint64                      // guarded by mu: the last one of which the master was told
+	number    uint64                      // guarded by mu: of the last message that expects a reply
+	sent      map[uint64]boottime.Instant // guarded by mu: send times of unanswered messages
+	unlocked  []uint64                    // guarded by mu: lock questions that are ready to be answered
+	ended     []*dfsv1.BehindRight        // guarded by mu: delegations to return
+	names     names                       // guarded by mu: not reported yet
+	recalled  uint64                      // guarded by mu: the last recall processed
+	confirmed uint64                      // guarded by mu: the last recall confirmed to the leader
 }
 
-// recall is a message of the master that calls leases back.
+// recall is the leader's request to give up cache leases.
 type recall struct {
 	number uint64
 	inodes []dfs.InodeID
-	forget func() // as Cache.Recall returns it
+	forget func() // the result of Cache.Recall
 }
 
-// names are directories whose names a kernel may have beyond their leases, and those that it has
-// been made to forget (docs/adr/0052-names-in-the-kernel.md).
+// names lists the directories whose names a kernel may cache beyond their leases, and those that it
+// has been made to forget (docs/adr/0052-names-in-the-kernel.md).
 type names struct{ kept, forgotten []dfs.InodeID }
 
-// moveTo puts them into a message.
+// moveTo moves both lists into a message.
 func (n *names) moveTo(r *dfsv1.KeepAliveRequest) {
 	r.Named, r.Unnamed, *n = dfs.Recast[uint64](n.kept), dfs.Recast[uint64](n.forgotten), names{}
 }
 
-// recallsWaiting bounds the recalls that wait for users of copies. Beyond that no more messages are
-// taken, so that trust ends.
+// recallsWaiting bounds the recalls that wait for external copies to be dropped. At the limit the
+// client stops receiving, so that its trust lapses.
 const recallsWaiting = 64
 
-// idleAfter is how long after its last use the cache is still kept trusted.
+// idleAfter is how long after the cache's last use the client keeps renewing its trust.
 const idleAfter = 5 * time.Minute
 
-// giveBack tells the master that a right has ended.
+// giveBack returns a delegation to the leader.
 func (k *stream) giveBack(r *dfsv1.BehindRight) {
 	k.mu.Lock()
 	k.ended = append(k.ended, r)
@@ -214,7 +214,7 @@ func (k *stream) giveBack(r *dfsv1.BehindRight) {
 	poke(k.wake)
 }
 
-// send sends messages until one fails or stays without an answer for a third of the TTL.
+// send sends keep-alive messages until one fails or is unanswered for a third of the TTL.
 func (k *stream) send(ctx context.Context) error {
 	every := k.s.TTL / 3
 	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.inUse, SettlesLocks: true, KnowsAcls: true}
@@ -230,7 +230,7 @@ func (k *stream) send(ctx context.Context) error {
 			k.late.Reset(resolver.Silence)
 		}
 		var err error
-		if req.Opened, err = k.m.Handles.toReport(k.id, req.GetNumber()); err != nil { // after recalled: nothing is opened any more under the leases that it gives up
+		if req.Opened, err = k.m.Handles.toReport(k.id, req.GetNumber()); err != nil { // after k.recalled: no more opens under the leases that it gives up
 			return err
 		}
 		req.Closes = k.m.Handles.toClose(k.id, req.GetNumber())
@@ -247,12 +247,11 @@ func (k *stream) send(ctx context.Context) error {
 	}
 }
 
-// waitNext returns when it is time for the next message that wants an answer. What is to be told at
-// once is told meanwhile.
+// waitNext waits until the next keep-alive message is due. Meanwhile it sends urgent updates.
 func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 	since := k.m.cfg.Boot.Now()
 	for {
-		k.m.idle.Store(k.id != 0) // before the use of the cache is looked at
+		k.m.idle.Store(k.id != 0) // must precede the check for cache use
 		wait := every
 		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
 			wait = min(wait, dfs.CacheRenew)
@@ -277,8 +276,8 @@ func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 	}
 }
 
-// sendUpdates tells the master which recalls have been carried out, which rights are given back, and
-// which questions about names and locks are answered.
+// sendUpdates confirms processed recalls, returns delegations, and answers the leader's questions
+// about names and locks.
 func (k *stream) sendUpdates() error {
 	k.mu.Lock()
 	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked}
@@ -297,7 +296,7 @@ func (k *stream) sendUpdates() error {
 	return k.sendMsg(req)
 }
 
-// sendMsg sends a message. That the stream is at its end shows when it is read.
+// sendMsg sends a message. It ignores io.EOF, because receive reports why the stream ended.
 func (k *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
 	k.m.Permits.attachOpen(r)
 	if err := k.conn.Send(r); err != nil && !errors.Is(err, io.EOF) {
@@ -306,7 +305,7 @@ func (k *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
 	return nil
 }
 
-// overdue reports whether a message has been without an answer for too long.
+// overdue reports whether a message has been unanswered for at least limit.
 func (k *stream) overdue(limit time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -318,7 +317,7 @@ func (k *stream) overdue(limit time.Duration) bool {
 	return false
 }
 
-// receive takes answers, and what the master says by itself, until the stream ends.
+// receive handles replies and the leader's own requests until the stream ends.
 func (k *stream) receive(ctx context.Context) error {
 	defer k.cancel()
 	defer close(k.recalls)
@@ -356,7 +355,7 @@ func (k *stream) receive(ctx context.Context) error {
 	}
 }
 
-// answer takes the answer to a message, and by it to all before.
+// answer handles the reply to a message, which also acknowledges all earlier messages.
 func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 	k.late.Stop()
 	k.m.silentSince.Store(nil)
@@ -386,7 +385,7 @@ func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 	return k.trust(sentAt, r)
 }
 
-// trust lengthens the trust in the cache, unless the stream has been given up.
+// trust extends trust in the cache, unless the stream has been dropped.
 func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 	k.m.mu.Lock()
 	defer k.m.mu.Unlock()
@@ -403,10 +402,10 @@ func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 	return nil
 }
 
-// answerLocks answers a question about locks, once nothing is locked any more that nobody has.
+// answerLocks answers a lock question once the client has released the locks of departed owners.
 func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	if err := k.m.holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
-		return // it is asked again on the next stream
+		return // the leader asks again on the next stream
 	} else if err != nil {
 		k.m.cfg.Logger.Warn("locks on a file may seem to be held that nobody has any more", "inode", q.GetInode(), "error", err)
 	}
@@ -416,20 +415,19 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	poke(k.wake)
 }
 
-// forgetName answers the question for a directory's name, unless the kernel still has it then. It
-// is not in line with recalls: it may wait for a program that waits for one of them.
+// forgetName makes the kernel forget a directory's name, and reports success to the leader. It does
+// not queue with recalls, because it may wait for a program that waits for a recall.
 func (k *stream) forgetName(dir dfs.InodeID) {
 	k.m.cache.ForgetName(dir)
 	k.mu.Lock()
-	if len(k.m.cache.Named(dir)) == 0 { // with mu: a name that is given from now on is told later
+	if len(k.m.cache.Named(dir)) == 0 { // under mu, so that a name cached from now on is reported after this
 		k.names.forgotten = append(k.names.forgotten, dir)
 	}
 	k.mu.Unlock()
 	poke(k.wake)
 }
 
-// processRecalls has the copies forgotten that recalls are about, and confirms the recalls, one after the
-// other.
+// processRecalls drops the external copies of recalled inodes and confirms the recalls, in order.
 func (k *stream) processRecalls() {
 	for r := range k.recalls {
 		r.forget()

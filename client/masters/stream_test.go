@@ -17,7 +17,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// listener notes what it is told, once in a row.
+// listener records the events that it receives, without consecutive duplicates.
 type listener struct {
 	Cache
 	mu   sync.Mutex
@@ -32,7 +32,7 @@ func (l *listener) note(what string) {
 	}
 }
 
-// take returns and forgets what was told.
+// take returns and clears the recorded events.
 func (l *listener) take() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,13 +55,14 @@ func (l *listener) Begin(func(*dfsv1.BehindRight)) []*dfsv1.BehindRight {
 	return nil
 }
 
-// A session outlives its streams: when one breaks, the next goes on with what was granted. Only the
-// end of the session takes that away.
+// A session outlives its streams: when one breaks, the next continues with the same grants. Only
+// the end of the session revokes them.
 func TestStreamsOfASession(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b, l := fake.Start(t, 0), &listener{}
 		m := New(Config{
-			Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}), Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
+			Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}),
+			Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
 			OpTimeout: time.Minute, CallTimeout: time.Second,
 		})
 		m.Attach(l, l)
