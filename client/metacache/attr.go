@@ -10,16 +10,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Attr is the master's record of an inode, as far as answers tell it: without inline bytes, rights,
-// or counts of entries. Holes counts for a file in its inode, too.
+// Attr is the part of the master's inode record that replies contain: everything but inline bytes,
+// delegations and entry counts. Holes is also set for inline files.
 type Attr struct {
 	namespace.Inode
 	ID            dfs.InodeID
 	Permit        uint64
-	LengthIsBound bool // the chunkservers that know the length did not answer
+	LengthIsBound bool // Length is a lower bound, because the chunkservers did not answer
 }
 
-// AttrOf returns what a message says.
+// AttrOf converts attributes from their wire form.
 func AttrOf(a *dfsv1.Attr) Attr {
 	return Attr{ID: dfs.InodeID(a.GetInode()), Permit: a.GetPermit(), LengthIsBound: a.GetLengthIsBound(), Inode: namespace.Inode{
 		Mode: a.GetMode(), UID: a.GetUid(), GID: a.GetGid(), Nlink: a.GetNlink(), Rdev: a.GetRdev(), Length: a.GetLength(),
@@ -30,21 +30,21 @@ func AttrOf(a *dfsv1.Attr) Attr {
 	}}
 }
 
-// InInode reports whether it is a file whose bytes are in its inode.
+// InInode reports whether the inode is an inline file.
 func (a *Attr) InInode() bool { return a.IsRegular() && a.Chunks == 0 }
 
-// Inodes is the Tree of a client. That of a client which does not cache is never trusted.
+// Inodes is a client's Tree. It is never trusted if the client does not cache.
 type Inodes = Tree[Attr]
 
-// cachedInodes bounds it, in inodes and names: about 400 bytes each.
+// cachedInodes bounds the inodes and names in an Inodes. Each takes about 400 bytes.
 const cachedInodes = 1 << 17
 
-// NewInodes returns an empty one.
+// NewInodes returns an empty Inodes.
 func NewInodes(boot *boottime.Clock) *Inodes {
 	return NewTree(boot, cachedInodes, dfs.CacheTrust, Kind[Attr]{
 		NoXattrs: func(a Attr) bool { return a.Xattrs == 0 && a.ACL == "" && a.DefaultACL == "" },
-		Open: func(a Attr) bool { return a.TailOpen },
-		Size: func(a Attr) int64 { return a.Length },
+		Open:     func(a Attr) bool { return a.TailOpen },
+		Size:     func(a Attr) int64 { return a.Length },
 		Resize: func(a Attr, n int64) Attr {
 			a.Length = n
 			return a

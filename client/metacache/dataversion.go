@@ -2,13 +2,13 @@ package metacache
 
 import "dfs/internal/dfs"
 
-// DataVersion returns a number of the bytes that a file has in its chunks: as long as it is the same,
-// so are they. 0: that cannot be known.
+// DataVersion returns the data version of a file's chunks. While it stays the same, so do the
+// bytes. It returns 0 if the client cannot be sure of that.
 //
-// Others change a file only after the lease on it has been recalled, and no write of theirs from
-// before is still to come when it is granted (docs/adr/0016-sole-writer.md). The client's own
-// writes and truncations begin a new edition, and while one is under way, or may still take effect
-// though nobody waits for it, there is none: some readers may see it already, and some not yet.
+// Another session can change the file only after the lease is recalled, and none of its earlier
+// writes is still in flight when the lease is granted (docs/adr/0016-sole-writer.md). The client's
+// own writes and truncations start a new data version. While one of them is in flight or in doubt
+// there is no data version, because some readers may see it and others not.
 func (t *Tree[A]) DataVersion(inode dfs.InodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -21,7 +21,7 @@ func (t *Tree[A]) DataVersion(inode dfs.InodeID) uint64 {
 	return t.nodes[inode].dataVersion
 }
 
-// bumpDataVersionLocked says that an own change of a file begins. When it is over the bytes count as others.
+// bumpDataVersionLocked starts a new data version when the client begins to change a file.
 func (t *Tree[A]) bumpDataVersionLocked(inode dfs.InodeID) {
 	if n := t.nodes[inode]; n != nil {
 		t.serial++

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The number of a file's bytes stays the same while others may not have changed them and this
-// client has not, and is never told while it does.
+// A file's data version stays the same while no client can have changed its bytes, and is 0 while
+// this client changes them.
 func TestDataVersion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration
@@ -21,7 +21,7 @@ func TestDataVersion(t *testing.T) {
 		know("b")
 		seen := map[uint64]string{0: "no edition"}
 		last := uint64(0)
-		// what has happened since the last step, and whether the bytes may be others.
+		// what has happened since the last step, and whether the bytes may have changed.
 		step := func(what string, other bool) {
 			t.Helper()
 			got := tree.DataVersion(7)

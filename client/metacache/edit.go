@@ -2,12 +2,13 @@ package metacache
 
 import "dfs/internal/dfs"
 
-// Edit is a Tree while the client changes inodes and names that nobody else uses, so that the
-// master need not be asked and what is known after the change is true at once.
+// Edit is a locked Tree to which the client applies a write-back change. Under a delegation no
+// other session uses the inodes, so the result is valid without asking the leader.
 type Edit[A any] struct{ t *Tree[A] }
 
-// Edit calls fn with the Tree locked, if it is trusted, and in the generation gen (Trusted). fn
-// must use the Tree only through e, and must not block.
+// Edit calls fn with the Tree locked, provided that the Tree is trusted and still in generation gen
+// (see Trusted). It reports whether it did. fn must use the Tree only through e, and must not
+// block.
 func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -20,18 +21,18 @@ func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 	return true
 }
 
-// Attr returns the attributes of an inode, if they are known. That trust ends during an edit
-// changes nothing: a change is made whole.
+// Attr returns an inode's attributes, if they are cached. It ignores a lapse of trust during the
+// edit, so that a change is never half applied.
 func (e Edit[A]) Attr(inode dfs.InodeID) (A, bool) { return e.t.knownLocked(inode) }
 
-// Target returns the inode that a name stands for, 0 when it is absent. ok is false when that is
-// not known.
+// Target returns the inode that a name refers to, or 0 if the name is absent. ok is false if the
+// Tree does not know.
 func (e Edit[A]) Target(name Name) (inode dfs.InodeID, ok bool) { return e.t.targetLocked(name) }
 
-// Set stores what has become of an inode's attributes, or what those of a new one are.
+// Set stores the attributes of a changed or new inode.
 func (e Edit[A]) Set(inode dfs.InodeID, attr A) {
 	if e.t.nodes[inode] == nil && !e.t.kind.Open(attr) {
-		e.t.inDoubt.Finalized(inode) // it is new
+		e.t.inDoubt.Finalized(inode) // a new file has no writes in doubt
 	}
 	n := e.t.nodeLocked(inode)
 	if !n.known || e.t.kind.Size(n.attr) != e.t.kind.Size(attr) {
@@ -48,7 +49,7 @@ func (e Edit[A]) EmptyDir(inode, parent dfs.InodeID, attr A) {
 	e.t.touchLocked(inode)
 }
 
-// Empty reports whether a directory is known to have no names.
+// Empty reports whether a directory is known to be empty.
 func (e Edit[A]) Empty(dir dfs.InodeID) bool {
 	n := e.t.nodes[dir]
 	if n == nil || !n.complete {
@@ -62,8 +63,8 @@ func (e Edit[A]) Empty(dir dfs.InodeID) bool {
 	return true
 }
 
-// Some returns at most limit inodes in a directory whose attributes are known, and which pick
-// chooses. It looks at four times as many names, whichever, for everybody waits meanwhile.
+// Some returns up to limit inodes in a directory whose attributes are cached and that pick accepts.
+// It examines at most 4*limit arbitrary names, because it blocks all other users of the Tree.
 func (e Edit[A]) Some(dir dfs.InodeID, limit int, pick func(inode dfs.InodeID, attr A) bool) (list []dfs.InodeID) {
 	if n := e.t.nodes[dir]; n != nil {
 		looked := 0
@@ -80,7 +81,7 @@ func (e Edit[A]) Some(dir dfs.InodeID, limit int, pick func(inode dfs.InodeID, a
 	return list
 }
 
-// Name stores what a name stands for now, 0: it is absent.
+// Name points a name at an inode, or marks it absent if inode is 0.
 func (e Edit[A]) Name(name Name, inode dfs.InodeID) {
 	if n := e.t.nodes[name.Dir]; n != nil {
 		e.t.setNameLocked(n, name.Name, inode)
@@ -88,8 +89,8 @@ func (e Edit[A]) Name(name Name, inode dfs.InodeID) {
 	e.t.touchLocked(name.Dir)
 }
 
-// Revise changes what is known of an inode's attributes without anything having happened to the
-// inode. revise must not call the Tree.
+// Revise updates an inode's cached attributes without counting as a change of the inode: replies in
+// flight stay valid. revise must not call the Tree.
 func (t *Tree[A]) Revise(inode dfs.InodeID, revise func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +99,8 @@ func (t *Tree[A]) Revise(inode dfs.InodeID, revise func(attr *A)) {
 	}
 }
 
-// Changing returns a channel that is closed when the next own change of the client ends, nil when
-// none of the inode's attributes is under way.
+// Changing returns nil unless the client is changing the inode's attributes by RPC. Otherwise it
+// returns a channel that is closed when the next Change of any inode ends.
 func (t *Tree[A]) Changing(inode dfs.InodeID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +113,7 @@ func (t *Tree[A]) Changing(inode dfs.InodeID) <-chan struct{} {
 	return t.ended
 }
 
-// endedLocked wakes who waits for the end of own changes.
+// endedLocked wakes the callers of Changing.
 func (t *Tree[A]) endedLocked() {
 	if t.ended != nil {
 		close(t.ended)

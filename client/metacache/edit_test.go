@@ -69,13 +69,15 @@ func TestEdit(t *testing.T) {
 		wantName(t, tree, f, "new")
 		wantName(t, tree, g, "absent")
 
-		// Answers that were on their way.
+		// Replies that were in flight.
 		old := "old"
 		tree.PutAttr(before, 7, old)
 		tree.PutName(before, f, 7)
 		tree.PutName(before, g, 7)
 		tree.PutPage(before, 3, "", Page[string]{Parent: 1, Entries: []Entry[string]{{Name: "g", Inode: 8, Attr: &old}}, End: true})
-		tree.PutPage(before, 4, "", Page[string]{Parent: 1, Entries: []Entry[string]{{Name: "other", Inode: 8, Attr: &old}}, End: true}) // another directory, with a name of the same file
+		tree.PutPage(before, 4, "", Page[string]{
+			Parent: 1, Entries: []Entry[string]{{Name: "other", Inode: 8, Attr: &old}}, End: true,
+		}) // another directory, with a name of the same file
 		wantAttr(t, tree, 7, "b")
 		wantName(t, tree, f, "new")
 		wantName(t, tree, g, "absent")
@@ -83,7 +85,7 @@ func TestEdit(t *testing.T) {
 
 		edit(t, tree, func(e Edit[string]) { e.Name(f, 0) })
 		wantName(t, tree, f, "absent")
-		// What is asked for after it counts.
+		// A reply to a later request is stored.
 		tree.PutAttr(tree.Mark(), 7, "c")
 		tree.PutName(tree.Mark(), f, 7)
 		wantName(t, tree, f, "c")
@@ -153,8 +155,8 @@ func TestEditDuringOwnChange(t *testing.T) {
 	})
 }
 
-// TestEditDuringWrite changes a length while a write to the file's chunks is under way: which came
-// first is not known.
+// TestEditDuringWrite changes a length while a chunk write is in flight, so that their order is
+// unknown.
 func TestEditDuringWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -175,20 +177,19 @@ func TestRevise(t *testing.T) {
 		tree.PutAttr(m, 7, "a")
 		revise(7)
 		wantAttr(t, tree, 7, "ar")
-		tree.PutAttr(m, 7, "b") // an answer that was on its way is as good as before
+		tree.PutAttr(m, 7, "b") // a reply in flight stays valid
 		wantAttr(t, tree, 7, "b")
 		revise(8)
 		wantAttr(t, tree, 8, "")
 		change, c := tree.Begin([]dfs.InodeID{7}), "c"
 		revise(7)
-		change.End(nil, []*string{&c}) // so is that of an own change
+		change.End(nil, []*string{&c}) // so does the reply to the client's own change
 		wantAttr(t, tree, 7, "c")
 	})
 }
 
-// TestSomeLooksAtFew: everybody waits while Some looks for inodes. It is called with the removal of
-// each file that has another name, or that others use: it must not look through a large directory
-// each time.
+// TestSomeLooksAtFew: Some blocks all users of the Tree, and runs for each removal of a file that
+// has another name or that other sessions use. It must not scan a large directory each time.
 func TestSomeLooksAtFew(t *testing.T) {
 	const files, limit = 50_000, 32
 	tree := trusted(1 << 17)

@@ -7,26 +7,26 @@ import (
 	"dfs/internal/dfs"
 )
 
-// InDoubt remembers the files of which a write may still take effect though nobody waits for it any
-// more, or of which it is not known how far they have been written: their tails are left to the
-// master to settle, which makes sure of both. A file is forgotten once the master says that its
-// tail is not open, and all are with the session in which they were written, because to a later one
-// the master does not leave the settling before it has seen to it itself.
+// InDoubt is the set of files with an abandoned write that may still take effect, or whose written
+// length is unknown. The client must leave finalizing their tails to the leader, which resolves
+// both doubts. A file leaves the set when the leader reports that its tail is not open. All files
+// leave it with the session that wrote them, because the leader finalizes them itself before it
+// lets a later session do so.
 //
-// The memory is bounded. When there were too many, any file counts as one of them of which the
-// master has not said so since. Safe for concurrent use.
+// The set is bounded. After an overflow, every file counts as a member until the leader reports
+// that its tail is not open. InDoubt is safe for concurrent use.
 type InDoubt struct {
 	boot  *boottime.Clock
 	limit int
 
-	mu      sync.Mutex
-	files   map[dfs.InodeID]boottime.Instant // guarded by mu: and when each was added last
-	all     bool                             // guarded by mu: there were too many
-	finalized map[dfs.InodeID]struct{}         // guarded by mu: files that are none of those; at most limit
-	addedAt boottime.Instant                 // guarded by mu: of the latest
+	mu        sync.Mutex
+	files     map[dfs.InodeID]boottime.Instant // guarded by mu: when each was last added
+	all       bool                             // guarded by mu: files has overflowed
+	finalized map[dfs.InodeID]struct{}         // guarded by mu: the exceptions to all; at most limit
+	addedAt   boottime.Instant                 // guarded by mu: time of the latest Add
 }
 
-// NewInDoubt returns a memory of at most limit files.
+// NewInDoubt returns a set that tracks up to limit files exactly.
 func NewInDoubt(boot *boottime.Clock, limit int) *InDoubt {
 	return &InDoubt{boot: boot, limit: limit, files: map[dfs.InodeID]boottime.Instant{}, finalized: map[dfs.InodeID]struct{}{}}
 }
@@ -44,7 +44,7 @@ func (l *InDoubt) Add(inode dfs.InodeID) {
 	l.files[inode] = l.addedAt
 }
 
-// Has reports whether a file is one.
+// Has reports whether a file is in doubt.
 func (l *InDoubt) Has(inode dfs.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ func (l *InDoubt) Has(inode dfs.InodeID) bool {
 	return !ok
 }
 
-// Finalized says that the tail of a file was not open at some time after it was added last.
+// Finalized records that a file's tail was not open at some time after the file was last added.
 func (l *InDoubt) Finalized(inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,8 +69,8 @@ func (l *InDoubt) Finalized(inode dfs.InodeID) {
 	l.finalized[inode] = struct{}{}
 }
 
-// FinalizedAsOf is Settled by an answer to a question that was asked at a time: it tells nothing of
-// what was added since.
+// FinalizedAsOf is Finalized for the reply to a request sent at asked. It does nothing if a file
+// has been added since, because the reply may predate that.
 func (l *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
 	l.mu.Lock()
 	old := !l.addedAt.Before(asked)
@@ -80,7 +80,7 @@ func (l *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
 	}
 }
 
-// SessionBegan forgets what was added before a session was asked for.
+// SessionBegan removes the files that were added before the new session was requested.
 func (l *InDoubt) SessionBegan(asked boottime.Instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Files are forgotten when their tails have been settled, and all with the session; also when there
-// were too many to remember.
+// Files leave the set when their tails are finalized, and all leave with the session, even after an
+// overflow.
 func TestInDoubt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := NewInDoubt(boottime.New(nil), 3)
@@ -48,7 +48,7 @@ func TestInDoubt(t *testing.T) {
 			l.Finalized(6)
 			l.Finalized(7)
 		}
-		want("three are settled", 1, 2, 3, 4) // what comes before is kept for as long as there is room
+		want("three are settled", 1, 2, 3, 4) // earlier entries stay while they fit
 		l.Finalized(1)
 		want("one more than can be remembered", 2, 3, 4, 5, 6, 7)
 

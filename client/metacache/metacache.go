@@ -1,10 +1,11 @@
-// Package metacache is a client's memory. Cache says, for a bounded number of chunks and a bounded
-// time, where the chunks of files are: it holds values of any type under (inode, index of the chunk
-// in the file), evicts the least recently used, and forgets by inode or from an index on when
-// something says that they changed. Tree has attributes and names, under leases that the master
-// recalls.
+// Package metacache holds a client's cached metadata. It is implementation and may change.
 //
-// It does no I/O and starts no goroutine.
+// [Cache] holds chunk locations by inode and chunk index. It bounds their number and age, evicts
+// the least recently used, and can invalidate a file from an index on. [Tree] holds attributes and
+// names under cache leases, which the leader recalls. [InDoubt] tracks the files that have writes
+// with an unknown outcome.
+//
+// The package does no I/O and starts no goroutines. Tree.mu comes before InDoubt.mu.
 package metacache
 
 import (
@@ -19,10 +20,10 @@ import (
 // Cache maps (inode, chunk index) to V. The zero value is not usable; use New. Safe for concurrent
 // use.
 type Cache[V any] struct {
-	boot  *boottime.Clock
-	limit int
-	ttl   time.Duration
-	maxAge  time.Duration // that Last gives them
+	boot   *boottime.Clock
+	limit  int
+	ttl    time.Duration
+	maxAge time.Duration // the age up to which Last returns entries
 
 	mu     sync.Mutex
 	recent list.List                               // guarded by mu: of *entry[V], most recently used first
@@ -36,9 +37,9 @@ type entry[V any] struct {
 	asOf  boottime.Instant
 }
 
-// New returns a cache of at most limit chunks, at least one, whose entries are good for ttl after
-// the moment as of which they are true. A ttl that is not positive makes a cache that never returns
-// anything. Last returns them for longer.
+// New returns a cache of at most limit chunks, and at least one. Get returns an entry for ttl after
+// the time at which it was valid, and Last for maxAge. If ttl is not positive, the cache stores
+// nothing.
 func New[V any](boot *boottime.Clock, limit int, ttl, maxAge time.Duration) *Cache[V] {
 	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, maxAge: max(ttl, maxAge), byFile: map[dfs.InodeID]map[int64]*list.Element{}}
 }
@@ -46,8 +47,10 @@ func New[V any](boot *boottime.Clock, limit int, ttl, maxAge time.Duration) *Cac
 // Get returns what Put last stored, if it is still there and not older than the ttl.
 func (c *Cache[V]) Get(inode dfs.InodeID, index int64) (V, bool) { return c.get(inode, index, c.ttl) }
 
-// Last is Get for a caller that cannot find out anything newer now.
-func (c *Cache[V]) Last(inode dfs.InodeID, index int64) (V, bool) { return c.get(inode, index, c.maxAge) }
+// Last is Get with the longer age limit, for a caller that cannot reach the leader now.
+func (c *Cache[V]) Last(inode dfs.InodeID, index int64) (V, bool) {
+	return c.get(inode, index, c.maxAge)
+}
 
 func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bool) {
 	c.mu.Lock()
@@ -68,8 +71,8 @@ func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bo
 	return v.value, true
 }
 
-// Put stores a value, replacing what was there. Of an answer asOf is a moment before the question
-// was sent: who has answered counts from when it did, and the way back may have taken any time.
+// Put stores or replaces a value. For a reply, asOf must precede the sending of the request: the
+// leader counts from when it replied, and the reply may have been delayed for any time.
 func (c *Cache[V]) Put(asOf boottime.Instant, inode dfs.InodeID, index int64, value V) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +117,7 @@ func (c *Cache[V]) InvalidateFrom(inode dfs.InodeID, index int64) {
 	}
 }
 
-// Len returns how many chunks are held, including those past their ttl that nobody asked for since.
+// Len returns the number of entries, including expired ones that have not been removed yet.
 func (c *Cache[V]) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

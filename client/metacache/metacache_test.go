@@ -45,7 +45,9 @@ func TestInvalidate(t *testing.T) {
 	c.InvalidateFrom(1, 3)
 	c.Drop(1, 0)
 	c.InvalidateFrom(2, 0)
-	for inode, want := range map[dfs.InodeID][]bool{0: {true, true, true, true, true}, 1: {false, true, true, false, false}, 2: {false, false, false, false, false}} {
+	for inode, want := range map[dfs.InodeID][]bool{
+		0: {true, true, true, true, true}, 1: {false, true, true, false, false}, 2: {false, false, false, false, false},
+	} {
 		for i, w := range want {
 			if _, ok := c.Get(inode, int64(i)); ok != w {
 				t.Errorf("inode %d chunk %d: %v", inode, i, ok)

@@ -10,15 +10,15 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Tree remembers attributes of type A by inode, and what names in directories stand for or that
-// they are absent, as far as the master has granted leases on them. Everything in it is true while
-// it is trusted (Answered): whoever changes an inode has it dropped here first (Drop). The changes
-// of its own client come in between Begin and End, and what they concern is not answered meanwhile.
+// Tree caches attributes of type A by inode, and directory entries, including negative ones, under
+// cache leases. Its contents are current while it is trusted (see Answered), because the leader
+// recalls an inode (see Drop) before another session's change becomes visible. The client brackets
+// its own changes with Begin and End, and in between the Tree does not answer for the affected
+// inodes and names.
 //
-// An answer of the master that was on its way while something about its inode changed is not
-// stored: every call for one takes a Mark before it is sent, and the Put functions compare. The
-// memory is bounded; the inodes used least recently are forgotten, which the master need not know.
-// Safe for concurrent use.
+// A reply is not stored if its inode changed while the request was in flight. The caller takes a
+// Mark before it sends the request, and the Put methods check it. The Tree is bounded: it evicts
+// the least recently used inodes, and the leader need not know. It is safe for concurrent use.
 type Tree[A any] struct {
 	boot  *boottime.Clock
 	limit int
@@ -26,32 +26,32 @@ type Tree[A any] struct {
 	kind  Kind[A]
 
 	mu      sync.Mutex
-	until   boottime.Instant         // guarded by mu: trusted before
-	usedAt  boottime.Instant         // guarded by mu: when something was last asked for
-	clock   Mark                     // guarded by mu: grows with every change
-	gen     uint64                   // guarded by mu: grows whenever everything is forgotten
-	nodes   map[dfs.InodeID]*node[A] // guarded by mu
-	recent  list.List                // guarded by mu: of *node[A], most recently used first
-	serial  uint64                   // guarded by mu: of the newest node or edition
-	size    int                      // guarded by mu: nodes and names
-	changed map[dfs.InodeID]Mark     // guarded by mu: when an inode was last changed, if after floor
-	floor   Mark                     // guarded by mu: what was asked for before may be out of date
-	attrs   map[dfs.InodeID]*ownChanges[A]  // guarded by mu: own changes of attributes under way
-	names   map[Name]*ownChanges[A]         // guarded by mu: own changes of names under way
-	ended   chan struct{}            // guarded by mu: closed when the next own change ends; nil: nobody waits
-	written                          // guarded by mu
+	until   boottime.Instant               // guarded by mu: when trust ends
+	usedAt  boottime.Instant               // guarded by mu: time of the latest lookup
+	clock   Mark                           // guarded by mu: grows with every change
+	gen     uint64                         // guarded by mu: grows whenever the Tree is cleared
+	nodes   map[dfs.InodeID]*node[A]       // guarded by mu
+	recent  list.List                      // guarded by mu: of *node[A], most recently used first
+	serial  uint64                         // guarded by mu: the latest lease number or data version
+	size    int                            // guarded by mu: number of nodes and names
+	changed map[dfs.InodeID]Mark           // guarded by mu: each inode's latest change, if after floor
+	floor   Mark                           // guarded by mu: replies with an older Mark may be stale
+	attrs   map[dfs.InodeID]*ownChanges[A] // guarded by mu: the client's attribute changes in flight
+	names   map[Name]*ownChanges[A]        // guarded by mu: the client's name changes in flight
+	ended   chan struct{}                  // guarded by mu: closed when the next Change ends; nil without waiters
+	written                                // guarded by mu
 }
 
-// Kind says what attributes of type A mean.
+// Kind gives a Tree access to attributes of type A.
 type Kind[A any] struct {
-	NoXattrs   func(A) bool      // there are no extended attributes
-	Open   func(A) bool      // of a file to which its only writer, this client, may be writing: its length changes without the master
-	Size   func(A) int64     // length of a file
-	Resize func(A, int64) A  // with another length
-	Later  func(a, b A) bool // of what two changes of one inode have led to: a's was the later
+	NoXattrs func(A) bool      // the inode has no extended attributes
+	Open     func(A) bool      // the tail is open: this client, the sole writer, changes the length without the leader
+	Size     func(A) int64     // length of a file
+	Resize   func(A, int64) A  // returns a copy with another length
+	Later    func(a, b A) bool // a results from a later change of the inode than b
 }
 
-// Mark is a moment in the life of a Tree.
+// Mark is a logical timestamp of a Tree.
 type Mark uint64
 
 // Name is a name in a directory.
@@ -60,45 +60,46 @@ type Name struct {
 	Name string
 }
 
-// node is what is known of an inode with a lease.
+// node is the cached state of one leased inode.
 type node[A any] struct {
-	inode    dfs.InodeID
-	serial   uint64
-	attr     A
-	known    bool                   // attr is
-	noXattrs     bool                   // there are no extended attributes, whatever else may have changed
-	dataVersion  uint64                 // of a file's bytes; see Edition
-	names    map[string]dfs.InodeID // 0: absent
-	complete bool                   // what is not in names is absent
-	listed   string                 // names has all up to this one that are there; empty: nothing of the kind is known
-	parent   dfs.InodeID            // of a directory that was listed whole; 0: not known
-	at       *list.Element
+	inode       dfs.InodeID
+	serial      uint64
+	attr        A
+	known       bool                   // attr is valid
+	noXattrs    bool                   // there are no extended attributes; valid even if attr is not
+	dataVersion uint64                 // see DataVersion
+	names       map[string]dfs.InodeID // 0: absent
+	complete    bool                   // any name not in names is absent
+	listed      string                 // names has every entry up to this one; empty if no prefix is known
+	parent      dfs.InodeID            // of a fully listed directory; 0 if unknown
+	at          *list.Element
 }
 
-// ownChanges counts the client's own changes of one thing that overlap one another in time.
+// ownChanges tracks the client's concurrent changes of one inode or name.
 type ownChanges[A any] struct {
-	pending int
-	overlapped   bool // there were several at a time: their order is not known
-	wrote   bool // chunks were written meanwhile
-	newest  *A   // of attributes: what they are after the latest of those that have ended; nil: none has
-	unknown    bool // of attributes: what they are is not known
+	pending    int
+	overlapped bool // several were in flight at once, so their order is unknown
+	wrote      bool // chunks were written meanwhile
+	newest     *A   // the attributes after the latest finished change; nil if none has finished
+	unknown    bool // the resulting attributes are unknown
 }
 
-// changedMax bounds the memory of changes.
+// changedMax bounds the number of recent changes that a Tree remembers.
 const changedMax = 1 << 16
 
-// NewTree returns a Tree of at most limit inodes and names, which is trusted for the given time
-// after the sending of a message that was answered.
+// NewTree returns a Tree of at most limit inodes and names. It is trusted for the given time after
+// an answered keep-alive message was sent.
 func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind Kind[A]) *Tree[A] {
 	return &Tree[A]{
-		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot), nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
+		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot),
+		nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
 		attrs: map[dfs.InodeID]*ownChanges[A]{}, names: map[Name]*ownChanges[A]{},
 	}
 }
 
-// Answered says that a message sent at an instant has been answered by a master that leads, so that
-// the Tree is trusted for a while longer. When trust had ended everything is forgotten: the master
-// may have thought so and not have told us of changes.
+// Answered extends trust, because the leader has answered a keep-alive message sent at sentAt. If
+// trust had lapsed, Answered first clears the Tree: the leader may have considered the leases
+// expired and skipped recalls.
 func (t *Tree[A]) Answered(sentAt boottime.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -129,35 +130,37 @@ func (t *Tree[A]) resetLocked() {
 
 func (t *Tree[A]) trustedLocked() bool { return t.boot.Now().Before(t.until) }
 
-// Trusted reports whether the Tree is trusted, and since which generation without a gap.
+// Trusted returns the Tree's generation and whether it is trusted. Trust has no gaps within a
+// generation.
 func (t *Tree[A]) Trusted() (gen uint64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.gen, t.trustedLocked()
 }
 
-// TrustedFor reports whether the Tree is trusted for some time yet.
+// TrustedFor reports whether trust lasts for at least d.
 func (t *Tree[A]) TrustedFor(d time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.boot.Until(t.until) >= d
 }
 
-// UsedSince reports whether anything was asked for after an instant.
+// UsedSince reports whether there was a lookup after at.
 func (t *Tree[A]) UsedSince(at boottime.Instant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return at.Before(t.usedAt)
 }
 
-// Mark returns the present moment. It is taken before the master is asked for what is to be stored.
+// Mark returns the current logical time. Take it before sending a request whose reply is to be
+// cached.
 func (t *Tree[A]) Mark() Mark {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.clock
 }
 
-// Attr returns the attributes of an inode, if they are known.
+// Attr returns an inode's attributes, if they are cached.
 func (t *Tree[A]) Attr(inode dfs.InodeID) (attr A, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,7 +174,7 @@ func (t *Tree[A]) attrLocked(inode dfs.InodeID) (attr A, ok bool) {
 	return t.knownLocked(inode)
 }
 
-// knownLocked is attrLocked, trusted or not.
+// knownLocked is attrLocked without the check of trust.
 func (t *Tree[A]) knownLocked(inode dfs.InodeID) (attr A, ok bool) {
 	n := t.nodes[inode]
 	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) {
@@ -181,8 +184,8 @@ func (t *Tree[A]) knownLocked(inode dfs.InodeID) (attr A, ok bool) {
 	return n.attr, true
 }
 
-// Lookup returns the attributes of what a name stands for, or that it is absent. ok is false when
-// either is not known.
+// Lookup returns the attributes of the inode that a name refers to, or that the name is absent. ok
+// is false on a cache miss of the name or the attributes.
 func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -208,9 +211,8 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	return attr, false, ok
 }
 
-// Serial returns a number of the lease under which something about an inode is held, 0 when nothing
-// is. While it stays the same nobody but this client has changed the inode or had it open for
-// writing.
+// Serial returns the number of the lease on an inode, or 0 if the inode is not cached. While the
+// number stays the same, no other session has changed the inode or had it open for writing.
 func (t *Tree[A]) Serial(inode dfs.InodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -220,8 +222,8 @@ func (t *Tree[A]) Serial(inode dfs.InodeID) uint64 {
 	return 0
 }
 
-// Target returns the inode that a name stands for, 0 when it is absent, trusted or not. ok is false
-// when that is not known. When it is, it is so as long as the lease on the directory is not
+// Target returns the inode that a name refers to, or 0 if the name is absent. It does not check
+// trust. ok is false on a cache miss. A hit stays correct until the lease on the directory is
 // recalled.
 func (t *Tree[A]) Target(name Name) (inode dfs.InodeID, ok bool) {
 	t.mu.Lock()
@@ -238,8 +240,7 @@ func (t *Tree[A]) targetLocked(name Name) (inode dfs.InodeID, ok bool) {
 	return inode, ok || n.complete
 }
 
-// PutAttr stores attributes that came under a lease, if nothing about the inode has changed since
-// m.
+// PutAttr stores leased attributes, unless the inode has changed since m.
 func (t *Tree[A]) PutAttr(m Mark, inode dfs.InodeID, attr A) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -255,8 +256,8 @@ func (t *Tree[A]) putAttrLocked(m Mark, inode dfs.InodeID, attr A) {
 	n.attr, n.known, n.noXattrs = attr, true, t.kind.NoXattrs(attr)
 }
 
-// Update changes attributes that are known, without anything having happened to the lease, and
-// makes answers that are on their way worthless. update must not call the Tree.
+// Update modifies cached attributes and invalidates replies in flight. The lease is not affected.
+// update must not call the Tree.
 func (t *Tree[A]) Update(inode dfs.InodeID, update func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,7 +265,7 @@ func (t *Tree[A]) Update(inode dfs.InodeID, update func(attr *A)) {
 		update(&n.attr)
 	}
 	if o := t.attrs[inode]; o != nil {
-		o.unknown = true // an answer to come may be from before
+		o.unknown = true // the change's reply may predate this update
 	}
 	t.touchLocked(inode)
 }
@@ -278,7 +279,7 @@ func (t *Tree[A]) NoXattrs(inode dfs.InodeID) bool {
 	return n != nil && n.noXattrs && t.trustedLocked()
 }
 
-// MayHaveXattrs says that a change that has begun sets an extended attribute.
+// MayHaveXattrs records that a change in flight sets an extended attribute.
 func (t *Tree[A]) MayHaveXattrs(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -287,8 +288,8 @@ func (t *Tree[A]) MayHaveXattrs(inode dfs.InodeID) {
 	}
 }
 
-// PutName stores what a name stands for, 0 if it is absent, as it came under a lease on the
-// directory.
+// PutName stores a directory entry that came with a lease on the directory. Inode 0 marks the name
+// as absent.
 func (t *Tree[A]) PutName(m Mark, name Name, inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -299,8 +300,7 @@ func (t *Tree[A]) PutName(m Mark, name Name, inode dfs.InodeID) {
 	t.shrinkLocked()
 }
 
-// Entry is a name in a directory and what it stands for. Attr is nil when the attributes are not
-// under a lease.
+// Entry is a directory entry. Attr is nil if the attributes are not leased.
 type Entry[A any] struct {
 	Name  string
 	Inode dfs.InodeID
@@ -314,8 +314,8 @@ type Page[A any] struct {
 	End     bool        // no name follows
 }
 
-// PutPage stores a part of a directory's names that came under a lease on it, all those that follow
-// after ("": from the first). From parts without a gap it learns which names are absent.
+// PutPage stores a page of a leased directory, which lists the names that follow after ("" for the
+// first page). From contiguous pages the Tree learns which names are absent.
 func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -332,9 +332,9 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	n.parent = page.Parent
 	follows := after == n.listed
 	for _, e := range entries {
-		t.setNameLocked(n, e.Name, e.Inode) // of a name that is being changed it counts only if the change is refused
+		t.setNameLocked(n, e.Name, e.Inode) // for a name being changed, this survives only if the change is refused
 	}
-	if follows && len(n.names) >= len(entries) { // else there were too many
+	if follows && len(n.names) >= len(entries) { // otherwise setNameLocked has dropped the names
 		if len(entries) > 0 {
 			n.listed = entries[len(entries)-1].Name
 		}
@@ -343,11 +343,11 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	t.shrinkLocked()
 }
 
-// maxListed bounds how many names List looks through, while others wait.
+// maxListed bounds the names that List scans with the Tree locked.
 const maxListed = 1 << 14
 
-// List returns at most limit entries of a directory that follow a name, with their attributes. ok
-// is false unless all of that is known.
+// List returns up to limit entries that follow the name after, with their attributes. ok is false
+// unless all of that is cached.
 func (t *Tree[A]) List(dir dfs.InodeID, after string, limit int) (page Page[A], ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -382,7 +382,7 @@ func (t *Tree[A]) List(dir dfs.InodeID, after string, limit int) (page Page[A], 
 	return page, true
 }
 
-// Listed reports whether all names in a directory are known.
+// Listed reports whether all names of a directory are cached.
 func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -390,8 +390,7 @@ func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 	return n != nil && n.complete && t.trustedLocked()
 }
 
-// PutEmptyDir stores the attributes of a directory that was made just now, under a lease: nothing
-// is in it.
+// PutEmptyDir stores the leased attributes of a newly created, empty directory.
 func (t *Tree[A]) PutEmptyDir(m Mark, inode, parent dfs.InodeID, attr A) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -429,14 +428,14 @@ func (t *Tree[A]) setNameLocked(n *node[A], name string, inode dfs.InodeID) {
 		t.size++
 	}
 	n.names[name] = inode
-	if len(n.names) > t.limit/2 { // one directory may not push everything else out
+	if len(n.names) > t.limit/2 { // one directory must not evict everything else
 		t.size -= len(n.names)
 		n.names = nil
 		n.unlist()
 	}
 }
 
-// unlist says that names are missing of which nothing is known.
+// unlist records that the node's names are incomplete.
 func (n *node[A]) unlist() { n.complete, n.listed = false, "" }
 
 func (t *Tree[A]) shrinkLocked() {
@@ -451,7 +450,7 @@ func (t *Tree[A]) forgetLocked(n *node[A]) {
 	t.size -= 1 + len(n.names)
 }
 
-// Drop forgets inodes, because others are about to change them.
+// Drop invalidates inodes that another session is about to change.
 func (t *Tree[A]) Drop(inodes ...dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -464,7 +463,7 @@ func (t *Tree[A]) Drop(inodes ...dfs.InodeID) {
 	}
 }
 
-// touchLocked makes answers that are on their way worthless.
+// touchLocked invalidates the replies in flight about an inode.
 func (t *Tree[A]) touchLocked(inode dfs.InodeID) {
 	if t.clock++; len(t.changed) >= changedMax {
 		t.ageLocked()
@@ -472,25 +471,25 @@ func (t *Tree[A]) touchLocked(inode dfs.InodeID) {
 	t.changed[inode] = t.clock
 }
 
-// ageLocked makes all answers that are on their way worthless.
+// ageLocked invalidates all replies in flight.
 func (t *Tree[A]) ageLocked() {
 	t.clock++
 	t.floor = t.clock
 	clear(t.changed)
 }
 
-// Change is one change that the client makes itself.
+// Change is one change that the client makes by RPC.
 type Change[A any] struct {
 	t     *Tree[A]
 	mark  Mark
-	keeps bool // the length
+	keeps bool // the change keeps the file's length
 	attrs []dfs.InodeID
 	names []Name
-	nodes []*node[A] // of attrs and then of the directories of names, as they were at the beginning
+	nodes []*node[A] // at Begin: the nodes of attrs, then those of the names' directories
 }
 
-// Begin says that a request is about to be sent that changes the attributes of inodes, those of the
-// names' directories included, and what names stand for. End or Cancel follows, once.
+// Begin announces a request that changes the given inodes' attributes and the given names. attrs
+// must include the names' directories. The caller must call End or Cancel exactly once.
 func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -508,8 +507,8 @@ func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	return c
 }
 
-// BeginKeeping is Begin for a change of attributes that leaves the length of a file as it is, and
-// of which the answer need not tell it.
+// BeginKeeping is Begin for a change that keeps a file's length, and whose reply need not report
+// the exact length.
 func (t *Tree[A]) BeginKeeping(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	c := t.Begin(attrs, names...)
 	c.keeps = true
@@ -525,15 +524,14 @@ func (o *ownChanges[A]) begin() *ownChanges[A] {
 	return o
 }
 
-// Mark returns the moment of the beginning: what the answer tells of inodes that are not among the
-// changed ones is stored as of it.
+// Mark returns the logical time of Begin. Use it to store what the reply says about other inodes.
 func (c *Change[A]) Mark() Mark { return c.mark }
 
-// attrsEndedLocked stores what own changes have made of attributes once the last of those that
-// overlap has ended, if it is known of all.
+// attrsEndedLocked stores the resulting attributes once the last of several concurrent changes has
+// ended, provided that all their results are known.
 func (t *Tree[A]) attrsEndedLocked(n *node[A], o *ownChanges[A], keeps bool) {
 	if n == nil || o.newest == nil && !o.unknown {
-		return // they were all refused
+		return // all were refused
 	}
 	var none A
 	old := *n
@@ -543,7 +541,7 @@ func (t *Tree[A]) attrsEndedLocked(n *node[A], o *ownChanges[A], keeps bool) {
 	}
 }
 
-// Cancel says that the request was refused: nothing has changed.
+// Cancel ends a change that the leader refused.
 func (c *Change[A]) Cancel() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
@@ -564,10 +562,10 @@ func endOwn[K comparable, A any](m map[K]*ownChanges[A], k K) *ownChanges[A] {
 	return o
 }
 
-// End says that the request has been answered, or never will be (then the caller calls Reset).
-// targets are what the names stand for now, 0: absent; nil when that is not known. attrs are what
-// the request has made of the attributes of the inodes, in their order, nil where that is not
-// known; it may be shorter.
+// End ends a change whose request was answered, or never will be; in that case the caller also
+// calls Reset. targets holds the names' new inodes, with 0 for absent, or is nil if they are
+// unknown. attrs holds the new attributes in the order given to Begin, with nil for unknown ones.
+// It may be shorter.
 func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 	t := c.t
 	t.mu.Lock()
@@ -579,12 +577,12 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 			n.parent = 0 // a rename may have moved it
 		}
 		switch {
-		// With the same node the lease was there all the time, so nobody else has changed the
-		// inode.
+		// If the node is the same, the lease was held throughout, so no other session has changed
+		// the inode.
 		case n == nil || n != c.nodes[i] || i >= len(attrs) || attrs[i] == nil:
 			o.unknown = true
 		case o.overlapped && (c.keeps || t.kind.Open(*attrs[i])):
-			o.unknown = true // the latest need not know the length
+			o.unknown = true // the latest reply may lack the length
 		case o.newest == nil || t.kind.Later(*attrs[i], *o.newest):
 			o.newest = attrs[i]
 		}
@@ -612,7 +610,7 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 	t.shrinkLocked()
 }
 
-// Len returns how many inodes and names are held.
+// Len returns the number of cached inodes and names.
 func (t *Tree[A]) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // "#n" at the end for a length.
 var kind = Kind[string]{
 	NoXattrs: func(attr string) bool { return !strings.Contains(attr, "+") },
-	Open: func(attr string) bool { return strings.Contains(attr, "~") },
+	Open:     func(attr string) bool { return strings.Contains(attr, "~") },
 	Size: func(attr string) int64 {
 		_, n, _ := strings.Cut(attr, "#")
 		size, _ := strconv.ParseInt(n, 10, 64)
@@ -82,7 +82,7 @@ func TestTrust(t *testing.T) {
 		tree.PutAttr(tree.Mark(), 7, "b")
 		wantAttr(t, tree, 7, "b")
 		suspended = 2 * time.Second
-		wantAttr(t, tree, 7, "") // others did not wait for the machine to wake up
+		wantAttr(t, tree, 7, "") // other sessions did not wait for the machine to wake up
 	})
 }
 
@@ -96,7 +96,7 @@ func TestDrop(t *testing.T) {
 		wantName(t, tree, name, "a")
 		tree.Drop(7)
 		wantName(t, tree, name, "unknown")
-		tree.PutAttr(before, 7, "old") // was on its way
+		tree.PutAttr(before, 7, "old") // was in flight
 		wantAttr(t, tree, 7, "")
 		tree.PutAttr(tree.Mark(), 7, "b")
 		wantName(t, tree, name, "b")
@@ -137,8 +137,8 @@ func TestOwnChange(t *testing.T) {
 		chmod.End(nil, []*string{&attr})
 		wantName(t, tree, f, "chmodded")
 
-		// Several at a time: what the latest has led to holds, whichever ends last, but not before
-		// all have ended, and only if all tell.
+		// Concurrent changes: the latest result wins, whichever ends last. It is stored only when
+		// all have ended, and only if all report their result.
 		x, y := "x", "y"
 		one, two, none := tree.Begin([]dfs.InodeID{7}), tree.Begin([]dfs.InodeID{7}), tree.Begin([]dfs.InodeID{7})
 		two.End(nil, []*string{&y})
@@ -157,7 +157,7 @@ func TestOwnChange(t *testing.T) {
 		tree.Drop(7)
 		two.End(nil, []*string{&y})
 		wantAttr(t, tree, 7, "")
-		// An update meanwhile may not be in what the change tells.
+		// The change's reply may miss a concurrent update.
 		tree.PutAttr(tree.Mark(), 7, "a")
 		one = tree.Begin([]dfs.InodeID{7})
 		tree.Update(7, func(a *string) { *a += "u" })
@@ -174,7 +174,7 @@ func TestOwnChange(t *testing.T) {
 		remove.End([]dfs.InodeID{0}, nil)
 		wantName(t, tree, g, "unknown")
 
-		// A recall in between: others have changed the directory too, before or after.
+		// A recall in between: another session has changed the directory too, before or after.
 		tree.PutEmptyDir(tree.Mark(), 4, 1, "dir")
 		h := Name{4, "h"}
 		made := tree.Begin([]dfs.InodeID{4}, h)
@@ -185,7 +185,7 @@ func TestOwnChange(t *testing.T) {
 		tree.PutName(made.Mark(), h, 9)
 		wantName(t, tree, h, "unknown")
 
-		// A recall of what the answer tells, before the answer.
+		// A recall of an inode in the reply, before the reply arrives.
 		made = tree.Begin([]dfs.InodeID{4}, h)
 		tree.Drop(20)
 		tree.PutEmptyDir(made.Mark(), 20, 1, "no longer empty")
@@ -197,8 +197,8 @@ func TestOwnChange(t *testing.T) {
 	})
 }
 
-// Pages of a listing without a gap tell which names are absent; those that are changed or made
-// unknown meanwhile do not mislead.
+// Contiguous pages of a listing show which names are absent. Names that change or become unknown
+// meanwhile do not cause wrong answers.
 func TestListing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(1000)
@@ -209,7 +209,7 @@ func TestListing(t *testing.T) {
 				attr := "attr of " + n
 				entries[i] = Entry[string]{Name: n, Inode: inode, Attr: &attr}
 				if n == "f" {
-					entries[i].Attr = nil // somebody writes it
+					entries[i].Attr = nil // another session writes it
 				}
 			}
 			tree.PutPage(m, 3, after, Page[string]{Parent: 1, Entries: entries, End: end})
@@ -222,7 +222,7 @@ func TestListing(t *testing.T) {
 		wantName(t, tree, name("a"), "unknown") // there is a gap
 		page(tree.Mark(), "d", true, "f")
 		wantName(t, tree, name("a"), "absent")
-		wantName(t, tree, name("f"), "unknown") // it is there, and what it is must be asked
+		wantName(t, tree, name("f"), "unknown") // it exists, but its attributes are not cached
 		if _, absent, _ := tree.Lookup(name("f")); absent {
 			t.Fatal("a name without a lease on its inode counts as absent")
 		}
@@ -231,8 +231,8 @@ func TestListing(t *testing.T) {
 		wantName(t, tree, name("a"), "unknown")
 		page(tree.Mark(), "d", true)
 		wantName(t, tree, name("a"), "unknown")
-		// A page that was on its way while a name was made does not count; one during which the
-		// making goes on does not know the name.
+		// A page that was in flight during a creation is not stored. A page that arrives while the
+		// creation is in flight lacks the name.
 		m := tree.Mark()
 		tree.Begin([]dfs.InodeID{3}, name("g")).End([]dfs.InodeID{107}, nil)
 		page(m, "", true, "b")
@@ -306,7 +306,7 @@ func TestList(t *testing.T) {
 		want("", 9, "unknown") // it has another parent
 		put("d")
 		tree.Drop(200)
-		want("", 9, "unknown") // others are changing d
+		want("", 9, "unknown") // another session is changing d
 		put("d")
 		want("", 9, "in 1: d=200,attr of d end")
 		time.Sleep(time.Hour)
@@ -314,7 +314,7 @@ func TestList(t *testing.T) {
 	})
 }
 
-// That there are no extended attributes stays known while others change, but not when one is set.
+// The absence of extended attributes stays known while other attributes change, until one is set.
 func TestNoXattrs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)

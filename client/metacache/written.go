@@ -5,28 +5,28 @@ import (
 	"dfs/internal/dfs"
 )
 
-// What the client's own writes to chunks do to the lengths in a Tree. The master does not know of
-// them while they happen: it has leased the attributes of a file that is being written to its only
-// writer, who keeps the length itself.
+// This file applies the client's own chunk writes to the lengths in a Tree. The leader does not see
+// these writes. It leases the attributes of a file being written to the sole writer, which tracks
+// the length itself.
 
 // written is what a Tree knows of the client's own writes to chunks.
 type written struct {
-	writes map[dfs.InodeID]*writing // under way
-	ends   map[dfs.InodeID]ending   // writes that have ended since the length was last changed by other means: an answer that was on its way may not know
-	inDoubt  *InDoubt                   // has a mutex of its own, a leaf
+	writes  map[dfs.InodeID]*writing // in flight
+	ends    map[dfs.InodeID]ending   // finished since the length last changed otherwise; a reply in flight may miss them
+	inDoubt *InDoubt                 // has its own mutex, a leaf
 }
 
-// writing is the writes of one file under way.
+// writing summarizes the writes in flight to one file.
 type writing struct {
-	pending int
-	maxEnd   int64 // the furthest end of any of them
-	unordered bool  // something else changed the length meanwhile: the order is not known
+	pending   int
+	maxEnd    int64 // highest end offset
+	unordered bool  // something else changed the length meanwhile, in unknown order
 }
 
-// ending is what is known of the writes of one file that have ended.
+// ending summarizes the finished writes to one file.
 type ending struct {
-	last  Mark  // when the last of them did
-	maxEnd int64 // the furthest end of any of them
+	last   Mark  // when the last one finished
+	maxEnd int64 // highest end offset
 }
 
 func newWritten(boot *boottime.Clock) written {
@@ -43,12 +43,11 @@ const (
 	Unknown                // it may have taken effect, or may do so at any time
 )
 
-// InDoubt returns the memory of files of which a write may still take effect, which the Tree shares
-// with its client.
+// InDoubt returns the set of files with writes in doubt, which the Tree shares with its client.
 func (t *Tree[A]) InDoubt() *InDoubt { return t.inDoubt }
 
-// BeginWrite says that bytes of a file are about to be written to its chunks, up to end at most.
-// EndWrite follows, once. A length that they may be changing is not answered meanwhile.
+// BeginWrite announces a chunk write that ends at or before end. The caller must call EndWrite
+// exactly once. Meanwhile the Tree does not answer with a length that the write may change.
 func (t *Tree[A]) BeginWrite(inode dfs.InodeID, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,8 +64,8 @@ func (t *Tree[A]) BeginWrite(inode dfs.InodeID, end int64) {
 	}
 }
 
-// Accepted says that a write under way, up to end, counts as done for the client's own programs. It
-// returns the length before it, if that is known.
+// Accepted extends the cached length to end for a write-back write, which local programs see as
+// done. It returns the previous length, if that is known.
 func (t *Tree[A]) Accepted(inode dfs.InodeID, end int64) (size int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,7 +81,7 @@ func (t *Tree[A]) Accepted(inode dfs.InodeID, end int64) (size int64, known bool
 	return size, true
 }
 
-// EndWrite says how a write ended; end is where its bytes end that are written.
+// EndWrite records the outcome of a write whose written bytes end at end.
 func (t *Tree[A]) EndWrite(inode dfs.InodeID, end int64, how Outcome) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -118,7 +117,7 @@ func (t *Tree[A]) endsLocked(inode dfs.InodeID, end int64) {
 	t.ends[inode] = ending{t.clock, max(t.ends[inode].maxEnd, end)}
 }
 
-// resizedLocked says that the length has been changed by other means than writes to chunks.
+// resizedLocked records that something other than a chunk write has changed the length.
 func (t *Tree[A]) resizedLocked(inode dfs.InodeID) {
 	delete(t.ends, inode)
 	if w := t.writes[inode]; w != nil {
@@ -126,7 +125,7 @@ func (t *Tree[A]) resizedLocked(inode dfs.InodeID) {
 	}
 }
 
-// resizedAllLocked says that all lengths may have been.
+// resizedAllLocked is resizedLocked for all files.
 func (t *Tree[A]) resizedAllLocked() {
 	clear(t.ends)
 	for _, w := range t.writes {
@@ -134,14 +133,14 @@ func (t *Tree[A]) resizedAllLocked() {
 	}
 }
 
-// growingLocked reports whether writes are under way that may change a length.
+// growingLocked reports whether writes in flight may extend the file.
 func (t *Tree[A]) growingLocked(inode dfs.InodeID, attr A) bool {
 	w := t.writes[inode]
 	return w != nil && w.maxEnd > t.kind.Size(attr)
 }
 
-// cacheableLocked reports whether attributes may be stored as far as loose writes go. When the file is
-// not open for writing they come too late for ever.
+// cacheableLocked reports whether attributes may be cached despite writes in doubt. If the tail is
+// not open, such writes can no longer take effect.
 func (t *Tree[A]) cacheableLocked(inode dfs.InodeID, attr A) bool {
 	if !t.kind.Open(attr) {
 		t.inDoubt.Finalized(inode)
@@ -150,16 +149,15 @@ func (t *Tree[A]) cacheableLocked(inode dfs.InodeID, attr A) bool {
 	return !t.inDoubt.Has(inode)
 }
 
-// outgrownLocked reports whether the master may have told a length, asked at m, without knowing of
-// a write that has ended since and reached beyond it. If it knew, others have cut the file after
-// the write.
+// outgrownLocked reports whether a length requested at m may miss a write that has finished since
+// and ends beyond it. The alternative is that another session truncated the file after the write.
 func (t *Tree[A]) outgrownLocked(m Mark, inode dfs.InodeID, attr A) bool {
 	e := t.ends[inode]
 	return m < e.last && e.maxEnd > t.kind.Size(attr)
 }
 
-// mergedLocked returns what the attributes of an inode are after an own change, and whether that is
-// known: old is how they were, attr what the answer says.
+// mergedLocked returns an inode's attributes after one of the client's changes, and whether they
+// are known. old is the previous state, and attr comes from the reply.
 func (t *Tree[A]) mergedLocked(old *node[A], attr A, keeps, wrote bool) (A, bool) {
 	switch {
 	case t.kind.Open(attr) && !t.cacheableLocked(old.inode, attr):

@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The only writer of a file keeps its length: as it was while nothing reaches beyond, not answered
-// while something may, and as it is after.
+// The sole writer tracks a file's length. The Tree answers with it unless a write in flight may
+// extend the file.
 func TestWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -31,7 +31,7 @@ func TestWrites(t *testing.T) {
 	})
 }
 
-// An answer that was on its way while a write ended may not know of it.
+// A reply that was in flight when a write ended may miss that write.
 func TestWriteDuringRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -51,8 +51,8 @@ func TestWriteDuringRequest(t *testing.T) {
 	})
 }
 
-// What is not under a lease may be cut by others without a word. A question that is asked after
-// that is answered rightly, however far was written before.
+// Without a lease, another session may truncate a file without a recall. The reply to a later
+// request is correct, however far the client had written before.
 func TestTruncationWithoutLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -93,7 +93,7 @@ func TestWriteAndTruncation(t *testing.T) {
 	}
 }
 
-// What ended before the file was cut says nothing of its length any more.
+// A write that ended before a truncation no longer affects the length.
 func TestWriteBeforeTruncation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -109,8 +109,7 @@ func TestWriteBeforeTruncation(t *testing.T) {
 	})
 }
 
-// A change whose answer does not tell the length keeps what is known of it, also when writes end
-// meanwhile.
+// A change whose reply lacks the length keeps the cached length, even if writes end meanwhile.
 func TestKeeping(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -128,8 +127,8 @@ func TestKeeping(t *testing.T) {
 	})
 }
 
-// While a write may take effect without a word, nothing is known of an open tail. The master's word
-// that it is not open is its word that nothing can any more.
+// While a write is in doubt, attributes with an open tail are not cached. Once the leader reports
+// that the tail is not open, the write can no longer take effect.
 func TestInDoubtWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -143,7 +142,7 @@ func TestInDoubtWrite(t *testing.T) {
 		chmod := "b~#100"
 		tree.Begin([]dfs.InodeID{7}).End(nil, []*string{&chmod})
 		wantAttr(t, tree, 7, "")
-		tree.PutAttr(m, 7, "a#100") // was on its way
+		tree.PutAttr(m, 7, "a#100") // was in flight
 		wantAttr(t, tree, 7, "")
 		tree.PutAttr(tree.Mark(), 7, "a~#100")
 		wantAttr(t, tree, 7, "")
@@ -154,7 +153,7 @@ func TestInDoubtWrite(t *testing.T) {
 	})
 }
 
-// What is remembered of files that were written stays bounded, and nothing wrong comes of it.
+// The record of written files stays bounded, without causing wrong answers.
 func TestWritesBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -182,8 +181,8 @@ func TestWritesBounded(t *testing.T) {
 	})
 }
 
-// An answer that does not tell the length is not taken for it when the file was truncated
-// meanwhile, whichever of the two ends last.
+// A reply that lacks the exact length is not trusted for it if the file was truncated meanwhile,
+// whichever of the two changes ends last.
 func TestKeepingAndTruncation(t *testing.T) {
 	for _, recordLast := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {
