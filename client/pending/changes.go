@@ -15,58 +15,59 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The queue of changes that were made under rights on directories (docs/adr/0027-names-behind.md).
-// The master is told of them in order, of many with one message. Whoever else asks about such a
-// directory waits until it has been told.
+// This file holds the queue of write-back changes made under directory delegations
+// (docs/adr/0027-names-behind.md). The client commits them in order, in batches. Another session
+// that asks about such a directory waits until they are committed.
 
 const (
-	// changesDelay is how long a change is kept for others to go with it while nobody waits for it.
+	// changesDelay is how long a change waits for its batch to fill, unless a call waits for it.
 	changesDelay = 5 * time.Millisecond
-	// batchChanges is how many changes go into one message, and batchBytes about how many bytes:
-	// less than the master takes.
+	// batchChanges and batchBytes bound the changes and the approximate bytes in one message. They
+	// are below the leader's limits.
 	batchChanges = 200
 	batchBytes   = 512 * dfs.KiB
-	// changesMax bounds the changes of which the master does not know. Beyond that they go to it at
-	// once, which waits for the others.
+	// changesMax bounds the uncommitted changes. Further changes go to the leader synchronously,
+	// and wait for the earlier ones.
 	changesMax = 8 * batchChanges
-	// changesNotice is after how long the log says that no master takes changes.
+	// changesNotice is how long a commit may take before the client logs a warning.
 	changesNotice = 10 * time.Second
 	// fullMasterPause is the pause before changes are sent again to a master whose disk is full.
 	fullMasterPause = 250 * time.Millisecond
 )
 
-// change is one change of which the master does not know.
+// change is one uncommitted write-back change.
 type change struct {
-	seq    uint64
-	msg    *dfsv1.NameChange
-	delegations []*delegation         // that it needs
-	inodes []dfs.InodeID    // that it changes
-	asks   []dfs.InodeID    // files in the first directory of which the master is asked whether others use them
-	attr   metacache.Attr   // of the first of inodes, after it
-	chunk  *dfsv1.MadeChunk // of one that makes a file with a chunk: valid once it is told; nil: there is none
+	seq         uint64
+	msg         *dfsv1.NameChange
+	delegations []*delegation    // that it needs
+	inodes      []dfs.InodeID    // that it changes
+	asks        []dfs.InodeID    // files in the first directory; the leader is asked which of them are unused
+	attr        metacache.Attr   // of inodes[0], after the change
+	chunk       *dfsv1.MadeChunk // first chunk of the file that it creates, or nil; valid after the commit
 
-	file   *File             // that it makes or writes to; nil: none
-	handle uint64            // with which it makes the file, or records its length
-	closed bool              // that handle is
-	again  func(closed bool) // records the length in another way, should it be refused
+	file   *File             // the file that it creates or writes, or nil
+	handle uint64            // the handle that creates the file or records its length
+	closed bool              // that handle is closed
+	again  func(closed bool) // fallback that records the length if the leader refuses the change
 
 	sent    bool
-	void    bool  // it is not to be told: another takes its place
-	awaited bool  // its caller waits for the answer, and learns of lost by itself
-	lost    error // why it came to nothing
+	void    bool  // not to be sent, because a Move replaces it
+	awaited bool  // the caller waits for the commit, and reads lost itself
+	lost    error // why the change failed
 }
 
-// uncommittedLocked reports whether the master does not know of a change, and may still learn of it.
-// nil is none.
-func (l *Log) uncommittedLocked(ch *change) bool { return ch != nil && ch.seq > l.doneSeq && ch.lost == nil }
+// uncommittedLocked reports whether a change is neither committed nor lost. ch may be nil.
+func (l *Log) uncommittedLocked(ch *change) bool {
+	return ch != nil && ch.seq > l.doneSeq && ch.lost == nil
+}
 
-// inodeNumbers are those that a session may give to new files.
+// inodeNumbers are the inode numbers that the leader has reserved for a session's new files.
 type inodeNumbers struct {
 	next, end dfs.InodeID
-	spare     dfs.InodeID // first of another InodeSpan of them; 0: there is none
+	spare     dfs.InodeID // start of the next range of dfs.InodeSpan numbers, or 0
 }
 
-// take returns the next number, 0 when there is none.
+// take returns the next number, or 0 if none is left.
 func (n *inodeNumbers) take() dfs.InodeID {
 	if n.next == n.end {
 		if n.spare == 0 {
@@ -78,11 +79,11 @@ func (n *inodeNumbers) take() dfs.InodeID {
 	return n.next - 1
 }
 
-// low reports whether it is time to ask for more.
+// low reports whether it is time to reserve more numbers.
 func (n *inodeNumbers) low() bool { return n.spare == 0 && n.end-n.next < dfs.InodeSpan/2 }
 
-// awaitCommit is Await's wait until the master knows of a change, and those before it. It takes no longer
-// than an operation may. Unless hurried, they are told when it suits.
+// awaitCommit waits until all changes up to seq are committed or lost, for at most the operation
+// timeout. If hurried is set, their batch leaves without the usual delay.
 func (l *Log) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
 	missing := func() <-chan struct{} {
 		l.mu.Lock()
@@ -111,7 +112,7 @@ func (l *Log) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
 	return nil
 }
 
-// sendLocked has changes sent, or more inode numbers asked for.
+// sendLocked starts the send goroutine, unless it is running.
 func (l *Log) sendLocked() {
 	if !l.sending {
 		l.sending = true
@@ -119,10 +120,10 @@ func (l *Log) sendLocked() {
 	}
 }
 
-// send tells the master of changes, in order, until there are none left.
+// send commits the queued changes in order and reserves inode numbers, until nothing is left to do.
 func (l *Log) send() {
 	for {
-		select { // a little while for more changes, unless somebody waits for those that there are
+		select { // let the batch fill, unless a call is waiting
 		case <-l.hurry:
 		case <-time.After(changesDelay):
 		case <-l.cfg.Tasks.Life.Done():
@@ -146,7 +147,7 @@ func (l *Log) send() {
 	}
 }
 
-// batchLocked takes as many changes off the queue as go into one message. told are those that do.
+// batchLocked takes one message's worth of changes off the queue. sent omits the void ones.
 func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*change) {
 	req = &dfsv1.ChangeNamesRequest{Reserve: l.numbers.low() && l.anyDirLocked()}
 	bytes := 0
@@ -173,7 +174,7 @@ func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*chang
 	return req, batch, sent
 }
 
-// anyDirLocked reports whether there is a right on a directory.
+// anyDirLocked reports whether the client holds a directory delegation.
 func (l *Log) anyDirLocked() bool {
 	for _, list := range l.delegations {
 		if list[0].dir {
@@ -183,20 +184,19 @@ func (l *Log) anyDirLocked() bool {
 	return false
 }
 
-// full reports whether a message with n changes has no room for another, with which it would have
-// so many bytes.
+// full reports whether a message with n changes is too full for ch. bytes is its size including ch.
 func full(req *dfsv1.ChangeNamesRequest, n int, ch *change, bytes int) bool {
 	return n == batchChanges || len(req.GetRights())+len(ch.delegations) > batchChanges || bytes > batchBytes
 }
 
-// carryLocked adds a change to a message, with the rights that it needs.
+// carryLocked adds a change and its delegations to a message.
 func (l *Log) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
-	req.Changes = append(req.Changes, proto.CloneOf(ch.msg)) // permits are put into each message
+	req.Changes = append(req.Changes, proto.CloneOf(ch.msg)) // a copy, because permits are attached to each message
 	l.listDelegationsLocked(req, ch.delegations)
 }
 
-// listDelegationsLocked adds rights to a message, and those that make the directories that the master
-// does not know yet.
+// listDelegationsLocked adds delegations to a message. For a directory whose creation is
+// uncommitted, it also adds the delegations under which the directory was created.
 func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations []*delegation) {
 	for _, r := range delegations {
 		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(r.inode) }) {
@@ -210,16 +210,17 @@ func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations [
 	}
 }
 
-// call sends a batch, and repeats that for as long as the client lives: what has returned is not
-// given up because no master answers. Nor is a closed file given up because the master's disk has
-// filled since the master accepted it as an intent.
+// call sends a batch, and retries for as long as the client lives: changes that have returned to
+// the application are not dropped because no master answers. Nor is a closed file dropped because
+// the leader's disk has filled since the leader accepted the file as an intent.
 func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
 	m := l.cfg.Masters
 	notice := time.AfterFunc(changesNotice, func() {
-		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again", "changes", l.uncommitted.Load(), "error", m.LastFailure())
+		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again",
+			"changes", l.uncommitted.Load(), "error", m.LastFailure())
 	})
 	defer notice.Stop()
 	stream := m.Stream()
@@ -242,12 +243,12 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 	case errors.Is(err, dfserr.ErrUnknownSession):
 		m.Lose(s)
 	case err != nil && !masters.Refused(err):
-		m.DropCache() // it may be carried out at any time from now on
+		m.DropCache() // the batch may still be applied at any time
 	}
 	return reply, err
 }
 
-// takeAnswer notes what has become of each change that the master was told.
+// takeAnswer records the outcome of each change that was sent.
 func (l *Log) takeAnswer(sent []*change, reply *dfsv1.ChangeNamesReply, err error) {
 	made := reply.GetChunks()
 	for _, ch := range sent {
@@ -265,8 +266,8 @@ func (l *Log) takeAnswer(sent []*change, reply *dfsv1.ChangeNamesReply, err erro
 	}
 }
 
-// lose has it told, by the file and the directories concerned, that a change was lost that had
-// returned.
+// lose handles a write-back change that failed. The affected file and directories report the error
+// later.
 func (l *Log) lose(ch *change, err error) {
 	l.cfg.Tree.Drop(ch.inodes...)
 	l.mu.Lock()
@@ -290,7 +291,7 @@ func (l *Log) lose(ch *change, err error) {
 	}
 }
 
-// endBatch ends the wait for a batch, and takes what came with the answer.
+// endBatch applies the reply to a batch, and wakes the calls that wait for it.
 func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeNamesReply, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -298,7 +299,7 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 		if ch.lost == nil && !ch.void {
 			l.committedLocked(s, ch, reply)
 		} else if r := l.newestLocked(ch.inodes[0]); r != nil && r.made == ch {
-			l.endLocked(r) // the directory has not come into being
+			l.endLocked(r) // the directory was never created
 		}
 		for _, inode := range ch.inodes {
 			if l.last[inode] == ch.seq {
@@ -317,13 +318,13 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 		}
 	}
 	clear(l.asked)
-	present := l.cfg.Masters.Session() == s // else what it was given has ended, or is about to (Lose)
+	present := l.cfg.Masters.Session() == s // otherwise the reply's grants have ended, or are about to (Lose)
 	if present {
 		l.dirs, l.oldDirs = l.dirs || reply.GetDirs(), l.oldDirs || reply.GetOldDirs()
 	}
 	switch first := dfs.InodeID(reply.GetReserved()); {
 	case err != nil:
-		l.numbers = inodeNumbers{} // the master may have given out more, and then takes the oldest no longer
+		l.numbers = inodeNumbers{} // the leader may have reserved more, which invalidates the oldest range
 	case first != 0 && present:
 		l.numbers.spare = first
 	}
@@ -340,7 +341,7 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 	l.answer = make(chan struct{})
 }
 
-// committedLocked notes that the master knows of a change, by its answer.
+// committedLocked updates the handle counts and the cache for a committed change.
 func (l *Log) committedLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
 	inode, index := ch.inodes[0], dfs.Index(reply.GetIndex())
 	commit, handles := ch.msg.GetCommit(), l.cfg.Masters.Handles
@@ -355,7 +356,7 @@ func (l *Log) committedLocked(s *masters.Session, ch *change, reply *dfsv1.Chang
 	}
 	l.cfg.Tree.Revise(inode, func(a *metacache.Attr) {
 		if a.Version != ch.attr.Version {
-			return // a later change has been made
+			return // a later change has superseded it
 		}
 		a.Version = index
 		a.TailOpen = a.TailOpen && (commit == nil || slices.Contains(reply.GetTails(), uint64(inode)))

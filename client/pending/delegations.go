@@ -7,48 +7,50 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// delegationsMax bounds the inodes on which a client has rights.
+// delegationsMax bounds the inodes on which a client holds delegations.
 const delegationsMax = 1 << 15
 
-// state is how a right stands. It never goes back from lost.
+// state is the state of a delegation. lost is final.
 type state uint8
 
 const (
 	active state = iota
-	ending         // nothing new is done under it
-	lost           // and nothing is sent again
+	ending       // no new write-back starts under it
+	lost         // in addition, no write is resent
 )
 
-// delegation lets the client change an inode before the cluster knows: the names in a directory, or the
-// bytes of a file. Several inodes can have rights of the same number.
+// delegation permits write-back on an inode: on a directory's entries or a file's bytes.
+// Delegations on different inodes can have the same number.
 type delegation struct {
-	inode   dfs.InodeID
-	number  uint64
-	gen     uint64 // of the Tree under which the client is sure of it
-	state   state
-	recalled  bool // the master waits for it, and is told when nothing is pending any more
-	pending int  // changes and flights under it
+	inode    dfs.InodeID
+	number   uint64
+	gen      uint64 // the Tree generation in which it is confirmed
+	state    state
+	recalled bool // the leader waits for it; it is returned once nothing is pending
+	pending  int  // changes and flights under it
 
 	dir   bool
-	made  *change // that made the directory; nil: the master has granted the right
-	below int     // how many directories above it were made so
-	asks  int     // of how many files in it the master was asked last whether others use them
+	made  *change // the change that created the directory; nil if the leader granted this
+	below int     // number of ancestors that write-back created, too
+	asks  int     // how many of its files the latest request asked the leader about
 }
 
 func (r *delegation) message() *dfsv1.BehindRight {
 	return &dfsv1.BehindRight{Inode: uint64(r.inode), Number: r.number}
 }
 
-// usableLocked reports whether something new may be done under a right; nil is none.
-func (l *Log) usableLocked(r *delegation) bool { return r != nil && r.state == active && l.confirmedLocked(r) }
+// usableLocked reports whether new write-back may start under r, which may be nil.
+func (l *Log) usableLocked(r *delegation) bool {
+	return r != nil && r.state == active && l.confirmedLocked(r)
+}
 
-// confirmedLocked reports whether the client is sure to have a right.
+// confirmedLocked reports whether the leader cannot have revoked a delegation.
 func (l *Log) confirmedLocked(r *delegation) bool {
 	gen, ok := l.cfg.Tree.Trusted()
 	return ok && gen == r.gen && r.state != lost
 }
 
-// newestLocked returns the latest right on an inode, nil when there is none.
+// newestLocked returns the latest delegation on an inode, or nil.
 func (l *Log) newestLocked(inode dfs.InodeID) *delegation {
 	if list := l.delegations[inode]; len(list) > 0 {
 		return list[len(list)-1]
@@ -56,7 +58,7 @@ func (l *Log) newestLocked(inode dfs.InodeID) *delegation {
 	return nil
 }
 
-// findLocked returns the right that a message names, nil when there is none.
+// findLocked returns the delegation that a message names, or nil.
 func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
 	for _, r := range l.delegations[dfs.InodeID(m.GetInode())] {
 		if r.number == m.GetNumber() {
@@ -66,7 +68,7 @@ func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
 	return nil
 }
 
-// allLocked returns all rights, in a list that stays when they end.
+// allLocked returns a snapshot of all delegations, so the caller may end them while it iterates.
 func (l *Log) allLocked() (all []*delegation) {
 	for _, list := range l.delegations {
 		all = append(all, list...)
@@ -74,8 +76,8 @@ func (l *Log) allLocked() (all []*delegation) {
 	return all
 }
 
-// addLocked takes a new right, which ends the one before on its inode. With too many it ends any
-// one under which nothing is pending: the master asks for that when somebody wants the inode.
+// addLocked installs a new delegation and ends the previous one on its inode. At the limit it also
+// drops an arbitrary idle one. The leader recalls that one when another session needs the inode.
 func (l *Log) addLocked(r *delegation) {
 	l.endLocked(l.newestLocked(r.inode))
 	if len(l.delegations) >= delegationsMax {
@@ -89,7 +91,8 @@ func (l *Log) addLocked(r *delegation) {
 	l.delegations[r.inode] = append(l.delegations[r.inode], r)
 }
 
-// endLocked ends a right as far as the client is concerned; nil is none.
+// endLocked stops new write-back under r, which may be nil. Once nothing is pending, it drops r,
+// and returns it to the leader if it was recalled.
 func (l *Log) endLocked(r *delegation) {
 	if r == nil {
 		return
@@ -106,7 +109,7 @@ func (l *Log) endLocked(r *delegation) {
 	}
 }
 
-// releaseLocked notes that something is not pending any more under rights.
+// releaseLocked records that one change or flight under these delegations has ended.
 func (l *Log) releaseLocked(delegations ...*delegation) {
 	for _, r := range delegations {
 		if r.pending--; r.state != active {
@@ -115,16 +118,17 @@ func (l *Log) releaseLocked(delegations ...*delegation) {
 	}
 }
 
-// grantRequest is a request to a master that may be answered with a right.
+// grantRequest is an RPC in flight whose reply may grant a delegation.
 type grantRequest struct {
-	inode  dfs.InodeID // 0: the directory that the request makes
+	inode  dfs.InodeID // 0 for the directory that the request creates
 	stream uint64
 	gen    uint64
-	tree   bool          // the answer may have rights on any directories besides
-	ended  []dfs.InodeID // whose rights may have ended, or been replaced, before the answer comes
+	tree   bool          // the reply may also grant delegations on any other directories
+	ended  []dfs.InodeID // inodes whose delegations may have ended or been replaced before the reply
 }
 
-// askLocked begins a question; nil: no right could be used now. answeredLocked follows.
+// askLocked registers a grantRequest, or returns nil if a delegation would be unusable now. The
+// caller must call answeredLocked.
 func (l *Log) askLocked(inode dfs.InodeID) *grantRequest {
 	if !l.cfg.Caches {
 		return nil
@@ -144,8 +148,8 @@ func (l *Log) askLocked(inode dfs.InodeID) *grantRequest {
 	return q
 }
 
-// answeredLocked ends a question. It returns the right on an inode that the answer grants, nil if
-// its number is 0 or the client cannot be sure of it.
+// answeredLocked unregisters a grantRequest and returns the delegation granted on inode. It returns
+// nil if number is 0 or the delegation is not confirmed.
 func (l *Log) answeredLocked(q *grantRequest, inode dfs.InodeID, number uint64) *delegation {
 	delete(l.grantRequests, q)
 	r := &delegation{inode: inode, number: number, gen: q.gen}

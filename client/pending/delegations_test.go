@@ -19,7 +19,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// user notes what it is told.
+// user records the loss that it is notified of.
 type user struct{ lost error }
 
 func (u *user) Lost(err error)                   { u.lost = err }
@@ -33,12 +33,15 @@ func (*user) ForgetName(dfs.InodeID)             {}
 type bench struct {
 	*Log
 	boot *boottime.Clock
-	back []string // rights that were given back
+	back []string // delegations that were returned
 }
 
 func newBench() *bench {
 	b := &bench{boot: boottime.New(nil)}
-	b.Log = New(Config{Masters: masters.New(masters.Config{}), Tree: metacache.NewInodes(b.boot), Copies: &user{}, Tasks: task.NewGroup(time.Minute), Caches: true})
+	b.Log = New(Config{
+		Masters: masters.New(masters.Config{}), Tree: metacache.NewInodes(b.boot),
+		Copies: &user{}, Tasks: task.NewGroup(time.Minute), Caches: true,
+	})
 	b.numbers.spare = 100 // so that it asks for none
 	b.Resumed(b.boot.Now(), b.begin(), nil)
 	return b
@@ -52,7 +55,7 @@ func (b *bench) open(inode dfs.InodeID) *File {
 	return b.Open(inode, true, func(dfs.InodeID, *File) User { return &user{} })
 }
 
-// ask begins a question, as if there was a stream.
+// ask registers a grantRequest, as if there were a stream.
 func (b *bench) ask(inode dfs.InodeID) *grantRequest {
 	gen, _ := b.cfg.Tree.Trusted()
 	q := &grantRequest{inode: inode, gen: gen}
@@ -72,7 +75,7 @@ func (b *bench) end(inode, number uint64) {
 	b.RecallDelegations([]*dfsv1.BehindRight{{Inode: inode, Number: number}})
 }
 
-// beginWrite begins a write; nil: it may not be behind.
+// beginWrite begins a flight. It returns nil if write-back is not permitted.
 func beginWrite(t *testing.T, f *File) *Flight {
 	fl, err := f.Begin(t.Context(), 0, 1)
 	if err != nil {
@@ -81,9 +84,9 @@ func beginWrite(t *testing.T, f *File) *Flight {
 	return fl
 }
 
-// Rights that one command has granted, with files made together, have one number. The master is
-// asked about each of them when a stream begins: else the client would never be sure again of what
-// is on its way under the others.
+// Delegations that one command has granted, for files created together, share a number. A new
+// stream must announce each of them, or the client could never confirm the writes in flight under
+// the others.
 func TestDelegationsWithOneNumber(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
@@ -111,8 +114,8 @@ func TestDelegationsWithOneNumber(t *testing.T) {
 	})
 }
 
-// A right goes back when the master wants it and nothing is pending under it, once, and whatever
-// other rights the file has.
+// A recalled delegation is returned once nothing is pending under it: exactly once, and regardless
+// of the file's other delegations.
 func TestReturningDelegations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
@@ -144,8 +147,9 @@ func TestReturningDelegations(t *testing.T) {
 	})
 }
 
-// A master refuses the right on a directory that it has not been told of yet, and grants it when
-// it is. So the next stream names that right again, or others would not wait for what is pending.
+// The leader refuses the delegation on an uncommitted directory, and grants it at the commit. The
+// next stream must therefore announce it again, or other sessions would not wait for the pending
+// changes.
 func TestDelegationOnUncommittedDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
@@ -160,7 +164,7 @@ func TestDelegationOnUncommittedDirectory(t *testing.T) {
 	})
 }
 
-// An answer that grants a right may come after anything.
+// A reply that grants a delegation may arrive after any other event.
 func TestLateGrants(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(t *testing.T, b *bench, f *File)
@@ -172,7 +176,11 @@ func TestLateGrants(t *testing.T) {
 		"a new stream":             {func(_ *testing.T, b *bench, _ *File) { b.Resumed(b.boot.Now(), b.begin(), nil) }, false},
 		"a later one, and its end": {func(_ *testing.T, b *bench, f *File) { b.grant(f, 8); f.Finalized() }, false},
 		"the same, and its loss":   {func(_ *testing.T, b *bench, f *File) { b.grant(f, 7); b.Lose() }, false},
-		"the same, which the client has ended with a write on its way": {func(t *testing.T, b *bench, f *File) { b.grant(f, 7); beginWrite(t, f); f.Finalized() }, true},
+		"the same, which the client has ended with a write on its way": {func(t *testing.T, b *bench, f *File) {
+			b.grant(f, 7)
+			beginWrite(t, f)
+			f.Finalized()
+		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -188,7 +196,7 @@ func TestLateGrants(t *testing.T) {
 	}
 }
 
-// A client changes names by itself only by rules that it knows.
+// A client uses directory write-back only at an apply level whose rules it knows.
 func TestDelegationApplyLevel(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for level, want := range map[uint32]bool{0: true, namespace.Level: true, namespace.Level + 1: false} {
@@ -201,7 +209,7 @@ func TestDelegationApplyLevel(t *testing.T) {
 	})
 }
 
-// A file can ask for its first chunk, and be closed, while others change names.
+// A file can request its first chunk, and be closed, while other goroutines change names.
 func TestMoveBesideChanges(t *testing.T) {
 	b := newBench()
 	f := b.open(1)
@@ -210,7 +218,7 @@ func TestMoveBesideChanges(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for range times {
-			b.change(t.Context(), nil, []dfs.InodeID{1}, nil) // there is no right, so nothing comes of it
+			b.change(t.Context(), nil, []dfs.InodeID{1}, nil) // there is no delegation, so it has no effect
 		}
 	})
 	for range times {

@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// groupsMax is in how many groups a user may be whose changes are made behind: they go with
-	// each.
+	// groupsMax bounds the groups of a user whose changes use write-back, because each change
+	// carries the list.
 	groupsMax = 64
-	// busyTimeout is how long a change waits for others of the same directory that are on their
-	// way through the master.
+	// busyTimeout is how long a write-back change waits for synchronous changes of the same
+	// directory.
 	busyTimeout = 10 * time.Millisecond
-	// privileged are the bits of a mode whose fate depends on a caller's capabilities. How far
-	// those count only the master knows.
+	// privileged are the mode bits whose handling depends on the caller's capabilities, which only
+	// the leader can evaluate.
 	privileged = namespace.SetUID | namespace.SetGID
 )
 
-// change makes a change under the rights on directories. fn makes it in the cache and returns what
-// the master is to be told, nil when it cannot be made so. Then, and when a right is missing, nil
-// is returned, and the master has to be asked.
+// change makes a write-back change under the delegations on dirs. fn applies it to the cache and
+// returns the change to commit, or nil if write-back is not possible. If fn returns nil or a
+// delegation is missing, change returns nil, and the caller must ask the leader.
 func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) *change {
 	if !l.cfg.Caches || len(who.GetGroups()) > groupsMax {
 		return nil
@@ -54,13 +54,13 @@ func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID,
 	}
 }
 
-// tryChange is change, unless somebody is changing one of the directories by way of the master:
-// then busy is closed when it is time to try again.
+// tryChange is one attempt of change. If a synchronous change of one of the directories is in
+// flight, it returns a channel that is closed when it is time to retry.
 func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) (ch *change, busy <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	users := l.cfg.Masters.Users()
-	if l.uncommitted.Load() >= changesMax || users.ReadOnly { // the master says no
+	if l.uncommitted.Load() >= changesMax || users.ReadOnly { // a read-only client gets the leader's refusal
 		return nil, nil
 	}
 	e := &edit{l: l, at: l.cfg.Masters.Clock.Now()}
@@ -75,7 +75,7 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 		}
 		e.delegations = append(e.delegations, r)
 	}
-	l.uncommitted.Add(1) // before anybody can see the change and rely on the master's knowing it
+	l.uncommitted.Add(1) // before the change is visible, so that no barrier can miss it
 	l.cfg.Tree.Edit(e.delegations[0].gen, func(tree metacache.Edit[metacache.Attr]) {
 		e.tree = tree
 		if ch = fn(e); ch != nil {
@@ -107,24 +107,25 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 	return ch, nil
 }
 
-// edit is a change that is being made, with Log.mu and the Tree locked. It is the namespace.Txn of
-// the cache: the rules are those by which the master makes the change when it is told.
+// edit is a write-back change in progress, with Log.mu and the Tree locked. It implements
+// namespace.Txn on the cache, so the client applies the same rules as the master will at the
+// commit.
 type edit struct {
-	l      *Log
-	tree   metacache.Edit[metacache.Attr]
-	who    namespace.Caller
-	at     time.Time
-	delegations []*delegation      // on the directories, in their order
-	named  []dfs.InodeID // directories whose names change: they keep the version that the master gave them
-	empty  dfs.InodeID   // a directory that is known to have no names
-	then   func(*change) // follows, with Log.mu alone; nil: nothing does
+	l           *Log
+	tree        metacache.Edit[metacache.Attr]
+	who         namespace.Caller
+	at          time.Time
+	delegations []*delegation // on the directories, in their order
+	named       []dfs.InodeID // directories whose entries change; they keep the leader's version
+	empty       dfs.InodeID   // a directory that is known to be empty
+	then        func(*change) // if set, runs after the Tree is unlocked, under Log.mu
 }
 
-// version returns a version for attributes that the master does not know.
+// version returns a provisional version for uncommitted attributes.
 func (e *edit) version() dfs.Index { return 1<<63 | dfs.Index(e.l.seq+1) }
 
-// env returns the environment for a rule that changes an inode, 0 for a new one, and the names in
-// directories. The change is dated after the last one of each, whoever made that.
+// env returns the environment for a rule that changes an inode (0 for a new one) and the entries of
+// dirs. The timestamp is later than the ctime of each, whichever clock set that.
 func (e *edit) env(inode dfs.InodeID, dirs ...dfs.InodeID) namespace.Env {
 	date := func(inode dfs.InodeID) {
 		if a, ok := e.tree.Attr(inode); ok {
@@ -139,14 +140,14 @@ func (e *edit) env(inode dfs.InodeID, dirs ...dfs.InodeID) namespace.Env {
 	return namespace.Env{Caller: e.who, Now: e.at.UnixNano(), Index: e.version(), Guards: namespace.AllGuards()}
 }
 
-// file returns the inode that a name stands for, if it is known, and is no directory.
+// file returns the attributes of a name's inode, if they are cached and it is not a directory.
 func (e *edit) file(dir dfs.InodeID, name []byte) (a metacache.Attr, ok bool) {
 	inode, _ := e.tree.Target(metacache.Name{Dir: dir, Name: string(name)})
 	a, ok = e.tree.Attr(inode)
 	return a, ok && !a.IsDir()
 }
 
-// errUnknown says that the cache does not have what a rule needs.
+// errUnknown reports that the cache lacks something that a rule needs.
 var errUnknown = dfserr.ErrBusy
 
 func (e *edit) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
@@ -155,7 +156,7 @@ func (e *edit) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 		return namespace.Inode{}, false, errUnknown
 	}
 	if a.Entries = 0; a.IsDir() && id != e.empty {
-		a.Entries = 1 // at least, for all that is known
+		a.Entries = 1 // it may have entries
 	}
 	return a.Inode, true, nil
 }
@@ -186,8 +187,8 @@ func (e *edit) SetDentry(dir dfs.InodeID, name []byte, d namespace.Dentry) {
 
 func (e *edit) DeleteDentry(dir dfs.InodeID, name []byte) { e.SetDentry(dir, name, namespace.Dentry{}) }
 
-// The cache knows none of the rest. Rules read before they write, so that one which needs it fails
-// before it has changed anything. What they count, the master counts.
+// The cache holds none of the following state. Rules read before they write, so a rule that needs
+// it fails before it has changed anything. The master maintains the totals.
 
 func (*edit) Dentries(dfs.InodeID, []byte, func([]byte, namespace.Dentry) bool) error {
 	return errUnknown

@@ -7,44 +7,45 @@ import (
 	"dfs/internal/dfs"
 )
 
-// askEvery is how often the right to write a file behind is asked for that was not granted.
+// askEvery is how often the client asks again for a file delegation that was not granted.
 const askEvery = 2 * time.Second
 
-// File is what is pending of an inode that is open. It goes with the last handle, once nothing is
-// on its way.
+// File is the write-back state of an open inode. It lives until the last handle is closed and no
+// write is in flight.
 type File struct {
-	User User // the same all along
+	User User // never changes
 
 	l     *Log
 	inode dfs.InodeID
 
-	handles int
-	writers int    // of those, for writing
-	delegation   *delegation // the newest; nil: none yet
-	askedAt time.Time
-	flights map[*Flight]struct{}
-	bytes   int64 // on their way
+	handles    int
+	writers    int         // handles that are open for writing
+	delegation *delegation // the newest one; nil before the first
+	askedAt    time.Time
+	flights    map[*Flight]struct{}
+	bytes      int64 // in flight
 
 	held      inodeBytes
-	moving    bool    // they are about to go to the first chunk
-	written   uint64  // number of the latest change that has written to the inode
-	awaited   uint64  // number of the latest such change that a call has begun to wait for
-	creation     *change // has made the file behind; nil: another way was taken
-	recording *change // the latest that records the length; nil: none has
+	moving    bool    // the inline bytes are about to move to the first chunk
+	written   uint64  // seq of the latest inline write
+	awaited   uint64  // seq of the latest inline write that a barrier has begun to wait for
+	creation  *change // the write-back change that created the file, or nil
+	recording *change // the latest change that records the length, or nil
 }
 
-// User is what the client keeps of an open inode besides.
+// User is the rest of the client's state for an open inode.
 type User interface {
-	// Lost says that something has not happened to the file that had returned.
+	// Lost reports that a write-back change of the file has failed.
 	Lost(err error)
-	// Gone says that the File has ended. Log.mu is held.
+	// Gone reports that the File has been dropped. Log.mu is held.
 	Gone()
 }
 
-// NewUser makes the User of a new File. Log.mu is held.
+// NewUser creates the User of a new File. Log.mu is held.
 type NewUser = func(dfs.InodeID, *File) User
 
-// Open counts a handle on an inode, and Close follows. first is called if there is no File yet.
+// Open counts a handle on an inode, calling first if it has no File yet. The caller must call
+// Close.
 func (l *Log) Open(inode dfs.InodeID, writes bool, first NewUser) *File {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +66,7 @@ func (l *Log) openLocked(inode dfs.InodeID, writes bool, first NewUser) *File {
 	return f
 }
 
-// UserOf returns the User of an inode, nil when it is not open.
+// UserOf returns the User of an inode, or nil if the inode is not open.
 func (l *Log) UserOf(inode dfs.InodeID) User {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,8 +76,8 @@ func (l *Log) UserOf(inode dfs.InodeID) User {
 	return nil
 }
 
-// Closing says that a handle for writing is about to be closed, and reports whether the file has no
-// other. With the last one goes the right: the master takes it back when it is told of the close.
+// Closing announces the close of a write handle, and reports whether it is the last one. The last
+// one ends the delegation, which the leader takes back when it learns of the close.
 func (f *File) Closing() (last bool) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
@@ -86,8 +87,8 @@ func (f *File) Closing() (last bool) {
 	return f.writers == 0
 }
 
-// Release ends the master's count of a handle: after the change that tells it of the handle, if one
-// is on its way.
+// Release reports the close of a handle to the leader. If an uncommitted change names the handle,
+// the report follows that change.
 func (f *File) Release(ctx context.Context, handle uint64, writes bool) {
 	f.l.mu.Lock()
 	for _, ch := range []*change{f.creation, f.recording} {
@@ -101,7 +102,7 @@ func (f *File) Release(ctx context.Context, handle uint64, writes bool) {
 	f.l.cfg.Masters.Handles.Release(ctx, f.inode, handle, writes)
 }
 
-// Close ends what Open began.
+// Close undoes one Open.
 func (f *File) Close() {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
@@ -117,22 +118,22 @@ func (f *File) dropIdleLocked() {
 	}
 }
 
-// Finalized ends the right to write the file behind: the master has taken it back with the open tail.
+// Finalized ends the file's delegation, which the leader took back when it finalized the tail.
 func (f *File) Finalized() {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	f.l.endLocked(f.delegation)
 }
 
-// DueToAsk reports whether there is no right to write the file behind, and it is time to ask.
+// DueToAsk reports whether the file has no usable delegation and it is time to ask for one.
 func (f *File) DueToAsk() bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	return !f.l.usableLocked(f.delegation) && time.Since(f.askedAt) >= askEvery
 }
 
-// Ask begins a request that may be answered with the right to write the file behind, if that is
-// wanted. stream goes with the request, and asked takes the number in the answer, 0 for none.
+// Ask prepares an RPC whose reply may grant a delegation on the file, if one is wanted. The caller
+// sends stream in the request, and calls asked with the delegation's number, or 0 for none.
 func (f *File) Ask(wanted bool) (stream uint64, asked func(number uint64)) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
@@ -162,13 +163,13 @@ func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64))
 	}
 }
 
-// grantLocked takes a right, unless it is one that the file has had.
+// grantLocked installs a delegation, unless the file has had it before.
 func (f *File) grantLocked(r *delegation) {
 	switch old := f.delegation; {
 	case old == nil, r.number > old.number, r.number == old.number && old.state == ending && old.pending == 0:
 		f.l.addLocked(r)
 		f.delegation = r
 	case r.number == old.number && old.state == ending && !old.recalled:
-		old.state, old.gen = active, r.gen // the client alone had ended it
+		old.state, old.gen = active, r.gen // only the client had ended it; the leader has not recalled it
 	}
 }

@@ -11,37 +11,36 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Write-behind (docs/adr/0022-write-behind.md): under the right on a file a write returns once it
-// is on its way. It is sent again after a failure only under a configuration that was learnt before
-// a moment at which the client was sure of the right (MaySend). The master gives chunks new
-// versions when it takes the right from a client that is silent, so that nothing sent under older
-// ones takes effect. When the right is lost, the file's User is told.
+// Write-back of chunk data (docs/adr/0022-write-behind.md): under a file delegation, a write
+// returns once it is in flight. After a failure, the client resends it only under a configuration
+// that it learned before a moment at which the delegation was confirmed (see MaySend). When the
+// leader revokes the delegation of a silent client, it gives the chunks new versions, which fences
+// all writes sent under older ones. If the delegation is lost, the file's User is notified.
 
 const (
-	// flightsMax bounds the bytes that a client has on their way, and fileFlightsMax those of one
-	// file.
+	// flightsMax bounds the bytes in flight per client, and fileFlightsMax per file.
 	flightsMax     = 32 * dfs.MiB
 	fileFlightsMax = 8 * dfs.MiB
-	// fullPause is for how long nothing is written behind after a chunkserver had no space.
+	// fullPause is how long write-back is suspended after a chunkserver ran out of space.
 	fullPause = 30 * time.Second
 )
 
-// Flight is one write on its way. It implements chunkio.Guard.
+// Flight is one write-back write in flight. It implements chunkio.Guard.
 type Flight struct {
-	f        *File
-	number   uint64
-	from, to int64    // in the file
-	delegations   []*delegation // that on the file; of a Move at first those that keep others from finding it
-	sparse   bool     // it may leave a hole before it
-	awaited  bool     // it was not accepted: its writer waits for it, and is told alone
-	done     chan struct{}
-	err      error // valid once done is closed
+	f           *File
+	number      uint64
+	from, to    int64         // in the file
+	delegations []*delegation // the file's; for a Move, at first those that keep the file private
+	sparse      bool          // it may leave a hole before it
+	awaited     bool          // Accept refused it: its writer waits, and alone gets the error
+	done        chan struct{}
+	err         error // valid once done is closed
 
-	sent atomic.Pointer[chunkio.Pending] // nil: not yet
+	sent atomic.Pointer[chunkio.Pending] // nil until it is sent
 }
 
-// Begin notes a write that is about to be sent, once there is room for it; nil when it may not be
-// behind. Landed follows.
+// Begin registers a write that is about to be sent, waiting until it fits the in-flight limits. It
+// returns nil if write-back is not permitted. Otherwise the caller must call Finish.
 func (f *File) Begin(ctx context.Context, from, to int64) (*Flight, error) {
 	l := f.l
 	for {
@@ -81,12 +80,12 @@ func (f *File) flightLocked(from, to int64, delegations ...*delegation) *Flight 
 	return fl
 }
 
-// Sent says what has to be hurried when somebody waits for the write.
+// Sent records the mutation to hurry when a call waits for the write.
 func (fl *Flight) Sent(p *chunkio.Pending) { fl.sent.Store(p) }
 
-// Accept reports whether a write that has been sent may be left to itself: the client is sure of
-// its right now, after it was sent. If so, its file is known to be that long. If not, its writer
-// waits for the Outcome.
+// Accept reports whether a sent write may return to the application, which requires that the
+// delegation is confirmed now, after the send. If so, Accept extends the cached length. If not, the
+// writer must wait for Outcome.
 func (fl *Flight) Accept() bool {
 	l := fl.f.l
 	l.mu.Lock()
@@ -113,10 +112,10 @@ func (fl *Flight) MaySend() (wake <-chan struct{}, err error) {
 	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the right to write it behind is in doubt", fl.f.inode)
 }
 
-// Finish ends a flight.
+// Finish ends a flight with its result.
 func (fl *Flight) Finish(err error) {
 	f, l := fl.f, fl.f.l
-	if err != nil && !fl.awaited { // before a call that waits goes on
+	if err != nil && !fl.awaited { // before a waiting call proceeds
 		l.cfg.Tree.Drop(f.inode)
 		l.cfg.Copies.Forget(f.inode)
 		f.User.Lost(err)
@@ -137,7 +136,7 @@ func (fl *Flight) Finish(err error) {
 	l.broadcastLocked()
 }
 
-// Outcome returns how the flight has ended, once it has.
+// Outcome waits for the flight to end, and returns its result.
 func (fl *Flight) Outcome(ctx context.Context) error {
 	select {
 	case <-fl.done:
@@ -147,8 +146,8 @@ func (fl *Flight) Outcome(ctx context.Context) error {
 	}
 }
 
-// Order keeps a mutation of a range behind the flights that overlap it: it returns when they have
-// landed. own is the mutation's flight, nil if it is not behind.
+// Order waits for the earlier flights that overlap the range of a new mutation. own is the
+// mutation's flight, or nil if it does not use write-back.
 func (f *File) Order(ctx context.Context, from, to int64, own *Flight) error {
 	if f.l.flights.Load() == 0 {
 		return nil
@@ -164,8 +163,8 @@ func (f *File) Order(ctx context.Context, from, to int64, own *Flight) error {
 	return f.l.awaitFlights(ctx, before)
 }
 
-// InFlight reports whether writes are on their way to the file: any, or with sparse such as may leave
-// holes.
+// InFlight reports whether the file has writes in flight. With sparse, only those count that may
+// leave holes.
 func (f *File) InFlight(sparse bool) bool {
 	if f.l.flights.Load() == 0 {
 		return false
@@ -180,7 +179,7 @@ func (f *File) InFlight(sparse bool) bool {
 	return false
 }
 
-// flightsOf returns the flights of some files; without any named, of all.
+// flightsOf returns the flights of the given files, or of all files if none is given.
 func (l *Log) flightsOf(inodes []dfs.InodeID) (list []*Flight) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,7 +201,7 @@ func (l *Log) flightsOf(inodes []dfs.InodeID) (list []*Flight) {
 	return list
 }
 
-// hurry has flights leave that are kept back.
+// hurry sends flights that are being held back for batching.
 func hurry(list []*Flight) {
 	for _, fl := range list {
 		if p := fl.sent.Load(); p != nil {
@@ -211,10 +210,10 @@ func hurry(list []*Flight) {
 	}
 }
 
-// awaitFlights is Await's wait for flights.
+// awaitFlights waits until the given flights have ended.
 func (l *Log) awaitFlights(ctx context.Context, list []*Flight) error {
 	if len(list) > 0 {
-		l.Hurry() // their chunk may be one of the changes that are not told yet
+		l.Hurry() // an uncommitted change may create their chunk
 	}
 	hurry(list)
 	for _, fl := range list {

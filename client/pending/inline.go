@@ -11,25 +11,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What is done behind to the bytes of a file that nobody else knows: they are written to its inode,
-// move to its first chunk, and have their length recorded.
+// This file holds the write-back of a private file's content: inline writes, the move to the first
+// chunk, and the recording of the length.
 
-// inodeBytes are the bytes that an inode held as of a version of its attributes. data is never
-// changed.
+// inodeBytes are a file's inline bytes as of a version of its attributes. data is immutable.
 type inodeBytes struct {
 	version dfs.Index
 	data    []byte
 }
 
-// KeepBytes remembers what the inode held as of a version.
+// KeepBytes caches the file's inline bytes as of a version.
 func (f *File) KeepBytes(version dfs.Index, data []byte) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	f.held = inodeBytes{version, data}
 }
 
-// Bytes returns what a file holds that is in its inode, and its length, if that is in memory: the
-// attributes of the same version are there under a lease.
+// Bytes returns the bytes and the length of an inline file. ok is true only if leased attributes of
+// the same version are cached.
 func (f *File) Bytes() (data []byte, length int64, ok bool) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
@@ -49,8 +48,8 @@ func overlaid(data, p []byte, off int64) []byte {
 	return out
 }
 
-// WriteInline writes bytes that stay in the inode, at its end if appends. It returns where; false:
-// the master has to be asked.
+// WriteInline makes a write-back write to the inline bytes, at the end of the file if appends is
+// set. It returns the offset, or false if the caller must ask the leader.
 func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off int64, appends bool) (at int64, ok bool) {
 	ch := f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
@@ -61,11 +60,11 @@ func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off
 		if err != nil || f.moving || n.Chunks > 0 || off+int64(len(p)) > dfs.InlineMax || namespace.Modified(e, env, f.inode, &n) != nil {
 			return nil
 		}
-		held := max(n.Length-n.Holes, off+int64(len(p))) // from there to the end of the file it reads as zero
+		held := max(n.Length-n.Holes, off+int64(len(p))) // the rest of the file reads as zeros
 		n.Length = max(n.Length, held)
 		n.Holes, n.Version = n.Length-held, env.Index
 		e.SetInode(f.inode, n)
-		if f.held.version == before { // else it is out of date, and a read asks
+		if f.held.version == before { // otherwise the cached bytes are stale, and a read asks the leader
 			f.held = inodeBytes{n.Version, overlaid(f.held.data, p, off)}
 		}
 		e.then = func(ch *change) { f.written = ch.seq }
@@ -76,8 +75,9 @@ func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off
 	return off, ch != nil
 }
 
-// Record records how far a file without holes was written, and when; false: the master has to be
-// asked. Should the master refuse it, again is called, with whether the handle is closed by then.
+// Record records the length and mtime of a file without holes by write-back. It returns false if
+// the caller must ask the leader. If the leader later refuses the change, the Log calls again,
+// passing whether the handle has been closed.
 func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
 	return nil != f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
@@ -91,25 +91,26 @@ func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLen
 	})
 }
 
-// Move is a new file that outgrows its inode while the master does not know it yet. It is made
-// together with its first chunk, and what was written to the inode is not told.
+// Move is the move of a new file from its inode to its first chunk while its creation is
+// uncommitted. The leader creates the file and the chunk together, and the queued inline writes are
+// never sent.
 type Move struct {
-	Held   []byte  // has to be carried to the chunk; it may grow until Chunk returns
-	Flight *Flight // of Held; nil: there is nothing to carry
+	Held   []byte  // the bytes to write to the chunk; may grow until Chunk returns
+	Flight *Flight // the write of Held; nil if there is nothing to write
 
 	f     *File
-	whole bool // nobody waits for the chunk
+	whole bool // the application's write has returned without waiting for the chunk
 	grows bool // Extend may add to Held
 	asked func(number uint64)
 }
 
-// freeSpaceTTL is how long the client assumes that the chunkservers have free space after the master
-// has said so. If the assumption is wrong, ENOSPC comes from close instead of the write.
+// freeSpaceTTL is how long the client assumes that the chunkservers have free space after the
+// leader has said so. If the assumption is wrong, ENOSPC comes from close instead of the write.
 const freeSpaceTTL = 2 * time.Second
 
-// Move begins one, and Chunk follows; nil: the chunk has to be asked for. behind says that the
-// right to write the file behind is wanted. p, if there is any, counts as written at off from then
-// on (docs/adr/0022-write-behind.md).
+// Move starts a move, and the caller must then call Chunk. It returns nil if the caller must add
+// the chunk synchronously. writeBack requests a delegation on the file. If p is not empty, it
+// counts as written at off from now on (docs/adr/0022-write-behind.md).
 func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	l := f.l
 	l.mu.Lock()
@@ -146,27 +147,29 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	}
 	var stream uint64
 	stream, m.asked = f.askLocked(writeBack)
-	if f.moving = true; !f.creation.sent { // else the chunk is asked for once the file is there
+	if f.moving = true; !f.creation.sent { // otherwise the chunk is added once the file exists
 		r := f.creation.msg.GetCreate()
 		r.WantChunk, r.NearServer, f.creation.msg.Behind = true, uint64(l.cfg.Masters.NearForPlacing()), stream != 0
 	}
 	return m
 }
 
-// takesWholeLocked reports whether a write may return before the file has a chunk. If the master
-// has been told of the file, it awaits the first bytes only as long as nothing has been done to it.
+// takesWholeLocked reports whether a write may return before the file has a chunk. Once the
+// creation has been sent, the leader expects the first bytes only while the file is untouched.
 func (f *File) takesWholeLocked() bool {
 	a, _ := f.l.cfg.Tree.Attr(f.inode)
 	return f.mayHoldLocked() && (!f.creation.sent || a.Length == 0 && a.Mtime == a.Btime)
 }
 
-// mayHoldLocked reports whether nobody else knows the file, and there is room.
+// mayHoldLocked reports whether the file is private, and both the in-flight limit and the
+// chunkservers' free space allow a small file.
 func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
 	return l.bytes+dfs.SmallMax <= flightsMax && now.Sub(l.freeSpaceAt) < freeSpaceTTL && !now.Before(l.noSpaceUntil) && l.usableLocked(l.homeLocked(f.inode))
 }
 
-// Extend takes a write at the end of Held, and reports whether it has: tar writes a file in pieces.
+// Extend appends a write to Held if possible, and reports whether it did. tar, for example, writes
+// a file in several pieces.
 func (m *Move) Extend(p []byte, off int64) bool {
 	f, l := m.f, m.f.l
 	l.mu.Lock()
@@ -182,12 +185,13 @@ func (m *Move) Extend(p []byte, off int64) bool {
 	return true
 }
 
-// chunked notes in the cache that the file has got its first chunk.
+// chunked records in the cache that the file has its first chunk.
 func (f *File) chunked() {
 	f.l.cfg.Tree.Revise(f.inode, func(a *metacache.Attr) { a.Chunks, a.TailOpen = 1, true })
 }
 
-// Chunk returns the file's first chunk once the master knows the file; nil: it has got none.
+// Chunk waits until the file's creation is committed. It returns the first chunk, or nil if the
+// leader allocated none.
 func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	f := m.f
 	var made *dfsv1.MadeChunk
@@ -204,8 +208,8 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	return made.GetChunk(), err
 }
 
-// UseFileDelegation has Held fly under the right to write the file behind, and reports whether there is one.
-// Others may find the file from then on: they wait for the flight.
+// UseFileDelegation moves the flight of Held to the file's delegation, and reports whether there is
+// one. From then on other sessions may find the file, and they wait for the flight.
 func (m *Move) UseFileDelegation() bool {
 	l, fl := m.f.l, m.Flight
 	l.mu.Lock()

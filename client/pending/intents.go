@@ -12,17 +12,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// intents are changes that the client has left with the master, which makes them should the client
-// not tell them (docs/adr/0044-intents.md).
+// intents tracks the changes that the client has logged at the leader, which commits them if the
+// client does not (docs/adr/0044-intents.md).
 type intents struct {
-	logged    uint64           // changes up to here are with the master, or known to it, or void
-	sent    uint64           // changes up to here may be with the master
-	logging chan struct{}    // closed when more may have been left; nil: nobody is at it
-	unsupportedIn *masters.Session // in which the masters take none: they are older ones, or several
+	logged        uint64           // changes up to this seq are logged, committed or void
+	sent          uint64           // changes up to this seq may be logged
+	logging       chan struct{}    // closed when the logging RPC ends; nil if none is in flight
+	unsupportedIn *masters.Session // a session whose masters take no intents: they are older, or several
 }
 
-// awaitLogged is Await's wait until a change, and those before it, outlive this client: the master has
-// them, if only as intents.
+// awaitLogged waits until all changes up to seq would survive this client's death, because the
+// leader has committed them or logged them as intents.
 func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 	for {
 		l.mu.Lock()
@@ -61,7 +61,7 @@ func (l *Log) mayBeIntent(ch *change) bool {
 	return ch.seq <= l.intents.logged || l.intents.logging != nil
 }
 
-// sendIntents reports whether the master has got a change and those before it.
+// sendIntents logs the changes up to seq at the leader, and reports whether that succeeded.
 func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 	s := l.cfg.Masters.Session()
 	req, upTo := l.intentsFor(s, seq)
@@ -83,9 +83,9 @@ func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 	return err == nil
 }
 
-// intentsFor returns what the master is to keep: all changes that it neither knows nor has, as far
-// as they go into one message, and the number of the last. nil: it takes none in this session, or
-// would not have the change seq after that.
+// intentsFor returns a request with the changes that are neither committed nor logged, as many as
+// fit, and the seq of the last. It returns nil if the leader takes no intents in this session, or
+// if the request would not reach seq.
 func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,30 +1,31 @@
-// Package pending makes a client's changes, and keeps those that the cluster does not have yet:
-// names and small files that the masters have not been told of, and bytes on their way to replicas.
-// docs/caching.md has the modes and the promises.
+// Package pending makes a client's changes and tracks its write-back: uncommitted changes of names
+// and small files, and chunk writes in flight. docs/caching.md describes the cache modes and the
+// barriers. The package is implementation and may change.
 //
-// A call may return before the cluster has its change only under a right, which a master grants on
-// an inode that nobody else uses, and while the client is sure of that right: for as long as it has
-// trusted its cache without a gap. Every other change goes to a master at once. Await is how a call
-// waits for earlier work.
+// A call may return before the cluster has its change only under a delegation, which the leader
+// grants on an inode that no other session uses. The delegation must also be confirmed: the client
+// must have trusted its cache without a gap since the grant. All other changes go to the leader
+// synchronously. A call waits for earlier write-back with [Log.Await].
 //
-// It does not send bytes: package files does, and notes each write here as a Flight.
+// This package sends no chunk data. Package files does, and registers each write-back write here as
+// a [Flight].
 //
-// # A new operation by inode
+// # Adding an operation by inode
 //
-// It is a method of Log in names.go, with a method of client.Inodes that builds its request.
+// Add a method of Log to names.go, and a method of client.Inodes that builds its request.
 //
-//  1. To have the master make it, describe what it changes of the cache (effect), and call mutate.
-//     That waits for the earlier changes of those inodes, and hides them from readers meanwhile.
-//  2. To make it under rights, too, call change before that. Its function applies the rule of
-//     package namespace to the cache, as the master will when it is told (master/fsm, changeName).
-//     What the cache does not know is an error there, and then the master is asked.
+//  1. For the synchronous path, describe its effect on the cache and call mutate, which waits
+//     for earlier changes of those inodes and hides them from readers meanwhile.
+//  2. To support write-back too, call change first. Its function applies the rule of package
+//     namespace to the cache, as the master will at the commit (master/fsm, changeName). A
+//     cache miss is an error there, and the operation then takes the synchronous path.
 //
 // # Concurrency
 //
-// Everything is safe for concurrent use. Log.mu guards all state of the package. Under it are
-// locked: masters.Permits, the Tree, masters.Handles. It is taken under masters.Conn.mu and under
-// the mutex of a chunkio.Writer, so that it is never held across a call, nor while a User is told
-// of a loss.
+// All types are safe for concurrent use. Log.mu guards all state of the package. It comes after
+// masters.Conn.mu and the mutex of a chunkio.Writer, and before masters.Permits, the Tree and
+// masters.Handles. It is therefore never held across an RPC or a call of User.Lost. One goroutine,
+// send, runs while changes are queued.
 package pending
 
 import (
@@ -44,7 +45,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Config is what a Log is made of.
+// Config configures a Log.
 type Config struct {
 	Masters *masters.Conn
 	Tree    *metacache.Inodes
@@ -52,64 +53,65 @@ type Config struct {
 	Tasks   *task.Group
 	Logger  hclog.Logger
 
-	Caches    bool // else no right is asked for
-	SyncNames bool // no right on a directory is
+	Caches    bool // if false, the client asks for no delegations
+	SyncNames bool // if true, it asks for no directory delegations
 }
 
-// Copies are those of attributes and names outside of the Tree: a kernel's.
+// Copies stands for attributes and names that are cached outside the Tree, by a kernel.
 type Copies interface {
-	// Forget returns once no copy of the inodes' attributes is in use that was made before the
-	// call. ForgetAll does so for all inodes.
+	// Forget returns once no earlier copy of the inodes' attributes is in use. ForgetAll does the
+	// same for all inodes.
 	Forget(inodes ...dfs.InodeID)
 	ForgetAll()
-	// Named and ForgetName are as of masters.Cache.
+	// Named and ForgetName are as in masters.Cache.
 	Named(dirs ...dfs.InodeID) []dfs.InodeID
 	ForgetName(dir dfs.InodeID)
 }
 
-// Log is what a client has done and the cluster does not have yet. It implements masters.Cache.
+// Log holds a client's delegations and pending write-back. It implements masters.Cache.
 type Log struct {
-	cfg     Config
-	flights atomic.Int64  // in all files
-	uncommitted  atomic.Int64  // changes of which the master does not know
-	hurry   chan struct{} // one token: somebody waits for changes to be sent
+	cfg         Config
+	flights     atomic.Int64  // writes in flight, in all files
+	uncommitted atomic.Int64  // changes not committed yet
+	hurry       chan struct{} // signals that a call waits for queued changes
 
-	mu   sync.Mutex
-	changed chan struct{} // closed and replaced when flights end, or rights are confirmed or lost
+	mu      sync.Mutex
+	changed chan struct{} // closed and replaced when flights end, or delegations are confirmed or lost
 
-	delegations    map[dfs.InodeID][]*delegation // that stand, or under which something is pending; oldest first
+	delegations   map[dfs.InodeID][]*delegation // active, or with pending write-back; oldest first
 	grantRequests map[*grantRequest]struct{}
-	giveBack  func(*dfsv1.BehindRight) // tells the masters on the latest stream that a right has ended
+	giveBack      func(*dfsv1.BehindRight) // returns a delegation on the latest stream
 
-	files   map[dfs.InodeID]*File  // open, or with something on its way
-	flightSeq   uint64                 // number of the latest flight
-	bytes   int64                  // on their way
-	noSpaceUntil  time.Time              // nothing is written behind before
-	freeSpaceAt  time.Time              // when a master last said that the chunkservers have room, by granting a right
-	homes   map[dfs.InodeID]home   // also some whose right has ended
-	asked   map[dfs.InodeID]*delegation // files of which the master was asked, with the changes in telling, whether others use them
-	numbers inodeNumbers
-	dirs    bool // the master takes directories that were made behind
-	oldDirs bool // it takes the removal of others, too
+	files        map[dfs.InodeID]*File       // open, or with writes in flight
+	flightSeq    uint64                      // number of the latest flight
+	bytes        int64                       // in flight
+	noSpaceUntil time.Time                   // write-back of chunk data is suspended until then
+	freeSpaceAt  time.Time                   // latest grant of a file delegation, which implies free space
+	homes        map[dfs.InodeID]home        // may include files whose delegation has ended
+	asked        map[dfs.InodeID]*delegation // files that the batch in committing asks the leader about
+	numbers      inodeNumbers
+	dirs         bool // the leader accepts write-back creation of directories
+	oldDirs      bool // it also accepts write-back removal of older directories
 
 	removed   *dfsv1.Removed // the directory that was removed last
 	removedAt time.Time
 
-	queue   []*change              // to be sent
+	queue      []*change              // not sent yet
 	committing []*change              // sent, and not answered yet
-	sending bool                   // send runs
-	seq     uint64                 // number of the latest change
-	doneSeq    uint64                 // changes up to here are known to the master, or lost
-	answer  chan struct{}          // closed and replaced when told grows
-	last    map[dfs.InodeID]uint64 // number of an inode's latest change, of those that the master does not know
-	intents intents
-	lost    map[dfs.InodeID]error // directories in which changes were lost, until SyncDir tells; at most changesMax
+	sending    bool                   // the send goroutine is running
+	seq        uint64                 // number of the latest change
+	doneSeq    uint64                 // changes up to this seq are committed or lost
+	answer     chan struct{}          // closed and replaced when doneSeq grows
+	last       map[dfs.InodeID]uint64 // seq of each inode's latest uncommitted change
+	intents    intents
+	lost       map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
 }
 
 // New returns an empty Log.
 func New(cfg Config) *Log {
 	return &Log{
-		cfg: cfg, hurry: make(chan struct{}, 1), changed: make(chan struct{}), answer: make(chan struct{}), delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
+		cfg: cfg, hurry: make(chan struct{}, 1), changed: make(chan struct{}), answer: make(chan struct{}),
+		delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
 		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*delegation{},
 		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{},
 	}
@@ -120,9 +122,8 @@ func (l *Log) broadcastLocked() {
 	l.changed = make(chan struct{})
 }
 
-// Await returns when a promise holds of all that was done to some inodes before the call; without
-// any named, of everything. That something was lost instead is told elsewhere:
-// to the Users of files, and by SyncDir.
+// Await waits until all earlier changes to the given inodes have passed barrier p. With no inodes,
+// it covers all changes. It does not report lost changes: User.Lost and SyncDir do.
 func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeID) error {
 	if p != masters.Replicated && p.Includes(masters.Replicated) && l.uncommitted.Load() > 0 {
 		l.pinWrites(inodes)
@@ -144,7 +145,7 @@ func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeI
 		if p.Includes(masters.Committed) {
 			seq = max(seq, l.last[inode])
 		} else if f := l.files[inode]; f != nil {
-			seq = max(seq, f.written) // not its latest change: else every touch would cost a message
+			seq = max(seq, f.written) // not its latest change, or every touch would cost an RPC
 		}
 	}
 	l.mu.Unlock()
@@ -166,15 +167,15 @@ func (l *Log) pinWrites(inodes []dfs.InodeID) {
 	}
 }
 
-// Status is what the cluster does not have.
+// Status describes the pending write-back.
 type Status struct {
-	Changes int                   // of names and small files
-	Files   []dfs.InodeID         // whose bytes are on their way
-	Bytes   int64                 // of those
-	Lost    map[dfs.InodeID]error // directories in which changes came to nothing, unless SyncDir has said so
+	Changes int                   // uncommitted changes of names and small files
+	Files   []dfs.InodeID         // files with writes in flight
+	Bytes   int64                 // bytes in flight
+	Lost    map[dfs.InodeID]error // directories with lost changes that SyncDir has not reported
 }
 
-// Status returns it as it is now.
+// Status returns the current Status.
 func (l *Log) Status() Status {
 	files := l.Written()
 	l.mu.Lock()
@@ -182,7 +183,7 @@ func (l *Log) Status() Status {
 	return Status{Changes: int(l.uncommitted.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost)}
 }
 
-// Written returns the files whose bytes are on their way.
+// Written returns the files with writes in flight.
 func (l *Log) Written() (files []dfs.InodeID) {
 	if l.flights.Load() == 0 {
 		return nil
@@ -197,8 +198,8 @@ func (l *Log) Written() (files []dfs.InodeID) {
 	return files
 }
 
-// SyncDir returns when the names in a directory are durable, with the error that changes there have
-// met since they returned.
+// SyncDir waits until a directory's entries are durable. If write-back changes in the directory
+// were lost, it returns their error, once.
 func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
 	if err := l.Await(ctx, masters.Committed); err != nil {
 		return err
@@ -210,7 +211,7 @@ func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
 	return err
 }
 
-// Hurry has changes told now that would wait for others to go with them.
+// Hurry sends the queued changes without waiting for the batch to fill.
 func (l *Log) Hurry() {
 	select {
 	case l.hurry <- struct{}{}:

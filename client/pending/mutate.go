@@ -16,16 +16,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls that go to a master at once, and what they have to do with the cache and the queue.
+// This file holds the synchronous RPCs, and keeps the cache and the queue consistent with them.
 
-// Reply is an answer with the attributes of an inode.
+// Reply is a reply that carries an inode's attributes.
 type Reply = interface{ GetAttr() *dfsv1.Attr }
 
 // Request makes one attempt of a change, as a masters.Change does.
 type Request = func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error)
 
-// ByPath makes a change that may concern any inode, so that a promise has to hold of all. who is as
-// of ByInode.
+// ByPath makes a change that may affect any inode, so it waits for barrier p on all of them. who is
+// as in ByInode.
 func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, do masters.Change) error {
 	l.expose()
 	r, err := l.cfg.Masters.Await(ctx, p)
@@ -38,9 +38,9 @@ func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, 
 	})
 }
 
-// ByInode makes a change of one inode's attributes on behalf of somebody, nil for the client's own
-// user. keepsLength: the length of the file stays as it is, and what the answer says of it may be
-// too little while the tail is open.
+// ByInode changes one inode's attributes on behalf of who, or of the client's own user if who is
+// nil. keepsLength says that the change keeps the file's length, and that the length in the reply
+// may be too small while the tail is open.
 func (l *Log) ByInode(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, keepsLength bool, do Request) (a metacache.Attr, err error) {
 	var reply Reply
 	err = l.mutate(ctx, who, effect{attrs: []dfs.InodeID{inode}, keepsLength: keepsLength, outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
@@ -55,21 +55,20 @@ func (l *Log) ByInode(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID,
 	return metacache.AttrOf(reply.GetAttr()), nil
 }
 
-// effect is what a request changes of what the client may have cached.
+// effect describes how a request affects cached state.
 type effect struct {
-	attrs []dfs.InodeID // inodes whose attributes change, directories of names included
+	attrs []dfs.InodeID // inodes whose attributes change, including the names' directories
 	names []metacache.Name
-	// outcome says, after success, what the names stand for now (nil: not known) and what has
-	// become of the attributes of attrs (nil: not known; it may be shorter). It may store what else
-	// the answer tells, as of the moment.
+	// outcome runs after success, and returns the arguments of metacache.Change.End: the names' new
+	// targets and the new attributes of attrs. It may cache other parts of the reply as of m.
 	outcome     func(m metacache.Mark) (targets []dfs.InodeID, attrs []*metacache.Attr)
-	keepsLength bool // as of ByInode
-	// unlinks: inodes may be left without a name. Those that are open are not covered, so that the
-	// master hears of all handles first (masters.Handles).
+	keepsLength bool // as in ByInode
+	// unlinks says that inodes may lose their last name. The request then does not cover open
+	// inodes, so that the leader first learns of all their handles (see masters.Handles).
 	unlinks bool
 }
 
-// name adds a name that changes, and what it stands for if that is known.
+// name adds a changing name to the effect, and its inode if that is cached.
 func (e *effect) name(tree *metacache.Inodes, dir *dfsv1.Ref, name []byte) (inode dfs.InodeID, known bool) {
 	n := metacache.Name{Dir: dfs.InodeID(dir.GetInode()), Name: string(name)}
 	e.names = append(e.names, n)
@@ -79,8 +78,8 @@ func (e *effect) name(tree *metacache.Inodes, dir *dfsv1.Ref, name []byte) (inod
 	return inode, known
 }
 
-// mutate has the master make a change. What it changes is not answered from memory before it is
-// over, so that the master need not recall it from this client.
+// mutate makes a change synchronously. The cache does not answer for the affected inodes until the
+// change ends, so the leader need not recall them from this client.
 func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do masters.Change) error {
 	conn, tree := l.cfg.Masters, l.cfg.Tree
 	begin, concerned := tree.Begin, e.attrs
@@ -89,19 +88,19 @@ func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do master
 	}
 	for _, name := range e.names {
 		if _, known := tree.Target(name); !known {
-			concerned = nil // whatever it stands for is concerned too
+			concerned = nil // the unknown target is affected too, so wait for all inodes
 		}
 	}
 	change := begin(e.attrs, e.names...)
 	if len(e.names) > 0 {
 		l.expose(concerned...)
 	}
-	r, err := conn.Await(ctx, masters.Committed, concerned...) // after Begin: none of them is changed behind until it is over
+	r, err := conn.Await(ctx, masters.Committed, concerned...) // after Begin, which blocks write-back on these inodes
 	if err != nil {
 		change.Cancel()
 		return err
 	}
-	stream := conn.Stream() // after Begin: what a later stream grants is recalled from this client too
+	stream := conn.Stream() // after Begin: leases from a later stream are recalled from this client too
 	var covers []uint64
 	for _, inode := range e.attrs {
 		if l.cfg.Caches && (!e.unlinks || !conn.Handles.IsOpen(inode)) {
@@ -120,10 +119,10 @@ func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do master
 	case masters.Refused(err) && len(e.names) > 0:
 		change.Cancel()
 		return err
-	case masters.Refused(err), errors.Is(err, dfserr.ErrStaleVersion), !l.cfg.Caches: // versions only grow: what comes too late once always does
-		change.End(nil, nil) // a truncation may have done a part
+	case masters.Refused(err), errors.Is(err, dfserr.ErrStaleVersion), !l.cfg.Caches: // versions only grow: stale once, stale for good
+		change.End(nil, nil) // a truncation may be partly applied
 	default:
-		// It may be carried out at any time from now on, and the client would not be told.
+		// The change may still be applied at any time, and the client would get no recall.
 		conn.DropCache()
 		change.End(nil, nil)
 	}
@@ -131,7 +130,7 @@ func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do master
 	return err
 }
 
-// known returns attributes for the cache, unless the length is not known.
+// known converts attributes for the cache. It returns nil if the length is not exact.
 func known(a *dfsv1.Attr) *metacache.Attr {
 	if a == nil || a.GetLengthIsBound() {
 		return nil
@@ -140,8 +139,8 @@ func known(a *dfsv1.Attr) *metacache.Attr {
 	return &out
 }
 
-// changed returns what has become of inodes, as far as an answer tells. Of a file whose tail is
-// open it does not tell the length.
+// changed returns the new attributes of inodes, as far as a reply reports them. It omits files with
+// an open tail, whose length the reply does not have.
 func changed(inodes []dfs.InodeID, reported []*dfsv1.Attr) []*metacache.Attr {
 	out := make([]*metacache.Attr, len(inodes))
 	for _, a := range reported {
@@ -152,8 +151,8 @@ func changed(inodes []dfs.InodeID, reported []*dfsv1.Attr) []*metacache.Attr {
 	return out
 }
 
-// askDir begins a request that may be answered with the right on a directory, 0: on the one that it
-// makes. nil: none is wanted. Otherwise grantDir follows.
+// askDir prepares a request for a delegation on dir, or on the directory to be created if dir is 0.
+// It returns nil if none is wanted. Otherwise the caller must call grantDir.
 func (l *Log) askDir(dir dfs.InodeID) *grantRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,18 +167,17 @@ func (l *Log) askDir(dir dfs.InodeID) *grantRequest {
 	return l.askLocked(dir)
 }
 
-// grant is an answer that may have a right on a directory.
+// grant is a reply that may grant a directory delegation.
 type grant interface {
 	GetNames() uint64
 	GetNamesLevel() uint32
 }
 
-// treePause is after how long the removal of a directory is not taken for part of a tree's any
-// more.
+// treePause is how long after an rmdir the client assumes that a whole tree is being removed.
 const treePause = time.Second
 
-// askTree widens a question to the directories that follow the one removed last, which it returns,
-// if a tree seems to be removed.
+// askTree widens a request to the directories that follow the last removed one, which it returns.
+// It returns nil unless a tree seems to be being removed.
 func (l *Log) askTree(q *grantRequest) *dfsv1.Removed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -195,7 +193,7 @@ func (l *Log) askTree(q *grantRequest) *dfsv1.Removed {
 	return l.removed
 }
 
-// grantDir takes the answer: rights, and with them the files that nobody else uses there.
+// grantDir installs the delegations in a reply, and records the unused files in their directories.
 func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	if q == nil {
 		return
@@ -224,9 +222,9 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	}
 }
 
-// Look asks the masters about a directory and what is in it. It waits for the changes of the
-// directory alone, unless the answer tells of another inode with changes that the master did not
-// know: found returns the numbers of those that it tells of.
+// Look makes a call that reads a directory and its entries. At first it waits only for the
+// directory's own changes. found returns the inodes in the reply. If any of them had uncommitted
+// changes, Look waits for all changes and repeats the call.
 func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
 	var uncommitted map[dfs.InodeID]uint64
 	if l.uncommitted.Load() > 0 {

@@ -12,9 +12,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The changes of names and attributes, by inode. Each is made behind where the client has the
-// rights and knows enough, and by the master otherwise. Requests come without a header, and are the
-// Log's from then on.
+// This file holds the changes of names and attributes by inode. Each uses write-back if the client
+// has the delegations and enough cached state, and a synchronous RPC otherwise. Callers pass
+// requests without a header, and the Log takes ownership of them.
 
 func inodeOf(r *dfsv1.Ref) dfs.InodeID { return dfs.InodeID(r.GetInode()) }
 
@@ -29,16 +29,16 @@ func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateReques
 	return metacache.AttrOf(reply.GetAttr()), err
 }
 
-// Create makes and opens a regular file, or opens the existing one unless the request is exclusive.
-// Either it has made it behind: then it returns the File, opened as by Open, and its attributes. Or
-// it returns the master's answer.
+// Create creates and opens a regular file, or opens the existing one unless the request is
+// exclusive. With write-back it returns the File, opened as by Open, and its attributes. Otherwise
+// it returns the leader's reply.
 func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) (*File, metacache.Attr, *dfsv1.OpenReply, error) {
 	if !l.cfg.Masters.Handles.Full() {
 		if ch := l.makeWriteBack(ctx, who, r, first); ch != nil {
 			return ch.file, ch.attr, nil, nil
 		}
 	}
-	if !r.GetExclusive() { // it may cut off what is on its way
+	if !r.GetExclusive() { // it may truncate a file with writes in flight
 		var files []dfs.InodeID
 		if inode, known := l.cfg.Tree.Target(metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}); known {
 			files = append(files, inode)
@@ -54,7 +54,8 @@ func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequ
 	return nil, metacache.AttrOf(reply.GetAttr()), reply, err
 }
 
-// makeWriteBack makes a directory, with the right on it, or a regular file, which it opens.
+// makeWriteBack creates and opens a regular file, or, if first is nil, creates a directory with a
+// delegation on it.
 func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
 	parent, dir := inodeOf(r.GetParent()), first == nil
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
@@ -63,7 +64,9 @@ func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Cre
 		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
 			return nil
 		}
-		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Masked: r.GetMasked(), Exclusive: true}); err != nil {
+		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{
+			ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Masked: r.GetMasked(), Exclusive: true,
+		}); err != nil {
 			return nil
 		}
 		l.numbers = numbers
@@ -80,9 +83,12 @@ func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Cre
 			ch.file = l.openLocked(id, true, first)
 			ch.file.creation, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
 		}
-		return &change{handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent}, msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
-			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
-		}}}
+		return &change{
+			handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent},
+			msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
+				Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
+			}},
+		}
 	})
 }
 
@@ -91,7 +97,7 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 		return nil, err
 	}
 	parent := inodeOf(r.GetParent())
-	used := parent // where names are likely to be changed next
+	used := parent // the directory that is likely to change next
 	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		used = 0
 	}
@@ -102,9 +108,9 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 		if used == 0 {
 			used = a.ID
 		}
-		l.grantDir(q, used, reply) // before anything else can be changed there
+		l.grantDir(q, used, reply) // before anything else can change there
 		switch {
-		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // it may be the target of a symbolic link with that name
+		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // the reply may describe the target of a symbolic link
 			return nil, after
 		case !reply.GetLeased():
 		case a.IsDir():
@@ -126,7 +132,7 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 	return reply, err
 }
 
-// Remove takes away one name: of an empty directory, or of anything else.
+// Remove removes one name: of an empty directory, or of any other inode.
 func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
 	writeBack, dir := l.unlinkWriteBack, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
 	if dir {
@@ -176,7 +182,7 @@ func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 	parent := inodeOf(r.GetParent())
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
 		a, ok := e.file(parent, r.GetName())
-		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the master must know of a handle before the file loses a name
+		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the leader must know all handles before the file loses a name
 			return nil
 		}
 		awaited, asks := e.othersMaySee(&a)
@@ -187,7 +193,7 @@ func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 	})
 }
 
-// rmdirWriteBack needs the right on the directory that it removes, too.
+// rmdirWriteBack needs delegations on both the parent and the directory that it removes.
 func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	name := metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}
 	dir, _ := l.cfg.Tree.Target(name)
@@ -198,7 +204,7 @@ func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 		if e.empty = dir; namespace.Remove(e, e.env(dir, name.Dir), namespace.Ref{Inode: name.Dir}, r.GetName(), namespace.Directory) != nil {
 			return nil
 		}
-		e.delegations[1].state = ending // with the change, so that nothing is made there after it
+		e.delegations[1].state = ending // atomically, so that nothing is created in the removed directory
 		return &change{inodes: []dfs.InodeID{dir, name.Dir}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
 	})
 	if ch != nil {
@@ -207,9 +213,9 @@ func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 	return ch
 }
 
-// outcome waits until the master knows of a change whose file others may have open: they see its
-// link count and ctime. done is false when there is no change, or the master has refused it because
-// the right had ended: then it is asked as if the client had never tried.
+// outcome waits for the commit of a change to a file that other sessions may have open, because
+// they can see its link count and ctime. done is false if ch is nil, or if the leader refused it
+// because the delegation had ended. The caller then takes the synchronous path.
 func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	if ch == nil || !ch.awaited {
 		return ch != nil, nil
@@ -220,8 +226,8 @@ func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	switch {
 	case !waited && ch.lost == nil:
 		ch.awaited = false
-		return true, nil // it is made, though the caller cannot wait until the master knows
-	case waited && ch.lost != nil && masters.Refused(ch.lost): // and its request is not in the queue any more
+		return true, nil // the change stands, although the caller cannot wait for the commit
+	case waited && ch.lost != nil && masters.Refused(ch.lost): // its request has left the queue, and can be reused
 		return false, nil
 	}
 	return true, ch.lost
@@ -239,8 +245,8 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
 	moved, _ := e.name(l.cfg.Tree, r.GetOldParent(), r.GetOldName())
 	other, known := e.name(l.cfg.Tree, r.GetNewParent(), r.GetNewName())
-	if e.names[0] == e.names[1] || moved != 0 && moved == other { // two names of one inode both stay
-		e.attrs, e.names = nil, nil // nothing is covered: the master recalls what changes
+	if e.names[0] == e.names[1] || moved != 0 && moved == other { // both names of one inode stay
+		e.attrs, e.names = nil, nil // the request covers nothing, so the leader recalls what changes
 	}
 	var reply *dfsv1.AttrReply
 	e.outcome = func(metacache.Mark) (targets []dfs.InodeID, _ []*metacache.Attr) {
@@ -260,7 +266,7 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	})
 }
 
-// renameWriteBack moves the name of a file to one that is free.
+// renameWriteBack renames a file to a name that is free.
 func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
 	from, to := namespace.Ref{Inode: dirs[0]}, namespace.Ref{Inode: dirs[len(dirs)-1]}
 	return l.change(ctx, who, dirs, func(e *edit) *change {
@@ -269,20 +275,26 @@ func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 			return nil
 		}
 		awaited, asks := e.othersMaySee(&a)
-		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true}); err != nil {
+		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{
+			OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true,
+		}); err != nil {
 			return nil
 		}
 		if len(dirs) > 1 {
-			// Another client may remove the tree that a file has left for another directory,
-			// without ever looking there. So that is not left to itself.
+			// Another client may remove the source tree without ever looking at the directory to
+			// which the file has moved. The caller must therefore wait for the commit.
 			awaited = true
 			delete(l.homes, a.ID)
 		}
-		return &change{awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...), msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}}}
+		return &change{
+			awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...),
+			msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}},
+		}
 	})
 }
 
-// Link gives an inode another name: behind, if nobody else knows it and the name is in its home.
+// Link gives an inode another name. It uses write-back if the inode is private and the new name is
+// in its home.
 func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest) (metacache.Attr, error) {
 	inode, parent := inodeOf(r.GetTarget()), inodeOf(r.GetParent())
 	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
@@ -301,9 +313,12 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 		return ch.attr, nil
 	}
 	var reply *dfsv1.AttrReply
-	err := l.mutate(ctx, who, effect{attrs: both, names: []metacache.Name{{Dir: parent, Name: string(r.GetName())}}, outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
-		return both[:1], changed(both, reply.GetChanged())
-	}}, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	err := l.mutate(ctx, who, effect{
+		attrs: both, names: []metacache.Name{{Dir: parent, Name: string(r.GetName())}},
+		outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
+			return both[:1], changed(both, reply.GetChanged())
+		},
+	}, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
 		reply, err = m.Link(ctx, r)
 		return err
@@ -311,7 +326,7 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 	return metacache.AttrOf(reply.GetAttr()), err
 }
 
-// SetAttr changes mode, owner and times: behind, if nobody else knows the inode.
+// SetAttr changes mode, owner and times. It uses write-back if the inode is private.
 func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, error) {
 	inode := inodeOf(r.GetRef())
 	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
@@ -326,7 +341,8 @@ func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRe
 	})
 }
 
-// SetAttrWriteBack is SetAttr without the wait for writes; false: the master has to be asked.
+// SetAttrWriteBack is the write-back path of SetAttr, and does not wait for writes in flight. It
+// returns false if the caller must ask the leader.
 func (l *Log) SetAttrWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
 	inode := inodeOf(r.GetRef())
 	if r.AtimeNs != nil || r.GetAtimeNow() {
@@ -352,9 +368,9 @@ func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 	return &change{msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_SetAttr{SetAttr: r}}}
 }
 
-// KeepLength truncates a file in its inode that nobody else knows to the length that it has: only
-// its times change. Go's build cache does so after each entry that it writes. false: the master has
-// to be asked.
+// KeepLength truncates a private inline file to its current length, which changes only its times.
+// Go's build cache does this after writing each entry. KeepLength returns false if the caller must
+// ask the leader.
 func (l *Log) KeepLength(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, length int64) (metacache.Attr, bool) {
 	ch := l.changePrivate(ctx, who, inode, func(e *edit) *change {
 		if a, ok := e.tree.Attr(inode); !ok || !a.InInode() || a.Length != length {

@@ -8,25 +8,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A file that was made under the right on a directory, its home, is known to nobody else as long as
-// that right stands. So its attributes and inline bytes may be changed behind, too. Older files in
-// such a directory others may have open. The master tells of which nobody has: they lose their
-// names, or get others in the same directory, without anybody waiting for the master.
+// A file that was created under a delegation on its directory, its home, is private: no other
+// session can know it while the delegation is active. Its attributes and inline bytes can therefore
+// use write-back too. Older files in the directory may be open in other sessions. The leader
+// reports which of them are unused, and the client can unlink those, or rename them within the
+// directory, without waiting for the commit.
 
 const (
-	// homesMax bounds the files remembered that nobody else uses.
+	// homesMax bounds the private and unused files that the client remembers.
 	homesMax = 1 << 16
-	// firstAsked is of how many files in a directory the master is asked at first whether others
-	// use them. There are more of them each time, as long as there are some that nobody uses.
+	// firstAsked is how many files of a directory the client first asks about, to find unused ones.
+	// The number grows with each request, as long as the leader finds some.
 	firstAsked = 32
 )
 
-// home is the directory of a file that nobody else uses, and cannot come to use as long as the
-// right on the directory stands.
+// home is the delegation on the directory of a file that no other session uses, or can start to use
+// while the delegation is active.
 type home struct {
 	*delegation
-	// older: the file is older than the right. A program may just have been opening it when the
-	// master was asked; that one can do without knowing for a moment that it has lost its name.
+	// older is set if the file predates the delegation. Another client may have been opening it
+	// just when the leader was asked. That client can tolerate learning of an unlink a moment late.
 	older bool
 }
 
@@ -37,7 +38,7 @@ func (l *Log) setHomeLocked(inode dfs.InodeID, h home) {
 	l.homes[inode] = h
 }
 
-// homeLocked returns the right under which nobody else knows an inode, nil when there is none.
+// homeLocked returns the delegation that keeps an inode private, or nil if it is not private.
 func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
 	if h := l.homes[inode]; h.delegation != nil && h.state == active && !h.older {
 		return h.delegation
@@ -45,15 +46,15 @@ func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
 	return nil
 }
 
-// Private reports whether nobody else has ever known the file.
+// Private reports whether no other session has ever known the file.
 func (f *File) Private() bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	return f.l.homeLocked(f.inode) != nil
 }
 
-// expose says that others may get to know files, by what the master is about to be told of them;
-// without any named, of any file.
+// expose records that files stop being private, because an upcoming request may reveal them to
+// other sessions. With no arguments, it applies to all files.
 func (l *Log) expose(inodes ...dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +66,7 @@ func (l *Log) expose(inodes ...dfs.InodeID) {
 	}
 }
 
-// changePrivate is change for an inode that nobody else knows, under the right on its home.
+// changePrivate is change for a private inode, under the delegation on its home.
 func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
 	l.mu.Lock()
 	r := l.homeLocked(inode)
@@ -84,13 +85,13 @@ func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.In
 	})
 }
 
-// isPrivate reports whether nobody else knows an inode, as long as the right on the first directory
-// stands.
-func (e *edit) isPrivate(inode dfs.InodeID) bool { return e.l.homes[inode] == home{delegation: e.delegations[0]} }
+// isPrivate reports whether the delegation on the first directory keeps an inode private.
+func (e *edit) isPrivate(inode dfs.InodeID) bool {
+	return e.l.homes[inode] == home{delegation: e.delegations[0]}
+}
 
-// othersMaySee reports whether others may see what becomes of the link count and ctime of a file in
-// the first directory. Then asks are the files there of which the master is to be asked whether it
-// is so.
+// othersMaySee reports whether other sessions may observe the link count and ctime of a file in the
+// first directory. If so, asks lists files of that directory to ask the leader about.
 func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
 	r := e.delegations[0]
 	if h := e.l.homes[a.ID]; h.delegation == r && (!h.older || a.Nlink == 1) {
@@ -103,8 +104,7 @@ func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
 	return true, asks
 }
 
-// filesOfOthersLocked returns at most limit files in a directory that others may use, for all that
-// is known.
+// filesOfOthersLocked returns up to limit files in a directory that other sessions may be using.
 func (l *Log) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.InodeID, limit int) []dfs.InodeID {
 	return tree.Some(dir, limit, func(inode dfs.InodeID, a metacache.Attr) bool {
 		h := l.homes[inode]
@@ -112,7 +112,7 @@ func (l *Log) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.I
 	})
 }
 
-// filesToAskFor returns those to ask about with a question for the right on their directory.
+// filesToAskFor returns the files to ask about in a request for a delegation on their directory.
 func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,8 +124,8 @@ func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 	return files
 }
 
-// unusedLocked notes that nobody else used an older file when the master was asked, under a right
-// on its directory.
+// unusedLocked records that the leader found an older file unused, under delegation r on its
+// directory.
 func (l *Log) unusedLocked(inode dfs.InodeID, r *delegation) {
 	if r != nil && r.state == active {
 		l.setHomeLocked(inode, home{r, true})

@@ -10,11 +10,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What streams and sessions do to the cache and to rights. When trust ends, or the stream, nothing
-// new is done behind. What is on its way to replicas is not sent again until the master has said,
-// in the first answer on a new stream, that its right still stands.
+// This file applies stream and session events to the cache and the delegations. When trust or the
+// stream ends, no new write-back starts. Writes in flight are not resent until the first reply on a
+// new stream confirms their delegation.
 
-// Begin implements masters.Cache. For now nothing counts any more that was cached before.
+// Begin implements masters.Cache. At present it discards everything that is cached.
 func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight) {
 	l.cfg.Tree.Reset()
 	l.cfg.Copies.ForgetAll()
@@ -42,8 +42,9 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 	}
 	var failed []*File
 	for _, m := range refused {
-		// The right on a directory is refused, too, as long as the master does not know the
-		// directory. Each change under it gets an answer of its own.
+		// The leader also refuses the delegation on a directory whose creation is uncommitted. Each
+		// change under a directory delegation gets its own result, so only file delegations fail
+		// here.
 		if r := l.findLocked(m); r != nil && !r.dir {
 			if r.state = lost; r.pending > 0 {
 				failed = append(failed, l.files[r.inode])
@@ -55,7 +56,7 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 	l.fail(failed)
 }
 
-// Lose says that the session has been lost: all rights with it, and the numbers it had reserved.
+// Lose handles the loss of the session, which ends all delegations and reserved inode numbers.
 func (l *Log) Lose() {
 	l.mu.Lock()
 	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
@@ -74,18 +75,19 @@ func (l *Log) Lose() {
 	l.fail(failed)
 }
 
-// fail tells the Users of files that writes are lost which had returned. By then the client has
-// forgotten the length: it may be known to nobody else.
+// fail notifies the files' Users that write-back writes are lost. It first drops the cached length,
+// which only this client may have seen.
 func (l *Log) fail(files []*File) {
 	for _, f := range files {
-		l.cfg.Tree.Drop(f.inode) // a kernel's pages go by the lease, which is another from now on
+		l.cfg.Tree.Drop(f.inode) // this changes the lease number, which invalidates a kernel's pages
 		f.User.Lost(errLost(f.inode))
 	}
 }
 
 func errLost(inode dfs.InodeID) error { return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode) }
 
-// Trusted implements masters.Cache. Changes of names need no new stream: the master answers each.
+// Trusted implements masters.Cache. Directory changes need no new stream after a lapse, because the
+// leader answers each of them.
 func (l *Log) Trusted(asked boottime.Instant) bool {
 	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.hasFileWriteBack() {
 		return false
@@ -94,7 +96,7 @@ func (l *Log) Trusted(asked boottime.Instant) bool {
 	return true
 }
 
-// hasFileWriteBack reports whether there is a right on a file, or something on its way to one.
+// hasFileWriteBack reports whether there is a file delegation or a write in flight.
 func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -153,7 +155,7 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 	}
 }
 
-// UsedSince implements masters.Cache. Writes on their way are a use.
+// UsedSince implements masters.Cache. Writes in flight count as use.
 func (l *Log) UsedSince(at boottime.Instant) bool {
 	return l.flights.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }
