@@ -13,8 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Append appends frame by frame. off is where the first byte went. What has gone into the inode may
-// not have been told yet: see AwaitInline.
+// Append appends p frame by frame, and returns the offset of its first byte. Inline bytes may still
+// be uncommitted on return; see AwaitInline.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	if err := f.awaitReplicated(ctx); err != nil {
 		return 0, 0, err
@@ -31,17 +31,17 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	return off, n, nil
 }
 
-// AppendWhole appends up to a frame within one chunk, and returns where it went.
+// AppendWhole appends up to one frame atomically, within one chunk, and returns its offset.
 func (f *File) AppendWhole(ctx context.Context, p []byte) (off int64, err error) {
 	off, _, err = f.appendSome(ctx, p, true)
 	return off, f.AwaitInline(ctx, err)
 }
 
-// errInInode says that there is no chunk to append to because the content is in the inode.
+// errInInode reports that the file is inline, so there is no chunk to append to.
 var errInInode = errors.New("file is in its inode")
 
-// appendSome appends p, or, unless whole, as much of its beginning as fits into the last chunk. It
-// returns where that went and how much it was. The handle keeps an error.
+// appendSome appends all of p if whole is set, and otherwise as much as fits into the last chunk.
+// It returns the offset and the byte count. Errors are sticky on the handle.
 func (f *File) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
 	f.Changed()
 	defer f.Changed()
@@ -87,7 +87,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 		case errors.Is(err, dfserr.ErrNotExist):
 			f.forget(index, w)
 			f.dropTail(index)
-		case errors.Is(err, dfserr.ErrNotTail): // others have moved the end, or are about to
+		case errors.Is(err, dfserr.ErrNotTail): // another client has moved the end, or is about to
 			f.dropTail(index)
 			if err := moved.Wait(octx); err != nil && ctx.Err() != nil {
 				return 0, 0, ctx.Err()
@@ -98,7 +98,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 			f.acked(index, w, res.Off+int64(n), res)
 			f.mu.Lock()
 			if f.tail == index {
-				f.tailMin = 0 // the chunk's own length says it from now on
+				f.tailMin = 0 // the chunk's own length covers it from now on
 			}
 			f.mu.Unlock()
 			return index*f.chunkSize + res.Off, n, nil
@@ -106,7 +106,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 	}
 }
 
-// appendInline appends inside the inode if the file lives there and stays small enough.
+// appendInline appends to the inline bytes, if the file is inline and stays small enough.
 func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool, err error) {
 	if !f.isInline() {
 		return 0, false, nil
@@ -120,7 +120,7 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 	if err := f.leaveInode(ctx); err != nil {
 		return 0, false, err
 	}
-	return 0, false, f.awaitReplicated(ctx) // what has left the inode is what to append to
+	return 0, false, f.awaitReplicated(ctx) // the append must follow the bytes that left the inode
 }
 
 // appendFrame sends one APPEND and waits for it.
@@ -131,12 +131,12 @@ func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, min
 	})
 }
 
-// appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as
-// padding, other data fills it. It returns how much it appended, 0 when the next chunk is to be
-// tried.
+// appendFull handles a chunk that is too full for p. For a record (whole) it pads the chunk, and
+// otherwise it fills the chunk with a prefix of p. It returns the bytes appended, or 0 if the
+// caller must retry.
 func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, minOff int64, whole bool) (int, chunkio.Result, error) {
 	if whole {
-		// Pad to the end, so that nobody appends here any more and readers know to go on.
+		// Pad to the end, so that no client appends here again and readers skip to the next chunk.
 		res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_TRUNCATE, Off: f.chunkSize})
 		if err != nil {
 			return 0, res, err
@@ -155,7 +155,7 @@ func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p
 	n := int(min(free, int64(len(p))))
 	res, err := f.appendFrame(ctx, w, p[:n], minOff)
 	if errors.Is(err, dfserr.ErrChunkFull) {
-		return 0, res, nil // somebody was faster: look again
+		return 0, res, nil // another client appended first; retry
 	}
 	if err != nil {
 		return 0, res, err
@@ -203,8 +203,7 @@ func (f *File) tailWriter(ctx context.Context) (index, minOff int64, w *chunkio.
 	return index, f.tailMin, f.writerLocked(index), nil
 }
 
-// knownTail returns what is known about the end of the file, if that is recent enough to be relied
-// on.
+// knownTail returns the cached last chunk. w is nil if it is unknown or older than LocationTTL.
 func (f *File) knownTail() (index, minOff int64, w *chunkio.Writer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -222,7 +221,7 @@ func (f *File) dropTail(index int64) {
 	}
 }
 
-// roll makes the chunk after a full one the one to append to.
+// roll moves the append position from a full chunk to the next one.
 func (f *File) roll(ctx context.Context, full int64) error {
 	release, err := f.lockGrow(ctx)
 	if err != nil {
@@ -247,7 +246,7 @@ func (f *File) roll(ctx context.Context, full int64) error {
 	defer f.mu.Unlock()
 	f.tail, f.tailAt, f.tailMin = full+1, asked, 0
 	if reply.GetAttr().GetChunks() > full+2 {
-		f.tail = -1 // others are further still
+		f.tail = -1 // other clients have added later chunks
 	}
 	return nil
 }

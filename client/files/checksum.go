@@ -11,7 +11,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// sum is the CRC-32C of some bytes, and their number.
+// sum is the CRC-32C and the length of a byte sequence.
 type sum struct {
 	crc uint32
 	n   int64
@@ -26,8 +26,8 @@ func (s *sum) pad(n int64) {
 	}
 }
 
-// Checksum returns the CRC-32C of the file's bytes. It joins those that chunkservers keep, and
-// reads only where none fits.
+// Checksum returns the CRC-32C of the file's bytes. It combines the checksums that chunkservers
+// store, and reads data only where none of those fits.
 func (f *File) Checksum(ctx context.Context) (uint32, error) {
 	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
 	if err != nil {
@@ -61,7 +61,7 @@ func (f *File) Checksum(ctx context.Context) (uint32, error) {
 	return all.crc, err
 }
 
-// sumChunk sums up to n bytes of a chunk. Those that it leaves out at the end are zero.
+// sumChunk sums up to n bytes of a chunk. It may omit trailing zeros.
 func (f *File) sumChunk(ctx context.Context, s *sum, l chunkio.Location, n int64) error {
 	search, begin := dataSearch{pool: f.t.pool, unresponsive: map[dfs.ServerID]bool{}}, l.Index*f.chunkSize
 	for off := int64(0); off < n; {
@@ -78,7 +78,7 @@ func (f *File) sumChunk(ctx context.Context, s *sum, l chunkio.Location, n int64
 				next := min(stop, at/dfs.BlockSize*dfs.BlockSize+dfs.BlockSize)
 				if at == s.n && next <= end {
 					s.add(sum{crcs[0], next - at})
-				} else if err := f.sumByReading(ctx, s, begin+s.n, min(next, end)-s.n); err != nil { // a part of it was overwritten
+				} else if err := f.sumByReading(ctx, s, begin+s.n, min(next, end)-s.n); err != nil { // the piece was partly overwritten
 					return err
 				}
 				at = next
@@ -100,7 +100,7 @@ func (f *File) sumByReading(ctx context.Context, s *sum, off, n int64) error {
 		if err != nil && err != io.EOF {
 			return err
 		}
-		clear(buf[got:]) // it has been cut meanwhile
+		clear(buf[got:]) // the file was truncated meanwhile
 		s.add(sum{dfs.CRC(buf), int64(len(buf))})
 	}
 	return nil

@@ -10,33 +10,32 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// openChunk is what this client knows of a chunk that it writes, or has written. inode.mu
-// guards it.
+// openChunk is the state of a chunk that this client writes or has written. inode.mu guards it.
 type openChunk struct {
-	writer   *chunkio.Writer // the same one all along: it knows what has not been synced
-	usable   bool            // more may be written with it; else the master has to be asked where to write
-	paused   bool            // it is usable again when the pause is over (tail.go), unless that has settled the tail
+	writer   *chunkio.Writer // never replaced, because it tracks unsynced writes
+	usable   bool            // if false, the client must ask the leader before it writes again
+	paused   bool            // usable again after the pause (tail.go), unless the tail is finalized
 	written  bool            // since the last sync
-	unsynced bool            // and the acknowledgements have not said that the data is on stable storage
-	count    holeCount       // to be told the master; the zero value: nothing is
+	unsynced bool            // written, and not acknowledged as being on stable storage
+	count    holeCount       // to report to the leader; zero if there is nothing to report
 }
 
-// writersKept is how many chunks one file remembers how to write.
+// writersKept is the number of a file's Writers beyond which idle ones are evicted.
 const writersKept = 64
 
-// idle reports whether nothing would be missed if the chunk was forgotten.
+// idle reports whether the entry can be dropped without losing state.
 func (k *openChunk) idle() bool {
 	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
 }
 
-// holes returns the message about count.
+// holes returns count in wire form.
 func (k *openChunk) holes() *dfsv1.HoleCount {
 	return &dfsv1.HoleCount{
 		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
 	}
 }
 
-// writerLocked returns the Writer of a chunk, nil when the master has to be asked where to write.
+// writerLocked returns a chunk's Writer, or nil if the client must first ask the leader.
 func (in *inode) writerLocked(index int64) *chunkio.Writer {
 	if k := in.chunks[index]; k != nil && k.usable {
 		return k.writer
@@ -44,7 +43,8 @@ func (in *inode) writerLocked(index int64) *chunkio.Writer {
 	return nil
 }
 
-// keepLocked remembers a Writer, unless there is one, and forgets idle ones beyond writersKept.
+// keepLocked stores a Writer unless the chunk has a usable one, and evicts idle ones beyond
+// writersKept.
 func (in *inode) keepLocked(index int64, w *chunkio.Writer) {
 	k := in.chunks[index]
 	same := k != nil && k.writer.Location().Chunk == w.Location().Chunk
@@ -62,7 +62,7 @@ func (in *inode) keepLocked(index int64, w *chunkio.Writer) {
 	in.chunks[index] = k
 }
 
-// ackedLocked notes an acknowledged mutation of a chunk.
+// ackedLocked records an acknowledged mutation of a chunk.
 func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result) {
 	in.writtenLocked()
 	if in.writerLocked(index) == nil {
@@ -88,7 +88,8 @@ func (f *File) forget(index int64, w *chunkio.Writer) {
 	f.t.located.InvalidateFrom(f.id, index)
 }
 
-// keepWriter remembers how to write a chunk that the master has located, and returns its Writer.
+// keepWriter stores a location that the leader returned for writing, and returns the chunk's
+// Writer.
 func (in *inode) keepWriter(index int64, k *dfsv1.ChunkConfig) *chunkio.Writer {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -96,7 +97,7 @@ func (in *inode) keepWriter(index int64, k *dfsv1.ChunkConfig) *chunkio.Writer {
 	return in.writerLocked(index)
 }
 
-// knownWriter is writerLocked.
+// knownWriter is writerLocked for a caller that does not hold mu.
 func (in *inode) knownWriter(index int64) *chunkio.Writer {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -110,7 +111,7 @@ func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
 	case f.grow <- struct{}{}:
 		return release, nil
 	default:
-		f.t.Pending.Hurry() // its holder may be waiting until changes are told
+		f.t.Pending.Hurry() // the holder may be waiting for a commit
 	}
 	select {
 	case f.grow <- struct{}{}:
@@ -120,15 +121,18 @@ func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// addChunk makes a chunk of the file, or returns the one there is. The caller holds grow.
+// addChunk creates the chunk at an index, or returns the existing one. The caller holds grow.
 func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunkReply, err error) {
 	begun := f.t.Boot.Now()
 	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
-	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
-		reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream})
-		return reply, err
-	})
+	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+			reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{
+				Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream,
+			})
+			return reply, err
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +140,7 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	return reply, nil
 }
 
-// gotChunk notes a chunk that the file has got, as of an instant, and how many it has, at least.
+// gotChunk records a new chunk's location as of asOf, and a lower bound on the file's chunk count.
 func (f *File) gotChunk(asOf boottime.Instant, index int64, config *dfsv1.ChunkConfig, chunks int64) {
 	if config == nil {
 		return
@@ -150,7 +154,7 @@ func (f *File) gotChunk(asOf boottime.Instant, index int64, config *dfsv1.ChunkC
 	f.keepLocked(index, f.t.Chunks.NewWriter(l))
 }
 
-// writer returns the Writer of a chunk, locating or adding the chunk at first.
+// writer returns a chunk's Writer. On first use it locates or adds the chunk.
 func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error) {
 	if w := f.knownWriter(index); w != nil {
 		return w, nil
@@ -174,7 +178,7 @@ func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error)
 		if k := reply.GetChunks(); len(k) > 0 && k[0].GetIndex() == index {
 			return f.keepWriter(index, k[0]), nil
 		}
-		if reply.GetAttr().GetInline() && index > 0 { // it was cut short meanwhile
+		if reply.GetAttr().GetInline() && index > 0 { // the file was truncated meanwhile
 			if _, err := f.addChunk(ctx, 0); err != nil {
 				return nil, err
 			}
@@ -186,20 +190,21 @@ func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error)
 	return f.knownWriter(index), nil
 }
 
-// chunksToWrite asks where the chunk at an index is, to write to it.
+// chunksToWrite locates the chunk at an index for writing, and requests a delegation if one is
+// wanted.
 func (f *File) chunksToWrite(ctx context.Context, index int64) (reply *dfsv1.GetChunksReply, err error) {
 	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
 	return f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), First: index, Count: 1, ForWrite: true, Behind: stream})
 }
 
-// acked notes an acknowledged mutation that ends at off in the chunk.
+// acked records an acknowledged mutation that ends at off in the chunk.
 func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ackedLocked(index, w, res)
 	if index > f.tail {
-		f.tail = -1 // the file ends further than was known
+		f.tail = -1 // the file ends after the cached last chunk
 	}
 	if end := index*f.chunkSize + off; end >= f.maxWritten.off {
 		f.maxWritten = written{off: end, index: index, chunk: w.Location().Chunk, version: res.Version}

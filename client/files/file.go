@@ -19,26 +19,26 @@ import (
 type File struct {
 	*inode
 	Locks  locks.Handle
-	Caller *dfsv1.Caller // on whose behalf it is written; set before it is used
+	Caller *dfsv1.Caller // the user that writes; set before first use
 
-	handle      uint64      // under which the master counts it; 0: it does not
-	writes      bool        // as one for writing
-	wantsWriteBack atomic.Bool // it was used to write behind
-	err         error       // guarded by mu: of a failed write; stays
+	handle         uint64      // the leader's id for the handle; 0 if the leader does not count it
+	writes         bool        // counted as a write handle
+	wantsWriteBack atomic.Bool // it has been used for write-back
+	err            error       // guarded by mu: sticky error of a failed write
 }
 
-// Opening is an open that the master is asked for.
+// Opening is an open whose RPC is in flight.
 type Opening struct {
-	Handle uint64 // under which the master is to count it; 0: it is not
+	Handle uint64 // id under which the leader counts the handle; 0 if it does not
 	Writes bool
 
-	asked boottime.Instant // a moment before the question: what the answer says of chunks counts from then
+	asked boottime.Instant // precedes the request; the reply's chunk locations age from here
 }
 
-// Begin begins one, before the request is sent.
+// Begin returns a new Opening. Call it before sending the request.
 func (t *Table) Begin(writes bool) Opening { return Opening{task.ID(), writes, t.Boot.Now()} }
 
-// Open asks the master to open what a request names, once a promise holds of some inodes.
+// Open waits for the Flushed barrier on the given inodes, and then opens a file at the leader.
 func (t *Table) Open(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.InodeID) (*File, *dfsv1.OpenReply, error) {
 	o := t.Begin(req.GetWrite())
 	var reply *dfsv1.OpenReply
@@ -54,7 +54,7 @@ func (t *Table) Open(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.I
 	return t.Opened(o, reply), reply, nil
 }
 
-// Opened makes a handle from the master's answer.
+// Opened creates a handle from the leader's reply.
 func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 	a := metacache.AttrOf(reply.GetAttr())
 	f := t.open(o, &a)
@@ -64,19 +64,20 @@ func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 	for _, k := range reply.GetChunks() {
 		t.located.Put(o.asked, f.id, k.GetIndex(), locationOf(k))
 	}
-	if k := reply.GetChunks(); reply.GetCreated() && len(k) == 1 { // it was made together with the file
+	if k := reply.GetChunks(); reply.GetCreated() && len(k) == 1 { // the chunk was created with the file
 		f.keepWriter(0, k[0])
 	}
 	f.keepBytes(reply.GetAttr(), reply.GetInlineData())
 	return f
 }
 
-// OpenLeased opens a regular file for reading under the lease on its attributes, which have to be
-// such that may says yes. nil: the master has to be asked (docs/adr/0026-opens-under-a-lease.md).
+// OpenLeased opens a regular file for reading under its cache lease, without an RPC, if may accepts
+// the attributes. It returns nil if the caller must ask the leader
+// (docs/adr/0026-opens-under-a-lease.md).
 func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*File, metacache.Attr) {
 	leased := func() (metacache.Attr, bool) {
 		a, ok := t.Tree.Attr(id)
-		// The master keeps no file that has no name only because it is read.
+		// The leader does not keep an orphan just because it is being read.
 		return a, ok && a.IsRegular() && a.Nlink > 0 && !a.TailOpen && !a.LengthIsBound && may(&a)
 	}
 	if a, ok := leased(); !ok || t.Masters.Handles.Full() {
@@ -84,7 +85,7 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 	}
 	o := Opening{Handle: task.ID()}
 	t.Masters.Handles.OpenedUnreported(id, o.Handle)
-	a, ok := leased() // again, now that the handle is listed: whatever takes the lease away from now on tells the master of it
+	a, ok := leased() // check again: from now on, giving up the lease also reports the handle
 	if !ok {
 		t.Masters.Handles.Release(t.Tasks.Life, id, o.Handle, false)
 		return nil, a
@@ -92,7 +93,7 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 	return t.open(o, &a), a
 }
 
-// Create makes and opens a regular file by the inode of its directory, or opens the existing one.
+// Create creates and opens a regular file in a directory given by inode, or opens the existing one.
 func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (*File, metacache.Attr, error) {
 	o := t.Begin(true)
 	r.Open, r.Handle, r.NearServer = true, o.Handle, uint64(t.Masters.NearForPlacing())
@@ -119,7 +120,7 @@ func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRe
 	return f, a, nil
 }
 
-// CreateUnnamed makes and opens a file without a name.
+// CreateUnnamed creates and opens a file without a name.
 func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (*File, metacache.Attr, error) {
 	o := t.Begin(true)
 	r.Unnamed, r.Open, r.Handle = true, true, o.Handle
@@ -144,12 +145,12 @@ func (t *Table) open(o Opening, a *metacache.Attr) *File {
 
 func (t *Table) newInode(first *File, id dfs.InodeID, chunkSize int64, p *pending.File) *inode {
 	if !dfs.ValidChunkSize(chunkSize) {
-		chunkSize = dfs.DefaultChunkSize // of a directory or special file, which has no chunks
+		chunkSize = dfs.DefaultChunkSize // a directory or special file, which has no chunks
 	}
 	return &inode{t: t, id: id, chunkSize: chunkSize, pending: p, grow: make(chan struct{}, 1), tail: -1, handles: map[*File]struct{}{first: {}}}
 }
 
-// attach gives a new handle what its client has of the inode, whose attributes are these.
+// attach connects a new handle to the inode's shared state, and updates that from a.
 func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.inode = p.User.(*inode)
 	f.Locks = f.t.Locks.Open(f.id, &f.abandoned)
@@ -168,15 +169,14 @@ func (f *File) ID() dfs.InodeID { return f.id }
 // ChunkSize returns the size of the file's chunks.
 func (f *File) ChunkSize() int64 { return f.chunkSize }
 
-// Failure returns the error that the handle reports from now on.
+// Failure returns the handle's sticky error, or nil.
 func (f *File) Failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.err
 }
 
-// Failed keeps a write's error for later calls, and returns it. The end of the caller's own context
-// is not kept.
+// Failed makes a write's error sticky, unless the caller's context has ended. It returns err.
 func (f *File) Failed(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() == nil {
 		f.mu.Lock()
@@ -186,7 +186,7 @@ func (f *File) Failed(ctx context.Context, err error) error {
 	return err
 }
 
-// Await returns when a promise holds of all that was done to the file, with the handle's Failure.
+// Await waits until the file's earlier changes have passed barrier p, and returns Failure.
 func (f *File) Await(ctx context.Context, p masters.Barrier) error {
 	if err := f.t.Pending.Await(ctx, p, f.id); err != nil {
 		return err
@@ -194,16 +194,16 @@ func (f *File) Await(ctx context.Context, p masters.Barrier) error {
 	return f.Failure()
 }
 
-// change runs a change of the bytes, under the locks that the client may have on the file.
+// change runs a change of the file's bytes, guarded by any locks that the client holds on it.
 func (f *File) change(ctx context.Context, do func(context.Context) error) error {
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
 	return f.Locks.Change(ctx, do)
 }
 
-// Close ends a handle whose writes have been awaited; ok says that none has failed. In the same
-// step it tells the master how far the file was written, if there is something to tell, and has it
-// renamed if r is not nil. refusal is an error of the rename alone.
+// Close closes a handle whose writes the caller has awaited; ok says that none failed. If the
+// length must be recorded, one RPC records it, releases the handle and applies the rename r, which
+// may be nil. refusal is an error that concerns only the rename.
 func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
 	defer func() {
 		f.mu.Lock()
@@ -219,7 +219,7 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 	return f.closeWriter(ctx, r)
 }
 
-// release ends the master's count of the handle.
+// release reports the close to the leader.
 func (f *File) release(ctx context.Context) {
 	if f.handle != 0 {
 		f.pending.Release(ctx, f.handle, f.writes)

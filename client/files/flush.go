@@ -15,20 +15,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// unflushed is the files whose chunks a client has written since its last Flush, open or not. Their
-// permits are kept.
+// unflushed is the set of files, open or closed, whose chunks the client has written since its last
+// Flush. Their permits are pinned.
 type unflushed struct {
-	running  chan struct{} // held by the one Flush that runs
-	round atomic.Uint64 // grows when files is taken away; changed under mu
+	running chan struct{} // held by the flush in progress
+	round   atomic.Uint64 // grows when a flush takes files; written under mu
 
 	mu    sync.Mutex
 	files map[dfs.InodeID]struct{} // guarded by mu
 }
 
-// flushAfter is after how many files more a client flushes by itself, so as to forget them.
+// flushAfter bounds the set: after this many more files, the client flushes in the background.
 const flushAfter = 1 << 16
 
-// markUnflushedLocked notes that a write to a chunk has been acknowledged, and not synced.
+// markUnflushedLocked records that a chunk write was acknowledged but not synced.
 func (in *inode) markUnflushedLocked() {
 	t, u := in.t, &in.t.unflushed
 	if in.flushRound == u.round.Load() {
@@ -43,7 +43,7 @@ func (in *inode) markUnflushedLocked() {
 	u.files[in.id] = struct{}{}
 	t.Masters.Permits.Keep(in.id)
 	if len(u.files)%flushAfter == 0 {
-		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, 1) }) // what fails stays for the next
+		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, 1) }) // failed files stay for the next flush
 	}
 }
 
@@ -55,7 +55,7 @@ func (t *Table) Flush(ctx context.Context) error {
 	return t.flush(ctx, syncsAtOnce)
 }
 
-// flush syncs the files that are unflushed, so many at a time.
+// flush syncs the unflushed files, atOnce at a time.
 func (t *Table) flush(ctx context.Context, atOnce int) error {
 	u := &t.unflushed
 	select {
@@ -97,7 +97,7 @@ func (t *Table) syncChunks(ctx context.Context, id dfs.InodeID) error {
 	return errors.Join(unlessGone(err), g.Wait())
 }
 
-// unlessGone returns nil for an error that says that a file or a chunk has been removed.
+// unlessGone returns err, or nil if err means that a file or chunk was removed.
 func unlessGone(err error) error {
 	if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode) {
 		return nil

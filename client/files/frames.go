@@ -16,11 +16,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Every mutation of a chunk goes through start, so that its client knows how long the files are
-// that it alone is writing, and which of its writes may still take effect.
+// Every chunk mutation goes through start, so that the client can track the lengths of files of
+// which it is the sole writer, and which of its writes are in doubt.
 
-// start sends a mutation of a chunk, and takes over a reference to its data. Writes on their way
-// behind that overlap it come first; own is its flight, nil if it is not behind.
+// start sends a chunk mutation, and takes over a reference to its data. It first waits for
+// overlapping write-back writes. own is the mutation's flight, or nil without write-back.
 func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, own *pending.Flight) (*chunkio.Pending, error) {
 	base, tree := w.Location().Index*f.chunkSize, f.t.Tree
 	from, to := int64(0), int64(dfs.MaxFileLength)
@@ -64,8 +64,8 @@ func (f *File) perform(ctx context.Context, w *chunkio.Writer, m chunkio.Mutatio
 	return p.Wait(ctx)
 }
 
-// reached returns where the file ends at least after a mutation of a chunk that begins at base. An
-// append goes to appended in the chunk.
+// reached returns the file's minimum length after a mutation of the chunk that starts at base. For
+// an append, appended is its offset in the chunk.
 func reached(base int64, m *chunkio.Mutation, appended int64) int64 {
 	switch m.Kind {
 	case dfsv1.MutationKind_APPEND:
@@ -92,18 +92,18 @@ func outcomeOf(err error) metacache.Outcome {
 type frame struct {
 	index  int64
 	m      chunkio.Mutation // without Data
-	flight *pending.Flight  // nil: it is not behind
-	waits  context.Context  // for how long one that is behind is waited for
+	flight *pending.Flight  // nil without write-back
+	waits  context.Context  // bounds the wait for a write-back frame
 	w      *chunkio.Writer
 	p      *chunkio.Pending
 }
 
-// newFrame returns one that writes data to off in the chunk at an index.
+// newFrame returns a frame that writes data at off in the chunk at index.
 func newFrame(w *chunkio.Writer, index, off int64, data []byte) *frame {
 	return &frame{index: index, w: w, m: chunkio.Mutation{Kind: dfsv1.MutationKind_WRITE, Off: off, Len: int64(len(data)), CRCs: dfs.BlockCRCs(off, data)}}
 }
 
-// copied returns p in a buffer of the pool.
+// copied copies p into a pooled buffer.
 func (f *File) copied(p []byte) mem.Buffer {
 	buf := f.t.buffers.Get(len(p))
 	copy(*buf, p)
@@ -118,11 +118,11 @@ func (f *File) send(ctx context.Context, fr *frame, data mem.Buffer) (err error)
 	return err
 }
 
-// vanishedTries is how often a write follows a file whose chunks are cut off under it.
+// vanishedTries bounds the retries of a write whose chunk is removed by concurrent truncations.
 const vanishedTries = 16
 
-// follow waits for a frame. Once it has ceased to, that is not sent again. When its chunk
-// has been cut off meanwhile, the data is written to the chunk that takes its place.
+// follow waits for a frame. If the wait ends early, the frame is not resent. If a truncation has
+// removed the chunk, follow writes the data to the chunk that replaces it.
 func (f *File) follow(ctx context.Context, fr *frame, data []byte) error {
 	for range vanishedTries {
 		res, err := fr.p.Wait(cmp.Or(fr.waits, ctx))

@@ -8,11 +8,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the acknowledgements of writes say of how much of a chunk holds nothing. The master is told
-// of it together with the modification time, and so knows the space that a sparse file takes
-// without asking anybody.
+// Write acknowledgements say how many bytes of a chunk are holes. The client reports these counts
+// with the modification time, so the leader knows a sparse file's allocated size without asking
+// chunkservers.
 
-// holeCount is how a chunk was after a mutation.
+// holeCount is a chunk's length and hole bytes after a mutation.
 type holeCount struct {
 	version       dfs.Version
 	seq           dfs.Seq
@@ -23,11 +23,10 @@ func (a holeCount) before(b holeCount) bool {
 	return a.version < b.version || a.version == b.version && a.seq < b.seq
 }
 
-// countsPerCall is how many chunks one call to the master tells of.
+// countsPerCall bounds the hole counts in one RPC.
 const countsPerCall = 1024
 
-// HasHoles reports whether a chunk that was written through the file since its modification time
-// was last recorded has bytes that hold nothing.
+// HasHoles reports whether a chunk written since the modification time was last recorded has holes.
 func (f *File) HasHoles() bool {
 	if f.pending.InFlight(true) {
 		return true
@@ -42,7 +41,7 @@ func (f *File) HasHoles() bool {
 	return false
 }
 
-// takeCounts returns and forgets up to countsPerCall counts, and says whether there are more.
+// takeCounts removes and returns up to countsPerCall counts, and reports whether more are left.
 func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -59,18 +58,19 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 	return counts, false
 }
 
-// reportCounts tells the master of the holes in chunks that were written, but for the last
-// countsPerCall, which it returns: they go with the caller's own call. What a failed call did not
-// tell is lost: the master takes those chunks for full, or for as they were.
+// reportCounts sends the hole counts to the leader, except for the last countsPerCall, which it
+// returns for the caller's own RPC. If an RPC fails, its counts are lost, and the leader considers
+// those chunks full or unchanged.
 func (f *File) reportCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 	for {
 		counts, more := f.takeCounts()
 		if !more {
 			return counts, nil
 		}
-		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
-			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Counts: counts})
-		})
+		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+				return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Counts: counts})
+			})
 		if err != nil {
 			return nil, err
 		}

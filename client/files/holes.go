@@ -12,15 +12,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// searchPage is how many chunks one call locates while a file is searched for data: as many as the
-// master answers.
+// searchPage is how many chunks one RPC locates in a search for data. It is the leader's maximum.
 const searchPage = 1024
 
-// planTimeout bounds the question to one chunkserver about what a replica holds.
+// planTimeout bounds one ReadPlan RPC to a chunkserver.
 const planTimeout = 3 * time.Second
 
-// EachData calls each for the parts of [off, end) that may hold something, in order. It ends with
-// the first error.
+// EachData calls each, in order, for the ranges of [off, end) that may hold data. It stops at the
+// first error.
 func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error {
 	s := dataSearch{pool: f.t.pool, each: each, unresponsive: map[dfs.ServerID]bool{}}
 	for first := off / f.chunkSize; first*f.chunkSize < end; first += searchPage {
@@ -29,7 +28,7 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 			return err
 		}
 		a := reply.GetAttr()
-		if a.GetInline() { // beyond the bytes in the inode there are only zeros
+		if a.GetInline() { // everything after the inline bytes is zero
 			s.add(off, min(end, a.GetLength(), int64(len(reply.GetInlineData()))))
 			return s.flush()
 		}
@@ -56,15 +55,15 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 	return nil
 }
 
-// dataSearch gathers what the chunks of a file hold.
+// dataSearch collects the ranges of a file that hold data.
 type dataSearch struct {
-	pool  *rpc.Pool
-	each  func(from, to int64) error
-	found [][2]int64            // not told yet
-	unresponsive  map[dfs.ServerID]bool // servers that do not say what a replica holds
+	pool         *rpc.Pool
+	each         func(from, to int64) error
+	found        [][2]int64            // not passed to each yet
+	unresponsive map[dfs.ServerID]bool // servers that do not return read plans
 }
 
-// add notes that there is something in [from, to) of the file, after all that was noted before.
+// add records data in [from, to) of the file. Calls must be in ascending order.
 func (s *dataSearch) add(from, to int64) {
 	if from >= to {
 		return
@@ -76,7 +75,7 @@ func (s *dataSearch) add(from, to int64) {
 	s.found = append(s.found, [2]int64{from, to})
 }
 
-// flush tells what was found.
+// flush passes the collected ranges to each.
 func (s *dataSearch) flush() error {
 	for _, part := range s.found {
 		if err := s.each(part[0], part[1]); err != nil {
@@ -105,8 +104,8 @@ func (s *dataSearch) chunk(ctx context.Context, l chunkio.Location, from, to int
 	}
 }
 
-// plan asks the replicas of a chunk in turn what lies where from off on, as for a local read
-// (docs/adr/0021-short-circuit-reads.md); nil: none says.
+// plan asks a chunk's replicas in turn for a read plan of n bytes at off, as for a local read
+// (docs/adr/0021-short-circuit-reads.md). It returns nil if none provides one.
 func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64) *dfsv1.ReadPlanReply {
 	for _, r := range l.Replicas {
 		if !r.Alive || r.Addr == "" || s.unresponsive[r.Server] {

@@ -12,10 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Files that live in their inodes, and how they leave them.
+// This file writes inline files, and moves them to chunks when they grow.
 
-// writeInlineAt writes into the inode if the file lives there and stays small enough; otherwise it
-// sees to it that the file lives in chunks.
+// writeInlineAt writes to the inode if the file is inline and stays small enough. Otherwise it
+// makes sure that the file is stored in chunks, and returns false.
 func (f *File) writeInlineAt(ctx context.Context, p []byte, off int64) (done bool, err error) {
 	if !f.isInline() {
 		return false, nil
@@ -33,28 +33,30 @@ func leavesInode(err error) bool {
 	return errors.Is(err, dfserr.ErrInlineMoved) || errors.Is(err, dfserr.ErrFileTooLarge)
 }
 
-// writeInline writes to the inode, at its end if appends, and returns where.
+// writeInline writes to the inode, at the end of the file if appends is set, and returns the
+// offset.
 func (f *File) writeInline(ctx context.Context, p []byte, off int64, appends bool) (int64, error) {
 	if off, ok := f.pending.WriteInline(ctx, f.Caller, p, off, appends); ok {
 		return off, nil
 	}
 	var reply *dfsv1.WriteInlineReply
-	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), f.Caller, f.id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
-		reply, err = m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h, Inode: uint64(f.id), Offset: off, Data: p, Append: appends})
-		return reply, err
-	})
+	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), f.Caller, f.id, false,
+		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+			reply, err = m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h, Inode: uint64(f.id), Offset: off, Data: p, Append: appends})
+			return reply, err
+		})
 	return reply.GetOffset(), err
 }
 
-// keepBytes remembers the bytes of an inode, if it can be known for how long they are good.
+// keepBytes caches a file's inline bytes, if the client has leases by which to validate them.
 func (f *File) keepBytes(a *dfsv1.Attr, data []byte) {
 	if f.t.Caches && a.GetInline() {
 		f.pending.KeepBytes(dfs.Index(a.GetVersion()), data)
 	}
 }
 
-// lockInline is lockGrow for moving the file out of its inode; release is nil when it does not live
-// there any more.
+// lockInline is lockGrow for moving an inline file to chunks. release is nil if the file is no
+// longer inline.
 func (f *File) lockInline(ctx context.Context) (release func(), err error) {
 	if release, err = f.lockGrow(ctx); err == nil && !f.isInline() {
 		release()
@@ -76,8 +78,8 @@ func (f *File) leaveInode(ctx context.Context) error {
 			release()
 			return err
 		}
-		// From here on it does not depend on the caller: what was written to the inode may be on
-		// its way.
+		// The move must continue even if the caller gives up, because it may carry inline writes
+		// that have already returned.
 		done := make(chan struct{})
 		f.t.Tasks.Go(func() { f.move(m, func() { release(); close(done) }) })
 		select {
@@ -88,9 +90,9 @@ func (f *File) leaveInode(ctx context.Context) error {
 	}
 }
 
-// move waits until a file is made together with its first chunk, and carries to that what was
-// written to the inode. Without a chunk that goes to the inode after all. It calls moved when it is
-// known where the file lives; what it carries is on its way then, as any write behind.
+// move waits until the file and its first chunk are created, and writes the inline bytes to the
+// chunk. If the leader allocated no chunk, bytes that fit go to the inode after all. move calls
+// moved once the file's layout is known. By then the bytes are in flight, like any write-back.
 func (f *File) move(m *pending.Move, moved func()) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
@@ -132,14 +134,14 @@ func (f *File) move(m *pending.Move, moved func()) {
 // file is still being created, together with its chunk, and the client sends the bytes afterwards.
 // Close waits until the replicas have them, as it does for any write-back.
 
-// wholeFile is a new file whose bytes are on their way; inode.mu guards it.
+// wholeFile is a new small file whose bytes are waiting for their chunk. inode.mu guards it.
 type wholeFile struct {
 	*pending.Move
-	changes uint64 // inode.changes when nothing else has been written
+	changes uint64 // the value of inode.changes if no other write has intervened
 }
 
-// writeWhole takes a write by which a new file outgrows its inode, or that follows such a one, and
-// reports whether it has: if so, the bytes are on their way.
+// writeWhole buffers a write by which a new file outgrows its inode, or a write that continues such
+// a one. It reports whether it did; the bytes are then in flight.
 func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	if end := off + int64(len(p)); end <= dfs.InlineMax || end > dfs.SmallMax {
 		return false
@@ -147,7 +149,7 @@ func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	if !f.isInline() {
 		return f.extendWhole(p, off)
 	}
-	release, _ := f.lockInline(ctx) // the ordinary way meets the same error
+	release, _ := f.lockInline(ctx) // the ordinary path reports the same error
 	if release == nil {
 		return false
 	}
@@ -159,7 +161,7 @@ func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	f.mu.Lock()
 	f.inline, f.known = false, 1
 	f.writtenLocked()
-	f.whole = &wholeFile{Move: m, changes: f.changes + 1} // this write ends with one
+	f.whole = &wholeFile{Move: m, changes: f.changes + 1} // writeSpan adds one when this write ends
 	f.mu.Unlock()
 	f.t.Tasks.Go(func() {
 		f.move(m, release)
@@ -170,11 +172,11 @@ func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	return true
 }
 
-// extendWhole adds a write to the bytes that wait for their chunk, unless another has come between.
+// extendWhole appends to the bytes that wait for their chunk, unless another write has intervened.
 func (f *File) extendWhole(p []byte, off int64) bool {
 	f.mu.Lock()
 	w := f.whole
-	next := w != nil && w.changes == f.changes-1 // this write has begun with one
+	next := w != nil && w.changes == f.changes-1 // writeSpan added one when this write began
 	f.mu.Unlock()
 	if !next || !w.Extend(p, off) {
 		return false

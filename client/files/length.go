@@ -13,11 +13,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Telling the master how far a file was written, and when.
+// This file records a file's length and modification time at the leader.
 
-// beginRecord waits until nobody tells the master of writes to the file, and reports whether there
-// are some that it does not know, and whether there is something to tell: at the last close of a
-// writer, also that the tail may be settled. Then endTelling follows.
+// beginRecord waits until no other call is recording the length. modified reports unrecorded
+// writes. needed is also true when the last write handle closes with an open tail, which can then
+// be finalized. If needed is true, the caller must call endRecord.
 func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -41,7 +41,7 @@ func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed boo
 	return modified, true, nil
 }
 
-// endRecord ends what beginTelling began; again says that it has to be told again.
+// endRecord ends what beginRecord began. again marks the writes as still unrecorded.
 func (f *File) endRecord(again bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,14 +57,14 @@ func (f *File) Unrecorded() bool {
 	return f.modified || f.recording != nil
 }
 
-// Record tells the master how long the file is and when it was last modified, if there is something
-// to tell, and returns the handle's Failure. modifiedAt is asked when no write is left to wait for.
+// Record sends the file's length and modification time to the leader, if they have changed, and
+// returns the handle's Failure. It calls modifiedAt once no write is left to wait for.
 func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.t.Pending.Await(ctx, masters.Logged, f.id); err != nil {
 		return err
 	}
 	defer f.Locks.Fence(ctx)
-	modified, needed, err := f.beginRecord(ctx, false) // whoever sets the time next must come after that
+	modified, needed, err := f.beginRecord(ctx, false) // a later change of the mtime must follow any record in progress
 	if !needed {
 		return cmp.Or(err, f.Failure())
 	}
@@ -75,14 +75,14 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	}
 	p.end()
 	if errors.Is(err, dfserr.ErrStaleInode) {
-		err = nil // it has gone, and its times with it
+		err = nil // the file is gone, so its times do not matter
 	}
 	f.endRecord(err != nil)
 	return cmp.Or(f.Failure(), err)
 }
 
-// BeforeRecord calls fn, unless writes are just being recorded, and keeps that from beginning
-// meanwhile.
+// BeforeRecord calls fn, and blocks recording of the length meanwhile. It does nothing if a
+// recording is already in progress.
 func (f *File) BeforeRecord(fn func()) {
 	f.mu.Lock()
 	free := f.recording == nil
@@ -96,8 +96,8 @@ func (f *File) BeforeRecord(fn func()) {
 	}
 }
 
-// recordWriteBack records the length of a file that nobody else knows; false: the master has to be
-// asked. Nothing is written to the file until it is asked where.
+// recordWriteBack records a private file's length by write-back, during a pause, so that the next
+// write locates its chunk again. It returns false if the caller must ask the leader.
 func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 	if !f.t.Caches || f.t.Tree.InDoubt().Has(f.id) || f.inFlight.Load() > 0 {
 		return false
@@ -115,13 +115,14 @@ func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 	return true
 }
 
-// denseCommit returns the request that records the length and settles the tail; nil when the chunks
-// have holes, or are too many for one message.
+// denseCommit returns the request that records the length and finalizes the tail. It returns nil if
+// the chunks have holes, or are too many for one message.
 func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := &dfsv1.CommitLengthRequest{
-		Inode: uint64(f.id), Length: f.maxWritten.off, Chunk: uint64(f.maxWritten.chunk), Version: uint64(f.maxWritten.version), Modified: true, ModifiedNs: at.UnixNano(),
+		Inode: uint64(f.id), Length: f.maxWritten.off, Chunk: uint64(f.maxWritten.chunk),
+		Version: uint64(f.maxWritten.version), Modified: true, ModifiedNs: at.UnixNano(),
 		Closing: true, Handle: f.handle,
 	}
 	for _, k := range f.chunks {
@@ -136,9 +137,9 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	return r
 }
 
-// recordAgain records the length, as of an instant, that could not be recorded behind: the chunk
-// has got another version meanwhile, or the right on the file's home has ended. closed: the handle
-// is, of which the master is told after that.
+// recordAgain records the length synchronously after the leader has refused a write-back record,
+// because the chunk got a new version or the delegation on the file's home ended. If the handle is
+// closed, recordAgain then reports the close.
 func (f *File) recordAgain(at time.Time, closed bool) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
@@ -151,7 +152,7 @@ func (f *File) recordAgain(at time.Time, closed bool) {
 	}
 }
 
-// closeWriter is Close for a handle for writing.
+// closeWriter is Close for a write handle.
 func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
 	last := f.pending.Closing()
 	if last && f.inFlight.Load() > 0 {
@@ -176,7 +177,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	}
 	err = f.commitLength(ctx, c)
 	if err != nil && r != nil && masters.Refused(err) {
-		// Nothing has happened. Without the name it succeeds, or says that it was not the name.
+		// Nothing was applied. Retry without the rename, to find out whether that was the cause.
 		c.rename = nil
 		if again := f.commitLength(ctx, c); again == nil {
 			refusal, err = err, nil
@@ -185,7 +186,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	p.end()
 	f.endRecord(modified && err != nil && !last)
 	if err == nil {
-		f.t.Masters.Handles.Closed(f.id) // the master has ended the count, too
+		f.t.Masters.Handles.Closed(f.id) // the same RPC released the handle at the leader
 	} else {
 		f.release(ctx)
 	}
@@ -196,17 +197,17 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	return renamed, refusal, err
 }
 
-// lastCommit is what the recording of a file's length may do besides.
+// lastCommit holds the options of commitLength.
 type lastCommit struct {
-	modified bool                 // since that was recorded last
-	at       time.Time            // when; zero: now
-	finalizes  bool                 // nothing more is written through this handle without asking where: the tail may be settled
-	release  bool                 // end the count of the handle
-	rename   *dfsv1.RenameRequest // nil: none
+	modified  bool                 // the file was written since the last record
+	at        time.Time            // the modification time; zero means now
+	finalizes bool                 // further writes will ask the leader first, so it may finalize the tail
+	release   bool                 // also release the handle
+	rename    *dfsv1.RenameRequest // also apply this rename, unless nil
 }
 
-// commitLength records how far the file was written through this handle, and that it was. After an
-// error no handle of this client settles the file's tail.
+// commitLength records the written length and the modification at the leader. After an error the
+// file is in doubt, so no handle of this client finalizes its tail.
 func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	defer func() {
 		if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
@@ -229,18 +230,20 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		modifiedNS = last.at.UnixNano()
 	}
 	for attempt := 0; ; attempt++ {
-		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
-			reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
-				Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk), Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
-				Closing: closing, Release: last.release, Rename: last.rename, Handle: f.handle, Counts: counts,
+		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
+					Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk),
+					Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
+					Closing: closing, Release: last.release, Rename: last.rename, Handle: f.handle, Counts: counts,
+				})
+				if err == nil {
+					f.mu.Lock()
+					f.tailOpen = reply.GetAttr().GetTailOpen()
+					f.mu.Unlock()
+				}
+				return reply, err
 			})
-			if err == nil {
-				f.mu.Lock()
-				f.tailOpen = reply.GetAttr().GetTailOpen()
-				f.mu.Unlock()
-			}
-			return reply, err
-		})
 		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt == commitAttempts {
 			return err
 		}
@@ -248,17 +251,17 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 			return err
 		}
 		if end.off == 0 {
-			// What was written since the cut may end anywhere before it. Nobody but the master can
-			// learn where the file ends.
+			// Writes since the truncation may end anywhere below the old end. Only the leader can
+			// determine the length.
 			f.t.Tree.InDoubt().Add(f.id)
 			closing = false
 		}
 	}
 }
 
-// remaining returns what is left of a write after its chunk got a newer configuration: all of it,
-// unless somebody has made the file shorter since; then recording its end would make the file
-// longer again.
+// remaining returns what is left of a write after its chunk got a newer configuration. That is all
+// of it unless the file has been truncated since, in which case recording the old end would extend
+// the file again.
 func (f *File) remaining(ctx context.Context, end written) (written, error) {
 	reply, err := f.t.Locate(ctx, f.id, end.index, 1, false)
 	if err != nil {
@@ -266,7 +269,7 @@ func (f *File) remaining(ctx context.Context, end written) (written, error) {
 	}
 	k := reply.GetChunks()
 	if len(k) == 0 || dfs.ChunkID(k[0].GetChunk()) != end.chunk {
-		return written{}, nil // the time is all there is to record
+		return written{}, nil // only the time is left to record
 	}
 	n, err := f.t.Chunks.Length(ctx, locationOf(k[0]))
 	switch {
@@ -280,5 +283,5 @@ func (f *File) remaining(ctx context.Context, end written) (written, error) {
 	return end, nil
 }
 
-// commitAttempts is how many changes of configuration recording a length may run into.
+// commitAttempts bounds the retries of commitLength after changes of configuration.
 const commitAttempts = 20

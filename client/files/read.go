@@ -16,23 +16,23 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// readsAtOnce is how many frames one large read asks for at a time.
+// readsAtOnce bounds the parts that one large read fetches concurrently.
 const readsAtOnce = 8
 
-// partBytes is how much of a read is done at a time: by one plan, or several frames.
+// partBytes is the size of a part when reads are local: one read plan, or several frames.
 const partBytes = 4 * dfs.FrameSize
 
-// part is a piece of a read: where it lies, and how much of it there is.
+// part is the piece of a read that lies in one chunk.
 type part struct {
 	index  int64  // of the chunk
 	off    int64  // in the chunk
 	at     int64  // in the read
-	dst    []byte // zeroed behind have
+	dst    []byte // zeroed after the first have bytes
 	have   int    // bytes that chunk data covers
 	failed error
 }
 
-// split cuts a read at frame boundaries of the chunks, into parts of up to unit bytes.
+// split divides a buffer into parts of up to unit bytes, aligned to unit within each chunk.
 func (f *File) split(p []byte, off, unit int64) []part {
 	parts := make([]part, 0, int64(len(p))/unit+2)
 	for at := int64(0); at < int64(len(p)); {
@@ -44,10 +44,10 @@ func (f *File) split(p []byte, off, unit int64) []part {
 	return parts
 }
 
-// maxReattempts bounds how often a read starts over because the file changed its form under it.
+// maxReattempts bounds the restarts of a read whose file changes its layout meanwhile.
 const maxReattempts = 16
 
-// ReadAt reads at off. io.EOF goes with every short count.
+// ReadAt reads at off. A short count always comes with io.EOF.
 func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -76,8 +76,8 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file changes its form all the time")
 }
 
-// readOnce reads p, or the part of it before the end of the file. again: the file has moved between
-// inode and chunks.
+// readOnce reads p, or the part of it before the end of the file. again asks for a restart, because
+// the file has become inline or was truncated.
 func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again bool, err error) {
 	if f.isInline() {
 		if data, length, ok := f.pending.Bytes(); ok {
@@ -104,8 +104,8 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 	if !short {
 		return len(p), false, nil
 	}
-	// Something is missing: the file ends, or has a hole, or has just grown. First the length, then
-	// the bytes: what is below a published length and not in a chunk by then is zero.
+	// The read was short: the file ends, has a hole, or has just grown. Get the length first and
+	// then reread, because bytes below a published length that no chunk has by then are zeros.
 	a, err := f.attrNow(ctx)
 	if err != nil {
 		return 0, false, err
@@ -128,8 +128,8 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 			return 0, false, err
 		}
 		if slices.ContainsFunc(missing, func(q part) bool { return q.have < len(q.dst) }) {
-			// They are zeros, unless the file has just been cut: then its length is from before
-			// that, and the bytes are from after.
+			// They are zeros, unless the file has just been truncated. In that case the length
+			// predates the truncation, and the bytes follow it.
 			now, err := f.attrNow(ctx)
 			if err != nil || now.Length < a.Length {
 				return 0, err == nil, err
@@ -139,7 +139,7 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 	return end, false, nil
 }
 
-// attrNow returns the file's attributes, from memory under a lease if they are there.
+// attrNow returns the file's attributes, from the cache if they are leased.
 func (f *File) attrNow(ctx context.Context) (metacache.Attr, error) {
 	if a, ok := f.t.Tree.Attr(f.id); ok {
 		return a, nil
@@ -148,7 +148,7 @@ func (f *File) attrNow(ctx context.Context) (metacache.Attr, error) {
 	return metacache.AttrOf(a), err
 }
 
-// CopyInline copies from an inode's bytes, which read as zero from their end to the file's length.
+// CopyInline reads from inline bytes, which are padded with zeros up to the file's length.
 func CopyInline(p []byte, off int64, data []byte, length int64) int {
 	n := int(max(0, min(int64(len(p)), length-off)))
 	p = p[:n]
@@ -160,8 +160,8 @@ func CopyInline(p []byte, off int64, data []byte, length int64) int {
 	return n
 }
 
-// readParts fills the parts from their chunks, several at a time; what no chunk has is zeroed. With
-// fresh the master is asked where the chunks are, whatever is known.
+// readParts fills the parts from their chunks concurrently, and zeroes what no chunk has. With
+// fresh, it ignores cached locations.
 func (f *File) readParts(ctx context.Context, parts []part, fresh bool) error {
 	if len(parts) == 1 && !fresh {
 		if l, ok := f.t.located.Get(f.id, parts[0].index); ok {
@@ -199,7 +199,7 @@ func (f *File) readParts(ctx context.Context, parts []part, fresh bool) error {
 	}
 	close(next)
 	wg.Wait()
-	for i := range parts { // the first that failed by itself, not by the cancellation of the others
+	for i := range parts { // prefer the root cause to the cancellations that it triggered
 		if err := parts[i].failed; err != nil && !errors.Is(err, context.Canceled) {
 			return err
 		}
@@ -259,11 +259,11 @@ func (f *File) locate(ctx context.Context, parts []part, fresh bool) (map[int64]
 	return found, nil
 }
 
-// locateTimeout is for how long a read waits for the master when it could do with what it knows.
+// locateTimeout is how long a read waits for the leader if it could use expired locations.
 const locateTimeout = 100 * time.Millisecond
 
-// locatedLast returns what is known of all parts when what was known last counts, too, nil when
-// some are missing: masters count on reads that go on for that long.
+// locatedLast returns the locations of all parts, including expired ones up to MaxLocationTTL old,
+// or nil if any is missing. The leader allows for reads with locations of that age.
 func (f *File) locatedLast(parts []part, found map[int64]chunkio.Location) map[int64]chunkio.Location {
 	all := maps.Clone(found)
 	for i := range parts {
@@ -280,7 +280,8 @@ func (f *File) locatedLast(parts []part, found map[int64]chunkio.Location) map[i
 	return all
 }
 
-// ReadUnit is how much of a read to do at a time: more where one small call is enough for it.
+// ReadUnit returns the preferred size of a read. It is larger for local reads, which need only one
+// small RPC.
 func (t *Table) ReadUnit() int64 {
 	if t.Chunks.ReadsLocally() {
 		return partBytes
@@ -322,10 +323,10 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 	clear(q.dst[q.have:])
 }
 
-// sawVersion notes the version of a chunk that a read came upon.
+// sawVersion drops a cached location if a read has seen a newer version of the chunk.
 func (f *File) sawVersion(index int64, l chunkio.Location, v dfs.Version) {
 	if v > l.Version {
-		f.t.located.Drop(f.id, index) // there is a newer configuration to learn
+		f.t.located.Drop(f.id, index)
 	}
 }
 
@@ -336,7 +337,7 @@ func (f *File) readFrame(ctx context.Context, q *part, l chunkio.Location) {
 	to := min((q.off+int64(len(q.dst))+dfs.BlockSize-1)/dfs.BlockSize*dfs.BlockSize, f.chunkSize)
 	piece, err := f.t.Chunks.Read(ctx, l, from, to-from)
 	switch {
-	case errors.Is(err, dfserr.ErrNotExist): // the chunk is gone: cut off, or replaced
+	case errors.Is(err, dfserr.ErrNotExist): // the chunk was removed by a truncation, or replaced
 		f.t.located.Drop(f.id, q.index)
 	case err != nil:
 		q.failed = err

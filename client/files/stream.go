@@ -13,39 +13,39 @@ type Stream struct {
 	sent []sentFrame // in order
 }
 
-// sentFrame is a frame on its way, and what is in it.
+// sentFrame is a frame in flight, with its data.
 type sentFrame struct {
 	*frame
 	data mem.Buffer
 }
 
-// Stream returns a new one. The file's tail stays open until its End.
+// Stream returns a new Stream. The file's tail stays open until End is called.
 func (f *File) Stream() *Stream {
 	f.streams.Add(1)
 	return &Stream{f: f}
 }
 
-// End says that nothing more is sent.
+// End marks the end of the Stream's writes.
 func (s *Stream) End() { s.f.streams.Add(-1) }
 
-// Abandon ends the attempts to send the frames that Reap has not seen, and reports whether there
-// were any. As of any write that was given up, a fence keeps them from arriving after an unlock or
-// a close.
+// Abandon stops retrying the frames that Reap has not collected, and reports whether there were
+// any. As with any abandoned write, a fence keeps them from taking effect after an unlock or a
+// close.
 func (s *Stream) Abandon() (some bool) {
 	for _, fr := range s.sent {
-		_, _ = fr.p.Wait(canceled) // nobody counts on it any more
+		_, _ = fr.p.Wait(canceled) // a canceled wait abandons the mutation
 		fr.data.Free()
 	}
 	some, s.sent = len(s.sent) > 0, nil
 	return some
 }
 
-// Send sends the bytes of a buffer of the pool, which it takes over, to off. They lie within one
+// Send writes a pooled buffer at off, and takes ownership of it. The bytes must lie within one
 // frame.
 func (s *Stream) Send(ctx context.Context, buf *[]byte, off int64) error {
 	f, data := s.f, s.f.t.buffers.Own(buf)
 	defer data.Free()
-	// The change ends when the frame has left. Its Guard stays with it, and Reap sees its end.
+	// The change ends once the frame is sent. The frame keeps its Guard, and Reap gets its outcome.
 	return f.change(ctx, func(ctx context.Context) error {
 		f.Changed()
 		if done, err := f.writeInlineAt(ctx, *buf, off); done || err != nil {
@@ -62,15 +62,15 @@ func (s *Stream) Send(ctx context.Context, buf *[]byte, off int64) error {
 		if err := f.send(ctx, fr, data); err != nil {
 			return err
 		}
-		data.Ref() // ours, should it have to be sent to another chunk
+		data.Ref() // kept in case the frame must be resent to another chunk
 		s.sent = append(s.sent, sentFrame{fr, data})
 		return nil
 	})
 }
 
-// Reap takes note of acknowledged frames. With all it waits for every one, and until the master has
-// what was written to the inode. lost says that the error is a frame's; after another one, Reap may
-// be called again.
+// Reap collects acknowledged frames. With all, it waits for every frame and for the commit of
+// inline writes. lost is true if the error is a frame's. After any other error, Reap may be called
+// again.
 func (s *Stream) Reap(ctx context.Context, all bool) (lost bool, err error) {
 	for len(s.sent) > 0 {
 		fr := s.sent[0]

@@ -12,20 +12,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An inode is synced by one round after the other. A call of Sync waits for one that has not begun
-// yet, which so covers everything that was acknowledged before the call, through whatever File. A
-// round does not depend on who waits for it: what it finds unsynced is either synced after it, or
-// found by the next.
+// Syncs of an inode run in sequential rounds. Sync waits for a round that has not started yet,
+// which therefore covers everything acknowledged before the call, through any handle. A round does
+// not depend on its waiters: whatever it finds unsynced is either synced when it ends, or left for
+// the next round.
 
 // syncRound is one sync of an inode.
 type syncRound struct {
-	all  bool // what others have written, too; guarded by inode.mu until it begins
+	all  bool // include other clients' writes; guarded by inode.mu until the round starts
 	done chan struct{}
 	err  error // valid once done is closed
 }
 
-// Sync waits for a round that begins after the call; all says that what others have written
-// matters, too.
+// Sync waits for a round that starts after the call. all includes other clients' writes.
 func (f *File) Sync(ctx context.Context, all bool) error {
 	f.mu.Lock()
 	r := f.round
@@ -47,7 +46,7 @@ func (f *File) Sync(ctx context.Context, all bool) error {
 	}
 }
 
-// syncRounds does rounds until nobody waits for one.
+// syncRounds runs rounds until no call waits for one.
 func (f *File) syncRounds() {
 	for {
 		f.mu.Lock()
@@ -62,7 +61,7 @@ func (f *File) syncRounds() {
 		f.mu.Unlock()
 		if r.err = f.sync(f.t.Tasks.Life, all); r.err != nil {
 			if errors.Is(r.err, dfserr.ErrUnsyncedLost) {
-				f.t.Tree.Drop(f.id) // nobody else has these bytes
+				f.t.Tree.Drop(f.id) // the cached state reflects bytes that the replicas have lost
 				f.Changed()
 			}
 			f.fail(r.err)
@@ -74,27 +73,29 @@ func (f *File) syncRounds() {
 // syncsAtOnce is how many chunks of one file are synced at a time.
 const syncsAtOnce = 32
 
-// sync makes every chunk concerned durable, several at a time: those that this client has written,
-// and with all those that others have.
+// sync makes the chunks durable that this client has written, concurrently. With all, it also syncs
+// those that other clients have written.
 func (f *File) sync(ctx context.Context, all bool) error {
-	lease, private := f.t.Tree.Serial(f.id), f.pending.Private() // before anybody is asked
+	lease, private := f.t.Tree.Serial(f.id), f.pending.Private() // before any RPC
 	f.mu.Lock()
 	f.predictor.synced()
-	// Nobody else has written since the master was asked last, under the same lease, or ever.
+	// No other client has written if the lease is unchanged since the last sync, or the file is
+	// private.
 	all = all && (lease == 0 || lease != f.synced) && !(f.made && private)
 	written, writers := map[int64]openChunk{}, []*chunkio.Writer(nil)
 	for i, k := range f.chunks {
 		if !k.written {
 			continue
 		}
-		// What is synced already matters only for what others may have written to the same chunk.
+		// A chunk that is already synced matters only because other clients may have written it
+		// too.
 		if k.unsynced || all {
 			writers = append(writers, k.writer)
 		}
 		written[i] = *k
 		k.written, k.unsynced = false, false
 	}
-	// The primary of a file's only chunk knows that there is no other, if it has been appended to.
+	// If the file's only chunk has been appended to, its primary knows that no other chunk exists.
 	first, own := written[0]
 	only := all && own && !first.unsynced && len(written) == 1 && f.tail == 0
 	f.mu.Unlock()
@@ -105,7 +106,7 @@ func (f *File) sync(ctx context.Context, all bool) error {
 			f.othersSynced(lease)
 			return nil
 		}
-		if errors.Is(serr, dfserr.ErrUnsyncedLost) { // which is not said again
+		if errors.Is(serr, dfserr.ErrUnsyncedLost) { // the Writer reports this only once
 			err = serr
 		}
 	}
@@ -115,7 +116,7 @@ func (f *File) sync(ctx context.Context, all bool) error {
 		g.Go(func() error {
 			err := sync()
 			if errors.Is(err, dfserr.ErrNotExist) {
-				return nil // cut off meanwhile
+				return nil // removed by a truncation meanwhile
 			}
 			return err
 		})
@@ -138,7 +139,7 @@ func (f *File) sync(ctx context.Context, all bool) error {
 		f.mu.Lock()
 		for i, was := range written {
 			k := f.chunks[i]
-			if k == nil { // it may have been forgotten meanwhile
+			if k == nil { // it may have been evicted meanwhile
 				k = &openChunk{writer: was.writer}
 				f.chunks[i] = k
 			}
@@ -151,16 +152,14 @@ func (f *File) sync(ctx context.Context, all bool) error {
 	return err
 }
 
-// othersSynced notes that everything is synced that others had written when this client had a lease
-// on the file.
+// othersSynced records that all writes of other clients that precede the given lease are synced.
 func (f *File) othersSynced(lease uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.synced = lease
 }
 
-// eachUnsynced calls fn for a file's chunks that may hold data which is not on stable storage, as
-// the master knows.
+// eachUnsynced calls fn for each chunk that, according to the leader, may hold unsynced data.
 func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, fn func(*dfsv1.ChunkConfig)) error {
 	for first := int64(0); ; {
 		reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), First: first, Count: ChunksPage, Unsynced: true})

@@ -1,17 +1,17 @@
 package files
 
-// syncPredictor notices that a file's writes are each followed by a Sync, as those of a log are. Then a
-// write asks the replicas to sync by itself, in the same round trip, and the Sync finds that done.
-// A write that is not followed by one after all has only taken longer.
+// syncPredictor detects that each write to a file is followed by a Sync, as in a log. Writes then
+// ask the replicas to sync in the same round trip, and the Sync finds nothing left to do. A wrong
+// prediction only makes the write slower.
 type syncPredictor struct {
 	writes int // frames since the last Sync
-	pairs  int // of one frame and one Sync, in an unbroken row
+	pairs  int // consecutive pairs of one frame and one Sync
 }
 
-// pairsToPredict is how many pairs make a habit.
+// pairsToPredict is the number of pairs after which a Sync is predicted.
 const pairsToPredict = 2
 
-// wrote notes a frame, and reports whether a Sync is expected after it.
+// wrote records a frame, and reports whether a Sync is predicted after it.
 func (h *syncPredictor) wrote() bool {
 	if h.writes++; h.writes > 1 {
 		h.pairs = 0
@@ -19,7 +19,7 @@ func (h *syncPredictor) wrote() bool {
 	return h.pairs >= pairsToPredict
 }
 
-// synced notes a Sync.
+// synced records a Sync.
 func (h *syncPredictor) synced() {
 	if h.writes == 1 {
 		h.pairs++
@@ -27,8 +27,8 @@ func (h *syncPredictor) synced() {
 	h.writes = 0
 }
 
-// toSync notes that a frame is about to be sent, and reports whether it is to be synced before it
-// is acknowledged.
+// toSync records that a frame is about to be sent, and reports whether the replicas should sync it
+// before they acknowledge it.
 func (f *File) toSync() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

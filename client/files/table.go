@@ -1,14 +1,16 @@
-// Package files is a client's open files: it turns reads and writes of a file into those of its
-// inode and its chunks, syncs them, and tells the master how far a file was written. It knows
-// neither paths nor positions, and its errors are plain.
+// Package files implements a client's open files. It maps reads and writes to inline bytes and
+// chunks, syncs them, and records lengths at the leader. It knows neither paths nor file positions,
+// and its errors are not wrapped in fs.PathError. The package is implementation and may change.
 //
-// All handles on an inode share one record (docs/adr/0028-one-record-per-inode.md). What may return
-// before the cluster has it, package pending decides.
+// All handles on an inode share one record (docs/adr/0028-one-record-per-inode.md). Package pending
+// decides which changes may use write-back.
 //
 // # Concurrency
 //
-// Everything is safe for concurrent use. inode.grow is held across calls to masters. Under inode.mu
-// are locked a chunkio.Writer, and under that pending.Log.
+// All types but Stream are safe for concurrent use. The lock order is inode.grow, inode.mu,
+// chunkio.Writer.mu, pending.Log.mu. inode.grow is held across RPCs to the leader. Background
+// goroutines belong to Config.Tasks: one per write-back frame, one per file that is being synced or
+// is leaving its inode, and one for an automatic flush.
 package files
 
 import (
@@ -33,7 +35,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Config is what a Table is made of.
+// Config configures a Table.
 type Config struct {
 	Masters  *masters.Conn
 	Pending  *pending.Log
@@ -46,19 +48,19 @@ type Config struct {
 	Caller   *dfsv1.Caller
 
 	Caches      bool
-	LocationTTL time.Duration // for how long a chunk's location is used without asking
+	LocationTTL time.Duration // how long a cached chunk location is used
 }
 
 const (
-	// MaxLocationTTL is well below what a master counts on (behindPause there).
+	// MaxLocationTTL is well below the age that the leader allows for (rights.LocationsKnown).
 	MaxLocationTTL = 2 * time.Second
 	// ChunksPage is how many chunks one call locates.
 	ChunksPage = 256
-	// locationsMax bounds the locations that are remembered.
+	// locationsMax bounds the cached chunk locations.
 	locationsMax = 1 << 16
 )
 
-// Table opens files, and knows where their chunks are.
+// Table opens files and caches their chunk locations.
 type Table struct {
 	Config
 	Chunks *chunkio.IO // the client closes it
@@ -69,9 +71,12 @@ type Table struct {
 	unflushed unflushed
 }
 
-// New returns one that reaches chunks as chunks says, of which it is the Source.
+// New returns a Table. It builds a chunkio.IO from chunks, with itself as the Source.
 func New(cfg Config, chunks chunkio.Config) *Table {
-	t := &Table{Config: cfg, pool: chunks.Pool, buffers: chunks.Pool.Buffers(), located: metacache.New[chunkio.Location](cfg.Boot, locationsMax, cfg.LocationTTL, MaxLocationTTL)}
+	t := &Table{
+		Config: cfg, pool: chunks.Pool, buffers: chunks.Pool.Buffers(),
+		located: metacache.New[chunkio.Location](cfg.Boot, locationsMax, cfg.LocationTTL, MaxLocationTTL),
+	}
 	t.unflushed.running, t.unflushed.files = make(chan struct{}, 1), map[dfs.InodeID]struct{}{}
 	t.unflushed.round.Store(1)
 	chunks.Source = source{t}
@@ -79,11 +84,11 @@ func New(cfg Config, chunks chunkio.Config) *Table {
 	return t
 }
 
-// Forget drops what is remembered about where a file's chunks are, so that the next read asks.
+// Forget drops a file's cached chunk locations, so that the next read asks the leader.
 func (t *Table) Forget(id dfs.InodeID) { t.located.InvalidateFrom(id, 0) }
 
-// Stat asks for attributes, fresh. The master leaves what this client writes behind alone when it
-// knows who asks, so all of that arrives first.
+// Stat gets current attributes from the leader. The leader does not recall the delegations of the
+// session that asks, so Stat first waits for the Flushed barrier.
 func (t *Table) Stat(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1.Attr, error) {
 	req.Caller, req.MinIndex = cmp.Or(req.Caller, t.Caller), t.Masters.Seen()
 	if t.Caches {
@@ -98,8 +103,8 @@ func (t *Table) Locate(ctx context.Context, id dfs.InodeID, first int64, count u
 	return t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), First: first, Count: count, ForWrite: write})
 }
 
-// askChunks completes a request, and remembers the answer. It waits for Told alone: a write that
-// looks for its chunk would wait for itself.
+// askChunks completes and sends a GetChunks request, and caches the locations. It waits only for
+// the Committed barrier: with Replicated, a write that locates its chunk would wait for itself.
 func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*dfsv1.GetChunksReply, error) {
 	ctx, cancel := t.Tasks.Op(ctx)
 	defer cancel()
@@ -117,7 +122,7 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 			return nil, err
 		}
 		if !req.GetForWrite() && t.Boot.Since(asked) >= MaxLocationTTL {
-			continue // by now another client may have written what is not in the replicas yet, and nobody would wait for it
+			continue // too old: another client may have write-back in flight that a read would not wait for
 		}
 		if a := reply.GetAttr(); a != nil && !a.GetTailOpen() && !req.GetForWrite() {
 			t.Tree.InDoubt().FinalizedAsOf(asked, id)
@@ -131,11 +136,15 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 
 func locationOf(k *dfsv1.ChunkConfig) chunkio.Location {
 	l := chunkio.Location{
-		Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()), Inode: dfs.InodeID(k.GetInode()), Index: k.GetIndex(), ChunkSize: k.GetChunkSize(),
+		Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()),
+		Inode: dfs.InodeID(k.GetInode()), Index: k.GetIndex(), ChunkSize: k.GetChunkSize(),
 		Replicas: make([]chunkio.Replica, 0, len(k.GetReplicas())),
 	}
 	for _, r := range k.GetReplicas() {
-		l.Replicas = append(l.Replicas, chunkio.Replica{Server: dfs.ServerID(r.GetServer()), Addr: r.GetAddr(), Rack: r.GetRack(), Alive: r.GetAlive(), Permit: string(r.GetPermit())})
+		l.Replicas = append(l.Replicas, chunkio.Replica{
+			Server: dfs.ServerID(r.GetServer()), Addr: r.GetAddr(), Rack: r.GetRack(),
+			Alive: r.GetAlive(), Permit: string(r.GetPermit()),
+		})
 	}
 	return l
 }
@@ -165,13 +174,13 @@ func (s source) Report(ctx context.Context, l chunkio.Location, f chunkio.Failur
 	}
 	reply, err := masters.Ask(ctx, s.t.Masters, masters.Committed, dfsv1.MasterClient.ReportFailure, req)
 	if errors.Is(err, dfserr.ErrNoPermit) {
-		return nil // its time is up: the next question for the chunk gets another, and the failure is reported again
+		return nil // the permit has expired; the next lookup renews it, and the failure is reported again
 	}
 	if err != nil {
 		return err
 	}
 	if next := locationOf(reply.GetConfig()); next.Chunk == l.Chunk {
-		s.t.located.Drop(l.Inode, l.Index) // the next read asks, as for every use of a location beyond the LocationTTL
+		s.t.located.Drop(l.Inode, l.Index) // the next read asks the leader, as after LocationTTL
 	}
 	return nil
 }

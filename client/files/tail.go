@@ -2,27 +2,26 @@ package files
 
 import "maps"
 
-// The kernel tells a mount of each close of a descriptor, and not whether it was the last of the
-// open file. It mostly is. So the tail of the file is settled then, as the close of a File does it:
-// a file whose handle is closed with an open tail is settled by the master a second later, which
-// gives all its chunks new versions. If more is written all the same, through another descriptor of
-// the open file or a mapping, the master is asked anew where to write, and from then on the tail is
-// left open until the File is closed.
+// The kernel notifies a mount of each close of a descriptor, but not of whether it was the last one
+// of the open file. It usually is, so the client finalizes the tail then, as File.Close does.
+// Otherwise the leader would finalize it a second after the handle's release, which gives all
+// chunks new versions. If the file is written again, through another descriptor or a mapping, the
+// client locates its chunks again, and from then on leaves the tail open until the File is closed.
 
-// pause keeps a file from being written by this client while the tail is settled.
+// pause blocks this client's writes to a file while its tail is being finalized.
 type pause struct {
 	f       *File
-	closing bool // the last handle for writing
+	closing bool // the last write handle is being closed
 }
 
-// pause begins one, unless somebody is writing, or is likely to go on: then it is nil. end follows.
-// closing says that the last handle for writing is being closed.
+// pause starts a pause, and the caller must call end. It returns nil if a write is in progress or
+// more are likely. closing says that the last write handle is being closed.
 func (f *File) pause(closing bool) *pause {
 	if !f.writes {
 		return nil
 	}
 	select {
-	case f.grow <- struct{}{}: // a write that finds no Writer waits for it
+	case f.grow <- struct{}{}: // a write that finds no usable Writer waits for grow
 	default:
 		return nil
 	}
@@ -38,9 +37,8 @@ func (f *File) pause(closing bool) *pause {
 	}
 	f.tail, f.tailOpen = -1, false
 	f.mu.Unlock()
-	// A write that has taken a Writer before that has been counted before: as changing the file,
-	// then perhaps as on its way behind, until the handle knows of the write and has the Writer
-	// again.
+	// A write that took a Writer earlier has already been counted: first in changing, and then
+	// possibly as in flight, until its acknowledgement makes the Writer usable again.
 	if f.changing.Load() > 0 || f.inFlight.Load() > 0 || f.pending.InFlight(false) || f.hasWriters() {
 		p.resume()
 		return nil
@@ -59,7 +57,7 @@ func (f *File) hasWriters() bool {
 	return false
 }
 
-// resume gives the Writers back.
+// resume makes the paused Writers usable again.
 func (p *pause) resume() {
 	f := p.f
 	f.mu.Lock()
@@ -70,8 +68,8 @@ func (p *pause) resume() {
 	<-f.grow
 }
 
-// end ends the pause. Unless the master has said that the tail is still open, it may have been
-// settled: then the Writers are not used any more.
+// end ends the pause. Unless the leader has reported that the tail is still open, it may be
+// finalized, so the Writers stay unusable.
 func (p *pause) end() {
 	if p == nil {
 		return
@@ -90,7 +88,7 @@ func (p *pause) end() {
 	<-f.grow
 }
 
-// writtenLocked notes that chunk data was written; mu is held.
+// writtenLocked records that chunk data was written.
 func (in *inode) writtenLocked() {
 	in.modified = true
 	if in.finalized {

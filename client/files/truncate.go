@@ -15,7 +15,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// changing returns a context for a call that changes a file's bytes.
+// changing returns a context for an RPC that changes a file's bytes. If the RPC is abandoned, it is
+// recorded for fencing.
 func (t *Table) changing(ctx context.Context, id dfs.InodeID) context.Context {
 	return masters.OnAbandon(ctx, func(call masters.Abandoned) {
 		if in, ok := t.Pending.UserOf(id).(*inode); ok {
@@ -24,7 +25,7 @@ func (t *Table) changing(ctx context.Context, id dfs.InodeID) context.Context {
 	})
 }
 
-// Truncate sets the length of the file. It waits for the writes that are under way.
+// Truncate sets the length of the file. It first waits for the writes in flight.
 func (f *File) Truncate(ctx context.Context, size int64) error {
 	if err := f.Await(ctx, masters.Logged); err != nil {
 		return err
@@ -38,7 +39,9 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 		f.Changed()
 		defer f.Changed()
 		done := f.beginTruncate(size)
-		err := f.t.TruncatePath(f.t.changing(ctx, f.id), f.Caller, masters.Committed, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)})
+		err := f.t.TruncatePath(f.t.changing(ctx, f.id), f.Caller, masters.Committed, &dfsv1.TruncateRequest{
+			Ref: f.ref(), Length: size, HandleInode: uint64(f.id),
+		})
 		done(err)
 		return err
 	})
@@ -48,7 +51,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	return err
 }
 
-// TruncatePath sets the length of whatever file a request names, once a promise holds of all.
+// TruncatePath waits for barrier p on all inodes, and then truncates the file that r names.
 func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, r *dfsv1.TruncateRequest) error {
 	var reply *dfsv1.AttrReply
 	err := t.Pending.ByPath(ctx, who, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
@@ -62,7 +65,7 @@ func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.B
 	return err
 }
 
-// TruncateInode sets the length of a file by inode, on behalf of somebody.
+// TruncateInode sets the length of a file given by inode, on behalf of who.
 func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.TruncateRequest) (metacache.Attr, error) {
 	id := dfs.InodeID(r.GetRef().GetInode())
 	if err := t.Pending.Await(ctx, masters.Replicated, id); err != nil {
@@ -78,10 +81,11 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 	if in, ok := t.Pending.UserOf(id).(*inode); ok && !r.GetGrow() {
 		done = in.beginTruncate(r.GetLength())
 	}
-	a, err := t.Pending.ByInode(t.changing(ctx, id), who, id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
-		r.Header = h
-		return m.Truncate(ctx, r)
-	})
+	a, err := t.Pending.ByInode(t.changing(ctx, id), who, id, false,
+		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+			r.Header = h
+			return m.Truncate(ctx, r)
+		})
 	t.Forget(id)
 	if err == nil {
 		done(nil)
@@ -89,7 +93,7 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 	return a, err
 }
 
-// beginTruncate says that this client is about to set the file's length, and done how that has ended.
+// beginTruncate announces a truncation by this client. The caller passes its result to done.
 func (in *inode) beginTruncate(size int64) (done func(error)) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -105,14 +109,15 @@ func (in *inode) beginTruncate(size int64) (done func(error)) {
 	}
 }
 
-// truncated notes that the length has been set. begun is what changes was before that.
+// truncated drops the state beyond the new length. begun is the value of changes before the
+// truncation.
 func (in *inode) truncated(size int64, begun uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
 	in.tail = -1
 	in.known = min(in.known, (size+in.chunkSize-1)/in.chunkSize)
-	if in.maxWritten.off > size && in.changes == begun { // else it may be the end of a write that came after the cut
+	if in.maxWritten.off > size && in.changes == begun { // otherwise it may belong to a write after the truncation
 		in.maxWritten = written{}
 	}
 }

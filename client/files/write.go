@@ -11,14 +11,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// WriteAt writes a legal span, and returns when every replica has all of it. After an error, which
-// the handle keeps, n bytes from the beginning are known to be written.
+// WriteAt writes a range that the caller has validated, and returns when every replica has all of
+// it. Errors are sticky on the handle. After an error, the first n bytes are known to be written.
 func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
 	n, err = f.write(ctx, p, off, false)
 	return n, f.AwaitInline(ctx, err)
 }
 
-// WriteBack is WriteAt, except that it may return when p is on its way.
+// WriteBack is WriteAt, except that it may return while p is still in flight.
 func (f *File) WriteBack(ctx context.Context, p []byte, off int64) (int, error) {
 	if !f.t.Caches || !f.writes {
 		return f.WriteAt(ctx, p, off)
@@ -27,8 +27,8 @@ func (f *File) WriteBack(ctx context.Context, p []byte, off int64) (int, error) 
 	return f.write(ctx, p, off, true)
 }
 
-// AwaitInline returns the error of a write, and when there is none waits until the master has what
-// was written to the inode.
+// AwaitInline returns err if it is not nil. Otherwise it waits until the file's inline writes are
+// committed.
 func (f *File) AwaitInline(ctx context.Context, err error) error {
 	if err != nil || !f.t.Caches {
 		return err
@@ -73,7 +73,7 @@ func (f *File) writeSpan(ctx context.Context, p []byte, off int64, writeBack boo
 	return n, nil
 }
 
-// writeChunks writes a span to chunks, frames in flight together, and waits for all.
+// writeChunks writes a range to chunks with pipelined frames, and waits for all of them.
 func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error) {
 	var frames []*frame
 	var failed error
@@ -101,9 +101,9 @@ func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error
 	return int(good), failed
 }
 
-// writeBackChunks is writeChunks, behind for as long as that is allowed.
+// writeBackChunks is writeChunks with write-back, for as long as that is permitted.
 func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, error) {
-	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // else finding the chunk asks for the right
+	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // without a Writer, locating the chunk asks for it
 		if _, err := f.chunksToWrite(ctx, index); err != nil {
 			return 0, err
 		}
@@ -128,9 +128,10 @@ func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, e
 	return len(p), nil
 }
 
-// sendWriteBack sends a part of a write behind, if that is allowed. Nothing was sent if there is an
-// error. A write that may not be left to itself after all is awaited: it is not sent again once
-// ctx has ended, or with never the client.
+// sendWriteBack sends one part of a write, if write-back is permitted. After an error, nothing was
+// sent. If the delegation is not confirmed after the send, it returns the flight as awaited.
+// Retries of that write stop when ctx ends, or, if ctx is canceled (the variable), when the client
+// closes.
 func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
 	from := q.index*f.chunkSize + q.off
 	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
@@ -140,15 +141,15 @@ func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (se
 	data := f.copied(q.dst)
 	fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
 	fr.flight, fr.m.Gather = fl, true
-	data.Ref() // ours, should it have to be sent to another chunk
+	data.Ref() // kept in case the frame must be resent to another chunk
 	if err := f.send(ctx, fr, data); err != nil {
 		data.Free()
-		fl.Finish(nil) // it never took off
+		fl.Finish(nil) // it was never sent
 		return false, nil, err
 	}
 	fr.p.Guard(fl)
 	if fl.Accept() {
-		fr.waits, fr.m.Guard = context.Background(), fl // it ends by itself
+		fr.waits, fr.m.Guard = context.Background(), fl // the Writer's own timeout ends the wait
 		f.mu.Lock()
 		f.writtenLocked()
 		f.mu.Unlock()
@@ -167,7 +168,7 @@ func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (se
 	return true, awaited, nil
 }
 
-// finish follows a frame that is behind, and ends its flight.
+// finish waits for a write-back frame, and ends its flight.
 func (f *File) finish(fr *frame, data []byte) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
@@ -176,16 +177,16 @@ func (f *File) finish(fr *frame, data []byte) {
 	fr.flight.Finish(err)
 }
 
-// canceled is a context that has ended: what is called with it gives up where it would wait.
+// canceled is a context that has already ended. It makes a call fail instead of blocking.
 var canceled = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// WriteNow is WriteBehind for a write of one frame at most that waits for nobody. taken is false,
-// and nothing has been written, when it might have to wait. If outcome is not nil the write has
-// been sent and may not be left to itself after all: outcome waits until it is made.
+// WriteNow is a non-blocking WriteBack of at most one frame. If it might block, it writes nothing
+// and returns false. A non-nil outcome means that the write was sent but must be awaited after all,
+// which the caller does by calling outcome.
 func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
 	index, end := off/f.chunkSize, off+int64(len(p))
 	f.mu.Lock()
@@ -196,7 +197,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	}
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
-	if !f.Locks.None() { // a write under locks has to end with the session
+	if !f.Locks.None() { // a write under locks must be bound to the session
 		return false, nil
 	}
 	f.wantsWriteBack.Store(true)
@@ -207,7 +208,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	if inline {
 		_, taken = f.pending.WriteInline(canceled, f.Caller, p, off, false)
 	} else {
-		taken, awaited, _ = f.sendWriteBack(canceled, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
+		taken, awaited, _ = f.sendWriteBack(canceled, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBack reports the same error
 	}
 	if awaited != nil {
 		f.t.Contents.Drop(f.id)

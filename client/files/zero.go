@@ -70,7 +70,7 @@ func (f *File) zeroChunks(ctx context.Context, off, end int64) error {
 			res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_ZERO, Off: from - index*f.chunkSize, Len: to - from})
 			switch {
 			case errors.Is(err, dfserr.ErrNotExist):
-				f.forget(index, w) // cut off meanwhile: zeros all the same
+				f.forget(index, w) // removed by a truncation, so it reads as zeros anyway
 			case err != nil:
 				return err
 			default:
@@ -82,7 +82,8 @@ func (f *File) zeroChunks(ctx context.Context, off, end int64) error {
 	return nil
 }
 
-// zeroed notes an acknowledged ZERO; unlike other mutations it says nothing about the length.
+// zeroed records an acknowledged ZERO, which, unlike other mutations, says nothing about the
+// length.
 func (f *File) zeroed(index int64, w *chunkio.Writer, res chunkio.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
