@@ -13,22 +13,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What a program does to a file ends for it when it is killed, or its context ends. For the cluster
-// it may be on its way still. Before others can have the file's lock, or know of a close, it has
-// happened or never will: the master fences the file against writes to its chunks
-// (LockRequest.fence), and the number of each call to the master is used up by one that does
-// nothing.
+// When a program is killed or its context ends, its changes may still be in flight. Before another
+// client can get the file's lock or learn of a close, each such change must either have taken
+// effect or never do so. For chunk writes, the leader fences the file (LockRequest.fence). For an
+// RPC to the leader, the client consumes its sequence number with a no-op.
 
-// Abandoned is what nobody here waits for any more, and may still happen to a file.
+// Abandoned tracks a file's changes whose callers have stopped waiting, and that may still take
+// effect.
 type Abandoned struct {
-	writes atomic.Uint64 // of chunks, so far
-	fenced atomic.Uint64 // so many of them take no effect any more, unless they have
+	writes atomic.Uint64 // abandoned chunk writes so far
+	fenced atomic.Uint64 // how many of them are fenced
 
 	mu    sync.Mutex
-	calls []masters.Abandoned // guarded by mu: oldest first; the master takes none that are older than dfs.ReplyWindow
+	calls []masters.Abandoned // guarded by mu: oldest first; the leader rejects any older than dfs.ReplyWindow
 }
 
-// lastUnfenced returns the number of the latest write that may still take effect, 0 when there is none.
+// lastUnfenced returns the number of the latest write that may still take effect, or 0.
 func (g *Abandoned) lastUnfenced() uint64 {
 	fenced, writes := g.fenced.Load(), g.writes.Load()
 	if writes == fenced {
@@ -37,23 +37,23 @@ func (g *Abandoned) lastUnfenced() uint64 {
 	return writes
 }
 
-// markFenced notes that the first n writes take no effect any more.
+// markFenced records that the first n writes are fenced.
 func (g *Abandoned) markFenced(n uint64) {
 	for old := g.fenced.Load(); old < n && !g.fenced.CompareAndSwap(old, n); old = g.fenced.Load() {
 	}
 }
 
-// pendingCalls returns the calls that may still be carried out.
+// pendingCalls returns the abandoned RPCs that may still be applied.
 func (g *Abandoned) pendingCalls() []masters.Abandoned {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.calls)
 }
 
-// Write notes a write to a chunk that was given up.
+// Write records an abandoned chunk write.
 func (g *Abandoned) Write() { g.writes.Add(1) }
 
-// Call notes a call to a master that was.
+// Call records an abandoned RPC to the leader.
 func (g *Abandoned) Call(call masters.Abandoned) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,12 +66,12 @@ func (g *Abandoned) remove(call masters.Abandoned) {
 	g.calls = slices.DeleteFunc(g.calls, func(c masters.Abandoned) bool { return c == call })
 }
 
-// noopLock is a lock that nobody has: to unlock it changes nothing.
+// noopLock returns a lock with a fresh owner, so that unlocking it changes nothing.
 func noopLock() *dfsv1.LockSpec {
 	return &dfsv1.LockSpec{Posix: true, Owner: task.ID(), Last: math.MaxInt64}
 }
 
-// consumeSeqs returns when no call about the file is carried out any more that was given up.
+// consumeSeqs fences all abandoned RPCs about the file.
 func (h Handle) consumeSeqs(ctx context.Context, r masters.Ready, s *masters.Session) error {
 	for _, call := range h.abandoned.pendingCalls() {
 		err := r.ConsumeSeq(ctx, s, call, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) error {
@@ -86,13 +86,13 @@ func (h Handle) consumeSeqs(ctx context.Context, r masters.Ready, s *masters.Ses
 	return nil
 }
 
-// Fence returns when nothing changes the file any more that this client has given up: a program
-// that hears of the end of another, or of a close, may have another client write the file next.
+// Fence returns once none of this client's abandoned changes can affect the file. A program that
+// sees a close, or the exit of another program, may next write the file through another client.
 func (h Handle) Fence(ctx context.Context) {
 	if h.abandoned.lastUnfenced() == 0 && len(h.abandoned.pendingCalls()) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, h.t.callTimeout) // without a master others wait, too, and this goes on
+	ctx, cancel := context.WithTimeout(ctx, h.t.callTimeout) // the release continues; without a leader, other clients wait too
 	defer cancel()
 	if err := h.Release(ctx, noopLock()); err != nil {
 		h.t.log.Warn("a change of a file that was given up may still take effect", "inode", h.inode, "error", err)

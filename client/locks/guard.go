@@ -52,8 +52,8 @@ func (h Handle) Certain(ctx context.Context) (context.Context, error) {
 }
 
 // confirmed returns the session that holds the client's locks on the file, nil if there are none.
-// If that session may have ended, it first waits until a master has confirmed it. certain is as of
-// Session.Sure.
+// If that session may have expired, it first waits until the leader has confirmed it. certain is
+// the context of Session.Confirmed.
 func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain context.Context, _ error) {
 	if h.t.tracked.Load() == 0 {
 		return nil, nil, nil
@@ -62,11 +62,11 @@ func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain cont
 	octx, cancel := h.t.tasks.Op(ctx)
 	defer cancel()
 	for {
-		s := conn.Session() // before the locks are looked at: one that ends in between takes them along
+		s := conn.Session() // before status: a session that ends in between takes its locks with it
 		if locked, err := h.status(); !locked {
 			return nil, nil, err
 		}
-		if s == nil { // they are of one that has begun since, unless the client is closed
+		if s == nil { // the locks belong to a newer session, unless the client is closed
 			if _, err := conn.OpenSession(octx); err != nil {
 				return nil, nil, err
 			}
@@ -87,8 +87,7 @@ func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain cont
 // guardKey is the key of the Guard in the context of a Change.
 type guardKey struct{}
 
-// Guard returns that of the mutations that are made under a context, nil when they are not under
-// locks.
+// Guard returns the guard for mutations made under ctx, or nil if they are not under locks.
 func Guard(ctx context.Context) chunkio.Guard {
 	g, _ := ctx.Value(guardKey{}).(chunkio.Guard)
 	return g

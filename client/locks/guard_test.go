@@ -17,7 +17,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// holder has nothing in a session but locks.
+// holder is a masters.Holder whose only session state is locks.
 type holder struct {
 	masters.Holder
 	table *Table

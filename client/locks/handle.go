@@ -14,17 +14,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Handle is the locks of a file, for one handle on it.
+// Handle is one file handle's access to the locks on its file.
 type Handle struct {
-	Caller *dfsv1.Caller // on whose behalf locks are taken; nil: the client's own user
+	Caller *dfsv1.Caller // the user that takes locks; nil for the client's own user
 
-	t       *Table
-	inode   dfs.InodeID
+	t         *Table
+	inode     dfs.InodeID
 	abandoned *Abandoned
-	begun   uint64 // Table.losses when it was opened
+	begun     uint64 // Table.losses when the handle was opened
 }
 
-// Open returns that of a handle which is being opened. All handles on an inode share givenUp.
+// Open returns the Handle for a new file handle. All handles on an inode share abandoned.
 func (t *Table) Open(inode dfs.InodeID, abandoned *Abandoned) Handle {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -35,8 +35,8 @@ func (h Handle) owner(l *dfsv1.LockSpec) owner {
 	return owner{inode: h.inode, number: l.GetOwner(), posix: l.GetPosix()}
 }
 
-// status reports whether the client has locks on the file; ErrLocksLost when it had some, and
-// lost them while the handle was open.
+// status reports whether the client holds locks on the file. It returns ErrLocksLost if the client
+// lost some while the handle was open.
 func (h Handle) status() (locked bool, err error) {
 	h.t.mu.Lock()
 	defer h.t.mu.Unlock()
@@ -61,7 +61,8 @@ func (h Handle) None() bool {
 	return !locked && err == nil
 }
 
-// Set takes a lock, and with wait waits for it as long as ctx lives. It returns the fencing token.
+// Set takes a lock and returns its fencing token. With wait, it blocks until the lock is granted or
+// ctx ends.
 func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
 	number, at := task.ID(), waitEntry{}
 	defer func() { h.leave(at) }()
@@ -75,7 +76,8 @@ func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Inde
 			return 0, o.err
 		}
 		if n, _ := h.t.count(h.owner(l)); n > 0 && !l.GetPosix() {
-			// As flock(2): two that share and both want more would else wait for one another.
+			// As in flock(2): two holders of shared locks that both upgrade would otherwise
+			// deadlock.
 			if err := h.Clear(ctx, l); err != nil {
 				return 0, err
 			}
@@ -91,7 +93,7 @@ func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Inde
 	}
 }
 
-// Clear gives up what an owner has locked within a range, or of a whole file.
+// Clear releases an owner's locks within a range, or on the whole file.
 func (h Handle) Clear(ctx context.Context, l *dfsv1.LockSpec) error {
 	if err := h.Lost(); err != nil {
 		return err
@@ -99,40 +101,42 @@ func (h Handle) Clear(ctx context.Context, l *dfsv1.LockSpec) error {
 	return h.Release(ctx, l)
 }
 
-// Release is Clear, also when the session has been lost.
+// Release is Clear without the check for a lost session.
 func (h Handle) Release(ctx context.Context, l *dfsv1.LockSpec) error {
 	return h.submit(ctx, &dfsv1.LockRequest{Lock: l, Unlock: true}).err
 }
 
-// Idle reports whether an owner has no locks of a kind, and no change under way.
+// Idle reports whether an owner has no locks of a kind, and no lock request in flight.
 func (h Handle) Idle(posix bool, number uint64) bool {
 	n, changing := h.t.count(owner{inode: h.inode, number: number, posix: posix})
 	return n == 0 && !changing
 }
 
-// Test asks for the first lock of another owner that would keep a lock from being set.
+// Test returns the first lock of another owner that conflicts with l.
 func (h Handle) Test(ctx context.Context, l *dfsv1.LockSpec) (*dfsv1.GetLockReply, error) {
 	if _, err := h.status(); err != nil {
 		return nil, err
 	}
 	m := h.t.masters
-	return masters.Ask(ctx, m, masters.Committed, dfsv1.MasterClient.GetLock, &dfsv1.GetLockRequest{Inode: uint64(h.inode), Lock: l, MinIndex: m.Seen(), Session: m.SessionID()})
+	return masters.Ask(ctx, m, masters.Committed, dfsv1.MasterClient.GetLock, &dfsv1.GetLockRequest{
+		Inode: uint64(h.inode), Lock: l, MinIndex: m.Seen(), Session: m.SessionID(),
+	})
 }
 
-// outcome is how a change of locks ended, and in which session.
+// outcome is the result of a lock request, and the session in which it ran.
 type outcome struct {
 	reply   *dfsv1.LockReply
 	session *masters.Session
 	err     error
 }
 
-// submit makes one change of an owner's locks. Such changes come one after another, and each is
-// followed to its end, for as long as the client lives: else a request that is late could undo the
-// next one, or a lock stay for ever. An unlock is made even when ctx has ended. A lock that its
-// caller has given up is given back when the owner had none before.
+// submit runs one lock or unlock request. An owner's requests run in order, and each runs to
+// completion for as long as the client lives. Otherwise a late request could undo the next one, or
+// leak a lock. An unlock runs even if ctx has ended. If the caller abandons a lock request and the
+// owner had no lock before, the lock is released again.
 func (h Handle) submit(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	t, who := h.t, h.owner(r.GetLock())
-	var decided atomic.Bool // set by whoever is first: the end of the change, or the caller that gives it up
+	var decided atomic.Bool // set by the first to finish: the request, or the caller that abandons it
 	done := make(chan outcome, 1)
 	running := t.enqueue(who, func() {
 		if !r.GetUnlock() && (decided.Load() || ctx.Err() != nil) {
@@ -164,12 +168,12 @@ func (h Handle) submit(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	}
 }
 
-// change asks the master, in whatever session there is. What a lost session had locked is gone, so
-// that a change in doubt is none.
+// change sends a request in the current session. A lost session's locks are gone, so a request that
+// was in doubt there can be retried safely.
 func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	conn := h.t.masters
 	ready, err := conn.Await(ctx, masters.Committed, h.inode)
-	for errors.Is(err, dfserr.ErrUnavailable) && ctx.Err() == nil { // it has waited for as long as one operation may
+	for errors.Is(err, dfserr.ErrUnavailable) && ctx.Err() == nil { // Await gives up after the operation timeout
 		ready, err = conn.Await(ctx, masters.Committed, h.inode)
 	}
 	if err != nil {
@@ -179,7 +183,7 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 		session := conn.Session()
 		if r.GetUnlock() {
 			if session == nil {
-				return outcome{} // gone with the session
+				return outcome{} // the locks ended with the session
 			}
 		} else {
 			_, err := h.status()
@@ -192,7 +196,7 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 		}
 		var reply *dfsv1.LockReply
 		unfenced := uint64(0)
-		if r.GetUnlock() || !r.GetLock().GetExclusive() { // others may write, or read, after that
+		if r.GetUnlock() || !r.GetLock().GetExclusive() { // other clients may write or read after this request
 			if err := h.consumeSeqs(ctx, ready, session); err != nil {
 				return outcome{session: session, err: err}
 			}
@@ -219,14 +223,14 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	}
 }
 
-// waitEntry is a place in a queue at the master: session is nil when there is none.
+// waitEntry identifies an entry in the leader's wait queue. session is nil if there is none.
 type waitEntry struct {
 	session *masters.Session
 	wait    uint64
 }
 
-// queue waits at the master until a lock is worth trying, for as long as ctx lives and masters
-// answer.
+// queue waits at the leader until a lock is worth trying again. It fails when ctx ends or no master
+// answers.
 func (h Handle) queue(ctx context.Context, p waitEntry, l *dfsv1.LockSpec) error {
 	select {
 	case h.t.waits <- struct{}{}:
@@ -238,7 +242,7 @@ func (h Handle) queue(ctx context.Context, p waitEntry, l *dfsv1.LockSpec) error
 	for {
 		reply, err := masters.Ask(ctx, h.t.masters, masters.Committed, dfsv1.MasterClient.AwaitLock, r)
 		if err != nil && ctx.Err() != nil {
-			return ctx.Err() // and not that no master answered in time
+			return ctx.Err() // rather than the error that no master answered
 		}
 		if err != nil || reply.GetReady() {
 			return err
@@ -251,10 +255,10 @@ func (h Handle) queue(ctx context.Context, p waitEntry, l *dfsv1.LockSpec) error
 	}
 }
 
-// leaveTime bounds what giving up a place costs; the master drops it by itself soon after.
+// leaveTime bounds the removal of a wait entry. The leader soon drops the entry anyway.
 const leaveTime = 2 * time.Second
 
-// leave tells the master that a place is not needed any more, in the background.
+// leave removes a wait entry at the leader, in the background.
 func (h Handle) leave(p waitEntry) {
 	if p.session == nil {
 		return

@@ -1,9 +1,10 @@
-// Package locks is a client's side of flock and fcntl locks, which the masters hold for its session
-// (docs/adr/0015-locks.md). It makes each owner's changes one after the other, waits in the
-// masters' queues, and sees to it that nothing the client has done to a file under a lock takes
-// effect once the lock may be another's.
+// Package locks is the client side of flock and fcntl locks, which the masters hold for the
+// client's session (docs/adr/0015-locks.md). It serializes each owner's requests, and waits in the
+// leader's queues. It ensures that no change made under a lock takes effect once another client may
+// hold that lock. The package is implementation and may change.
 //
-// Everything is safe for concurrent use. Nothing is locked under the mutexes of this package.
+// All types are safe for concurrent use, and their mutexes are leaves. Each lock request runs in
+// its own goroutine of the client's task group.
 package locks
 
 import (
@@ -20,41 +21,41 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// waitsMax bounds the waits that a client has at the master at a time; others wait for their turn
-// to ask. Calls on a connection are bounded, and an unlock must always find room.
+// waitsMax bounds the client's concurrent lock waits at the leader; further ones queue locally. A
+// connection carries a limited number of calls, and an unlock must always get through.
 const waitsMax = 1024
 
-// Table is what a client knows of the locks of its session, and of those it has lost.
+// Table tracks the locks of the client's session, and the locks that it has lost.
 type Table struct {
 	masters     *masters.Conn
 	tasks       *task.Group
 	log         hclog.Logger
 	callTimeout time.Duration
-	waits       chan struct{} // one for each wait at the master
+	waits       chan struct{} // semaphore for waits at the leader
 
-	// tracked counts files in held and lost; while it is 0 a write has nothing to check.
+	// tracked counts the files in held and lost. While it is 0, writes have nothing to check.
 	tracked atomic.Int64
 
 	mu     sync.Mutex
 	closed bool                            // guarded by mu: no new goroutines
-	held   map[dfs.InodeID]map[owner]int64 // guarded by mu: how many locks, of the present session; none is 0 or empty
-	lost   map[dfs.InodeID]uint64          // guarded by mu: the number of the latest loss that took locks on the file
-	losses uint64                          // guarded by mu: sessions that were lost
-	queues  map[owner]*ownerQueue                 // guarded by mu: owners with changes under way
+	held   map[dfs.InodeID]map[owner]int64 // guarded by mu: lock counts in the current session; no zero or empty entries
+	lost   map[dfs.InodeID]uint64          // guarded by mu: value of losses when the file last lost locks
+	losses uint64                          // guarded by mu: number of lost sessions
+	queues map[owner]*ownerQueue           // guarded by mu: owners with requests in flight
 }
 
-// owner is whose locks of which kind on which file; with leaving, a place in a queue that is being
-// given up.
+// owner identifies a lock owner by file, number and kind of lock. With leaving, it identifies a
+// wait entry that is being removed.
 type owner struct {
 	inode          dfs.InodeID
 	number         uint64
 	posix, leaving bool
 }
 
-// ownerQueue lets changes of one owner's locks follow one another. It is guarded by Table.mu.
+// ownerQueue serializes one owner's requests. Table.mu guards it.
 type ownerQueue struct {
-	last    chan struct{} // closed when the latest change is over
-	abandoned bool          // a caller has returned before its change was over
+	last      chan struct{} // closed when the latest request has ended
+	abandoned bool          // a caller returned before its request ended
 }
 
 // New returns a Table without locks. callTimeout bounds one attempt of a call.
@@ -65,8 +66,8 @@ func New(m *masters.Conn, tasks *task.Group, log hclog.Logger, callTimeout time.
 	}
 }
 
-// enqueue runs f in a goroutine of the client, when all changes of an owner's locks are over that
-// were begun before. false: the client is closed.
+// enqueue runs f in a goroutine after all the owner's earlier requests have ended. It returns false
+// if the client is closed.
 func (t *Table) enqueue(o owner, f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,7 +96,7 @@ func (t *Table) enqueue(o owner, f func()) bool {
 	return true
 }
 
-// Stop lets no new changes begin, and reports whether there are locks.
+// Stop rejects new requests, and reports whether the client holds locks.
 func (t *Table) Stop() (some bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -103,7 +104,7 @@ func (t *Table) Stop() (some bool) {
 	return len(t.held) > 0
 }
 
-// abandon notes that nobody waits for a change any more that is under way.
+// abandon records that a caller has stopped waiting for the owner's request in flight.
 func (t *Table) abandon(o owner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,8 +113,8 @@ func (t *Table) abandon(o owner) {
 	}
 }
 
-// AwaitAbandoned returns when the changes of a file's locks are over for which nobody waits. Places in the
-// queue for a lock count as locks.
+// AwaitAbandoned waits until the abandoned lock requests on a file have ended, including removals
+// of wait entries.
 func (t *Table) AwaitAbandoned(ctx context.Context, inode dfs.InodeID) error {
 	var changes []chan struct{}
 	t.mu.Lock()
@@ -138,7 +139,7 @@ func (t *Table) AwaitAbandoned(ctx context.Context, inode dfs.InodeID) error {
 	return nil
 }
 
-// unanswered is the error of a caller with ctx that waits for a change no longer.
+// unanswered returns the error for a caller that stops waiting for a request.
 func (t *Table) unanswered(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -146,14 +147,15 @@ func (t *Table) unanswered(ctx context.Context) error {
 	return t.masters.GaveUp(context.DeadlineExceeded, dfserr.Errorf(dfserr.ErrUnavailable, "a change of locks has had no answer"))
 }
 
-// count returns how many locks an owner has, by the last answer, and whether a change is under way.
+// count returns an owner's number of locks as of the last reply, and whether a request is in
+// flight.
 func (t *Table) count(o owner) (n int64, changing bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.held[o.inode][o], t.queues[o] != nil
 }
 
-// record keeps how many locks an owner has now; false when the session they are in has been lost
+// record stores an owner's number of locks. It returns false if their session has been lost
 // meanwhile.
 func (t *Table) record(session *masters.Session, o owner, n int64) bool {
 	t.mu.Lock()
@@ -177,7 +179,7 @@ func (t *Table) record(session *masters.Session, o owner, n int64) bool {
 	return true
 }
 
-// Lose is told that the session has been lost, and with it all locks.
+// Lose handles the loss of the session, and with it of all locks.
 func (t *Table) Lose() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -189,7 +191,7 @@ func (t *Table) Lose() {
 	t.tracked.Store(int64(len(t.lost)))
 }
 
-// Forget is told that this client has closed its last handle of a file.
+// Forget drops the record of lost locks after the client has closed its last handle on a file.
 func (t *Table) Forget(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
