@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// contentMax is the largest file whose bytes are kept once it has been made.
+	// contentMax is the size of the largest new file whose bytes are cached.
 	contentMax = 128 * dfs.KiB
-	// contentsMax bounds the bytes kept in all, with contentCost for each file.
+	// contentsMax bounds the total bytes cached. Each file counts contentCost in addition.
 	contentsMax = 32 * dfs.MiB
 	contentCost = 256
 )
 
-// Contents keeps the bytes of small files that this client has just made, for those who read them
-// next: compilers, git, unpackers; and of those that were read ahead (Neighbours). They are good as
-// long as nobody else can have changed the file, which its lease tells, and this client has not
-// either.
+// Contents caches the bytes of small files that this client has just created, because compilers,
+// git and unpackers read them next. It also holds the files that Neighbours has prefetched. An
+// entry is valid while its lease shows that no other session can have changed the file, and this
+// client has not changed it either.
 type Contents struct {
 	leases Leases
 
@@ -29,37 +29,37 @@ type Contents struct {
 	bytes  int64                    // guarded by mu
 }
 
-// content is what one file holds; Contents.mu guards it.
+// content is the cached bytes of one file. Contents.mu guards it.
 type content struct {
-	inode   dfs.InodeID
-	creator   any    // writes it, from the beginning on; nil: it is closed, or was read
-	lease   uint64 // as of when it was made
-	dataVersion uint64 // that was read; 0: it was made
-	data    []byte
-	at      *list.Element
+	inode       dfs.InodeID
+	creator     any    // the handle that writes it sequentially; nil if closed or prefetched
+	lease       uint64 // lease number at creation
+	dataVersion uint64 // of prefetched bytes; 0 for a created file
+	data        []byte
+	at          *list.Element
 }
 
-// Leases tell whether a file is as it was. Both numbers are 0 when that is not known.
+// Leases validates cached bytes. Both methods return 0 if they cannot tell.
 type Leases interface {
-	// Serial stays the same while nobody else can have changed an inode.
+	// Serial stays the same while no other session can have changed the inode.
 	Serial(dfs.InodeID) uint64
-	// DataVersion stays the same while nobody at all can have.
+	// DataVersion stays the same while no session, this one included, can have changed its bytes.
 	DataVersion(dfs.InodeID) uint64
 }
 
-// NewContents returns an empty one.
+// NewContents returns an empty cache.
 func NewContents(leases Leases) *Contents {
 	return &Contents{leases: leases, files: map[dfs.InodeID]*content{}}
 }
 
-// Made begins with a file that was made just now, through a handle that is open for writing.
+// Made starts tracking a file that was just created through a write handle.
 func (t *Contents) Made(inode dfs.InodeID, handle any) {
 	if lease := t.leases.Serial(inode); lease != 0 {
 		t.add(&content{inode: inode, creator: handle, lease: lease})
 	}
 }
 
-// put takes the bytes of an edition of a file.
+// put caches a file's bytes as of a data version.
 func (t *Contents) put(inode dfs.InodeID, dataVersion uint64, data []byte) {
 	t.add(&content{inode: inode, dataVersion: dataVersion, data: data})
 }
@@ -75,14 +75,14 @@ func (t *Contents) add(e *content) {
 	t.growLocked(contentCost + int64(len(e.data)))
 }
 
-// has reports whether bytes of a file are kept, good or not.
+// has reports whether a file has an entry, valid or not.
 func (t *Contents) has(inode dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.files[inode] != nil
 }
 
-// valid reports whether the bytes are still those of the file.
+// valid reports whether an entry still matches the file.
 func (t *Contents) valid(e *content) bool {
 	if e.dataVersion != 0 {
 		return e.dataVersion == t.leases.DataVersion(e.inode)
@@ -90,14 +90,15 @@ func (t *Contents) valid(e *content) bool {
 	return e.lease == t.leases.Serial(e.inode)
 }
 
-// growLocked counts bytes, and forgets what was not used for longest when there are too many.
+// growLocked accounts for n more bytes, and evicts the least recently used entries beyond the
+// limit.
 func (t *Contents) growLocked(n int64) {
 	for t.bytes += n; t.bytes > contentsMax; {
 		t.dropLocked(t.recent.Back().Value.(*content))
 	}
 }
 
-// Drop forgets what a file holds: it is about to change, or has changed.
+// Drop invalidates a file that has changed or is about to.
 func (t *Contents) Drop(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,8 +113,7 @@ func (t *Contents) dropLocked(e *content) {
 	t.bytes -= contentCost + int64(len(e.data))
 }
 
-// Writing says that a handle is about to write: only what is written through the first one, one
-// piece after the other, is followed.
+// Writing announces a write. It drops the entry unless the creating handle writes at its end.
 func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,7 +122,7 @@ func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 	}
 }
 
-// Wrote says that p was written, as far as this client's programs can tell.
+// Wrote adds p to the entry after the write has returned to the application.
 func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -138,8 +138,8 @@ func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 	t.growLocked(int64(len(p)))
 }
 
-// Closed ends the making of a file: everything that was written through the handle has landed, if
-// ok.
+// Closed records the close of a handle. If it created the file, the entry stays only if ok says
+// that all its writes were replicated.
 func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,8 +150,8 @@ func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	}
 }
 
-// Read copies what a file holds from off on; ok is false when that is not known. io.EOF goes with a
-// short count.
+// Read copies cached bytes from off on. ok is false on a cache miss. A short count comes with
+// io.EOF.
 func (t *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err error, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -7,10 +7,10 @@ import (
 	"dfs/internal/dfs"
 )
 
-// leases has the number of each inode's lease.
+// leases maps each inode to its lease number.
 type leases map[dfs.InodeID]uint64
 
-func (l leases) Serial(inode dfs.InodeID) uint64  { return l[inode] }
+func (l leases) Serial(inode dfs.InodeID) uint64      { return l[inode] }
 func (l leases) DataVersion(inode dfs.InodeID) uint64 { return l[inode] }
 
 // What was just written is read from memory until anything else happens to the file, and the memory
@@ -40,7 +40,7 @@ func TestContents(t *testing.T) {
 	want(1, 9, "", true)
 	kept.Closed(1, maker, true)
 	want(1, 0, "abcd", true)
-	delete(leased, 1) // another changes it
+	delete(leased, 1) // another session changes it
 	want(1, 0, "", false)
 
 	for name, change := range map[string]func(){

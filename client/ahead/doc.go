@@ -1,9 +1,9 @@
-// Package ahead has what a client that caches holds before it is asked for: listings of directories
-// that a walk is about to come to, and the bytes of small files that are about to be read, or were
-// just made.
+// Package ahead prefetches for a caching client: listings of directories that a tree walk is about
+// to reach, and the bytes of small files that are about to be read or were just created. The
+// package is implementation and may change.
 //
-// It only guesses. Whether something may be kept, and for how long, the leases say (package
-// metacache); how it is fetched, the client does. All types are safe for concurrent use.
-// Neighbours.mu comes before Contents.mu, and what the client gives them to look into its cache is
-// called under either.
+// It only predicts. The leases of package metacache decide what may be cached and for how long, and
+// the client does the fetching, in one goroutine per prefetch. All types are safe for concurrent
+// use. Neighbours.mu comes before Contents.mu, and the client's cache lookups are called under
+// either.
 package ahead

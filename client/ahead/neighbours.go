@@ -8,50 +8,47 @@ import (
 )
 
 const (
-	// nearBy is how far apart the inode numbers of files are, at most, that are taken for
-	// neighbours.
+	// nearBy is the largest distance between inode numbers that count as neighbours.
 	nearBy   = 1 << nearBits
 	nearBits = 5
-	// nearMax is the largest file that is read ahead whole, and nearAtOnce how many are at a time.
+	// nearMax is the largest file that is prefetched, and nearAtOnce bounds concurrent prefetches.
 	nearMax    = 64 * dfs.KiB
 	nearAtOnce = 8
-	// triedMax bounds the files remembered that were read ahead.
+	// triedMax bounds the set of files already prefetched.
 	triedMax = 1024
 )
 
-// Neighbours reads small files ahead for programs that read one after the other, as cat, grep -r,
-// cp -r and compilers do: the first bytes of each take a call to a server. Files that were made one
-// after the other, and so have numbers close to one another, are mostly read so. What was read
-// ahead is in Contents.
+// Neighbours prefetches small files into Contents for programs that read many in sequence, such as
+// cat, grep -r, cp -r and compilers. Without it, each file's first read costs an RPC. Files that
+// were created in sequence have close inode numbers, and are usually read in sequence too.
 type Neighbours struct {
 	files    Files
 	contents *Contents
 
-	mu     sync.Mutex
-	last   dfs.InodeID                   // guarded by mu: of the file that was begun last
-	run    int                           // guarded by mu: how many were begun before it, each close to the one before
-	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: being read ahead; closed when that is over
-	tried  map[dfs.InodeID]struct{}      // guarded by mu: read ahead, or about to be, in this run
+	mu       sync.Mutex
+	last     dfs.InodeID                   // guarded by mu: the file read last
+	run      int                           // guarded by mu: length of the current run of neighbouring files
+	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: prefetches in flight; closed when each ends
+	tried    map[dfs.InodeID]struct{}      // guarded by mu: files whose prefetch has started in this run
 }
 
 // Files is what Neighbours needs of a client.
 type Files interface {
-	// Size returns the length of a regular file whose attributes are cached, else 0.
+	// Size returns the length of a regular file whose attributes are cached, and otherwise 0.
 	Size(inode dfs.InodeID) int64
-	// Read returns all bytes of a file, if they are no more than size, and can be read without a
-	// master.
+	// Read returns a whole file, if it has at most size bytes and can be opened without the leader.
 	Read(inode dfs.InodeID, size int64) (data []byte, ok bool)
-	// Go runs a function in a goroutine of the client's.
+	// Go runs a function in one of the client's goroutines.
 	Go(func())
 }
 
-// NewNeighbours returns one that reads into contents.
+// NewNeighbours returns a Neighbours that prefetches into contents.
 func NewNeighbours(files Files, contents *Contents) *Neighbours {
 	return &Neighbours{files: files, contents: contents, inFlight: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
 }
 
-// Begun is called before somebody reads the first bytes of a file. It returns when those are not on
-// their way any more.
+// Begun must be called before a read of a file's first bytes. It starts prefetches, and waits for
+// any prefetch of this file.
 func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 	n.mu.Lock()
 	if inode != n.last {
@@ -75,8 +72,8 @@ func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 	}
 }
 
-// nextLocked begins to read the file next to the last one that is not known yet; false: there is
-// none.
+// nextLocked starts to prefetch the closest uncached neighbour of the last file. It returns false
+// if there is none.
 func (n *Neighbours) nextLocked() bool {
 	if n.run < 2 {
 		return false
@@ -100,7 +97,7 @@ func (n *Neighbours) nextLocked() bool {
 	return false
 }
 
-// read reads a whole file.
+// read prefetches one file.
 func (n *Neighbours) read(inode dfs.InodeID, size int64) {
 	if dataVersion := n.contents.leases.DataVersion(inode); dataVersion != 0 {
 		if data, ok := n.files.Read(inode, size); ok {

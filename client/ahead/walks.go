@@ -9,50 +9,50 @@ import (
 )
 
 const (
-	// walkAhead is how many of the directories that come next are listed ahead, and walkAtOnce how
-	// many at a time.
+	// walkAhead is how many upcoming directories are prefetched, and walkAtOnce how many
+	// concurrently.
 	walkAhead  = 32
 	walkAtOnce = 8
-	// walkMax bounds the directories remembered that may come next.
+	// walkMax bounds the list of upcoming directories.
 	walkMax = 1024
 )
 
-// Walks lists directories ahead for programs that walk through a tree, as find, ls -R, rm -r and
-// grep -r do: each listing takes a call to the master, and they make one after the other. What was
-// found in a directory comes next, in the order of the listing. Once somebody lists one of these,
-// those after it are listed, too. U is a user.
+// Walks prefetches directory listings for programs that walk a tree, such as find, ls -R, rm -r and
+// grep -r, which would otherwise make one RPC after another. It predicts that a directory's
+// subdirectories come next, in listing order. Once a program lists one of them, Walks prefetches
+// those that follow. U identifies a user.
 type Walks[U any] struct {
 	dirs Dirs[U]
 
-	mu     sync.Mutex
-	next   []step                        // guarded by mu: what was found, in the order in which a walk comes to it
-	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: being listed ahead; closed when that is over
+	mu       sync.Mutex
+	next     []step                        // guarded by mu: upcoming directories, in walk order
+	inFlight map[dfs.InodeID]chan struct{} // guarded by mu: prefetches in flight; closed when each ends
 }
 
-// step is a directory that a walk may come to.
+// step is a directory that a walk may reach.
 type step struct {
 	dir   dfs.InodeID
-	asked bool // it was listed ahead, or is being listed
+	asked bool // its prefetch has started
 }
 
 // Dirs is what Walks needs of a client.
 type Dirs[U any] interface {
-	// Unlisted reports whether a directory's listing is not cached, and a user is known to be
-	// allowed it.
+	// Unlisted reports whether a directory's listing is not cached, and the user is known to have
+	// permission to list it.
 	Unlisted(who U, dir dfs.InodeID) bool
-	// List lists a directory for the cache, and returns the directories in it, unless that has
-	// failed or there is more than a page.
+	// List fetches a directory into the cache and returns its subdirectories. ok is false after an
+	// error, or if the directory has more than one page.
 	List(who U, dir dfs.InodeID) (below []dfs.InodeID, ok bool)
-	// Go runs a function in a goroutine of the client's.
+	// Go runs a function in one of the client's goroutines.
 	Go(func())
 }
 
-// NewWalks returns one that knows of no walk.
+// NewWalks returns a Walks with no predictions.
 func NewWalks[U any](dirs Dirs[U]) *Walks[U] {
 	return &Walks[U]{dirs: dirs, inFlight: map[dfs.InodeID]chan struct{}{}}
 }
 
-// Await waits for the listing of a directory that is under way, and reports whether there was one.
+// Await waits for a directory's prefetch, and reports whether one was in flight.
 func (w *Walks[U]) Await(ctx context.Context, dir dfs.InodeID) bool {
 	w.mu.Lock()
 	inFlight := w.inFlight[dir]
@@ -67,8 +67,8 @@ func (w *Walks[U]) Await(ctx context.Context, dir dfs.InodeID) bool {
 	return true
 }
 
-// Listed notes that somebody has listed a directory, from the beginning on, and found some others
-// there.
+// Listed records that a program has listed a directory from its start. found holds its
+// subdirectories.
 func (w *Walks[U]) Listed(who U, dir dfs.InodeID, found []dfs.InodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -79,12 +79,12 @@ func (w *Walks[U]) Listed(who U, dir dfs.InodeID, found []dfs.InodeID) {
 	}
 }
 
-// atLocked returns the place of a directory among those that come next, or -1.
+// atLocked returns a directory's index in next, or -1.
 func (w *Walks[U]) atLocked(dir dfs.InodeID) int {
 	return slices.IndexFunc(w.next, func(s step) bool { return s.dir == dir })
 }
 
-// foundLocked puts some directories in the place of part of those that come next.
+// foundLocked replaces next[from:to] with found.
 func (w *Walks[U]) foundLocked(from, to int, found []dfs.InodeID) {
 	var steps []step
 	for _, dir := range found {
@@ -96,7 +96,7 @@ func (w *Walks[U]) foundLocked(from, to int, found []dfs.InodeID) {
 	}
 }
 
-// prefetchLocked begins to list what comes next, as far as that is not known.
+// prefetchLocked starts to fetch the upcoming directories that are not cached.
 func (w *Walks[U]) prefetchLocked(who U) {
 	for i := range min(len(w.next), walkAhead) {
 		if len(w.inFlight) >= walkAtOnce {
@@ -111,7 +111,7 @@ func (w *Walks[U]) prefetchLocked(who U) {
 	}
 }
 
-// list lists a directory for the cache.
+// list prefetches one directory.
 func (w *Walks[U]) list(who U, dir dfs.InodeID) {
 	below, ok := w.dirs.List(who, dir)
 	w.mu.Lock()
@@ -120,7 +120,7 @@ func (w *Walks[U]) list(who U, dir dfs.InodeID) {
 	delete(w.inFlight, dir)
 	at := w.atLocked(dir)
 	if !ok || at < 0 {
-		return // who lists it finds out, or has done so already
+		return // the walk gets the error itself, or has passed the directory
 	}
 	w.foundLocked(at+1, at+1, below)
 	w.prefetchLocked(who)
