@@ -9,42 +9,41 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long the answer to a read may take is not known beforehand: on a slow link it comes after all
-// that was asked for before it. So the clock of a read begins anew as long as bytes come from its
-// server. They may be those of other reads, while a disk keeps this one waiting; but answers take
-// turns on a connection, and once several times as much has come as was asked for when the read
-// began, its own should have been there.
+// A read has no fixed timeout, because on a slow link its reply follows the replies to all earlier
+// requests. Its timer therefore restarts as long as bytes arrive from its server. Those bytes may
+// belong to other reads while this one waits for a disk. But replies share a connection fairly, so
+// once several times the outstanding bytes have arrived, this reply should have been among them.
 
 const (
-	// arrivalShare is how many times as much may come first as was asked for.
+	// arrivalShare is the multiple of the outstanding bytes that may arrive before the reply.
 	arrivalShare = 4
-	// arrivalLeast is what must come within an AckTimeout to count as progress, in bytes: more than
-	// acknowledgements of writes.
+	// arrivalLeast is how many bytes must arrive within AckTimeout to count as progress. It exceeds
+	// the traffic of write acknowledgements.
 	arrivalLeast = 64 * dfs.KiB
 )
 
-// errOverdue says that an answer is not on its way any more.
+// errOverdue reports that a reply has stopped making progress.
 var errOverdue = dfserr.Errorf(context.DeadlineExceeded, "nothing comes")
 
-// arrival follows the answer to one read. Not safe for concurrent use.
+// arrival tracks the progress of one read's reply. It is not safe for concurrent use.
 type arrival struct {
-	x      *IO
-	r      Replica
-	s      *server
-	begun  int64     // bytes that had come from the server before
-	seen   int64     // the same at the last look
-	maxAsked int64     // the most that was asked of it at a time meanwhile, with this read
-	at     time.Time // of the last look that found something new
+	x        *IO
+	r        Replica
+	s        *server
+	begun    int64     // bytes received from the server before the read
+	seen     int64     // bytes received as of the last look
+	maxAsked int64     // peak of the bytes outstanding at the server, including this read
+	at       time.Time // time of the last look that found progress
 }
 
-// expect begins to follow the answer to a read of n bytes that is about to be sent.
+// expect starts tracking a read of n bytes that is about to be sent.
 func (x *IO) expect(r Replica, s *server, n int64) arrival {
 	seen := x.pool.Traffic(r.Addr, r.Server).Received
 	return arrival{x: x, r: r, s: s, begun: seen, seen: seen, maxAsked: n}
 }
 
-// look returns how many bytes have come since the last look, 0 when the answer cannot be among
-// them.
+// look returns the bytes received since the last look, or 0 if they can no longer count as progress
+// of this read.
 func (a *arrival) look() int64 {
 	now := a.x.pool.Traffic(a.r.Addr, a.r.Server).Received
 	came := now - a.seen
@@ -59,7 +58,7 @@ func (a *arrival) look() int64 {
 	return came
 }
 
-// readTimer ends a read when nothing of the answer has come for AckTimeout.
+// readTimer cancels a read that makes no progress for AckTimeout.
 type readTimer struct {
 	end func(error)
 
@@ -68,8 +67,7 @@ type readTimer struct {
 	timer  *time.Timer // guarded by mu
 }
 
-// await returns a context for a read of n bytes, which ends by errOverdue when nothing of the
-// answer comes any more.
+// await returns a context for a read of n bytes. It ends with errOverdue when the reply stalls.
 func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.OpTimeout)
 	ctx, end := context.WithCancelCause(ctx)

@@ -1,39 +1,40 @@
-// Package chunkio reads and writes one chunk at a time: it turns "these bytes of this chunk" into
-// calls to chunkservers, with failover, hedging, retries under the same request ids, and checksums
-// made and checked at this end. It does not know files, names or lengths of files; package client
-// builds those on it.
+// Package chunkio reads and writes single chunks. It turns byte ranges into RPCs to chunkservers,
+// with failover, hedging, retries under the same request ids, and end-to-end checksums. It knows
+// nothing of files, names or file lengths; package files builds those on top. The package is
+// implementation and may change.
 //
 // # Reading
 //
-// A read goes to one replica of the chunk's configuration: in the order of the configuration
-// rotated by a number of the client's own and the chunk, the near one first, recently failed and
-// silent ones last. When it is slower than is usual for that server, a second replica is asked as
-// well (within a budget of one hedged read in twenty) and the first good answer wins; so it is,
-// whatever the budget, when the server says nothing at all. Every answer's checksums are verified.
-// A replica that is corrupt, or says so, is reported. When all have failed, the master is asked for
-// the current configuration, until the deadline.
+// A read goes to one replica. The order is that of the configuration, rotated by a hash of the
+// client's seed and the chunk, with the nearest replica first and recently failed or silent ones
+// last. If the server is slower than usual, the client also asks a second replica, and the first
+// good reply wins. Such hedged reads are limited to one in twenty, except when the server is
+// completely silent. The client verifies the checksums of every reply, and reports corrupt replicas
+// to the leader. If all replicas fail, it fetches the current configuration and retries until the
+// deadline.
 //
-// ReadLocal reads from the log of a replica on this host, by a descriptor from its chunkserver,
-// which says where the bytes are. Whatever does not work is left to the ordinary read.
+// ReadLocal reads the log of a replica on this host directly. The chunkserver passes a descriptor
+// and a read plan. After any failure, the caller falls back to an ordinary read.
 //
 // # Writing
 //
-// A Writer sends mutations of one chunk to its primary, over one stream per chunkserver that all
-// writers of the process share. Each mutation has (writer, request) ids that never change; however
-// often it is sent, replicas carry it out once. At most half of dfs.WriterWindow requests and
-// WindowBytes bytes are outstanding per Writer. A mutation that overlaps one still outstanding
-// waits for it, so overlapping mutations of one Writer take effect in the order in which they were
-// started; others may be retried independently. A primary that says nothing any more is complained
-// of (rpc.Vigil), and left when the master has replaced it; one that is slow gets time. On failure
-// the Writer tells the master, takes the configuration it gets, and sends the unacknowledged
-// mutations again, in order.
+// A Writer sends the mutations of one chunk to its primary. All Writers share one stream per
+// chunkserver. Each mutation has a fixed (writer, request) id, so replicas apply it once however
+// often it is sent. A Writer has at most dfs.WriterWindow/2 requests and WindowBytes bytes
+// outstanding. A mutation waits for outstanding ones that overlap it, so overlapping mutations of
+// one Writer take effect in the order in which they were started. Others may be retried
+// independently. If the failure detector finds the primary silent, the Writer reports it, and moves
+// on once the leader has replaced it. A primary that is merely slow gets more time. After a
+// failure, the Writer reports it to the leader, fetches the configuration, and resends the
+// unacknowledged mutations in order.
 //
 // # Goroutines and locks
 //
-// Per stream two goroutines, per Writer in trouble one, per hedged read one, per report to the
-// master one, and one while logs are open; IO.Close ends and joins them. Lock order: Writer.mu,
-// then stream.mu; logs.mu, then IO.mu; planner.mu and keptPlans.mu alone; none is held across a
-// call.
+// Each stream has goroutines that send, receive and watch for timeouts. There is also one per
+// recovering Writer, hedged read, failure report and slow call to a primary, and one while logs are
+// open. IO.Close joins them all. Writer.mu comes before stream.mu, and logs.mu before IO.mu.
+// planner.mu and planCache.mu are never held with another lock. None of these is held across an
+// RPC.
 package chunkio
 
 import (
@@ -53,8 +54,8 @@ type Replica struct {
 	Server dfs.ServerID
 	Addr   string // "" when not known
 	Rack   string
-	Alive  bool   // as the master believed
-	Permit string // to use the chunk there; "" where none is needed
+	Alive  bool   // according to the leader
+	Permit string // for using the chunk at this server; "" if none is needed
 }
 
 // Location is a chunk's configuration, primary first, and the chunk's place in its file.
@@ -75,7 +76,7 @@ func (l *Location) primary() (Replica, bool) {
 	return l.Replicas[0], true
 }
 
-// Failure is what to tell the master about a replica.
+// Failure describes a failed replica, for a report to the leader.
 type Failure struct {
 	Server  dfs.ServerID
 	Reason  string
@@ -96,10 +97,10 @@ func (l *Location) Permit(server dfs.ServerID) []byte {
 // before they return an error, and are safe for concurrent use.
 type Source interface {
 	// Locate returns the current configuration of the chunk at l; write says that it is going to be
-	// written. ErrNotExist: that chunk is no longer the file's.
+	// written. It returns ErrNotExist if the chunk no longer belongs to the file.
 	Locate(ctx context.Context, l Location, write bool) (Location, error)
-	// Report tells that a replica of the configuration l could not be used. After that Locate
-	// returns the configuration to use next, which may be the same.
+	// Report reports that a replica of configuration l is unusable. Afterwards Locate returns the
+	// configuration to use next, which may be the same.
 	Report(ctx context.Context, l Location, f Failure) error
 }
 
@@ -108,15 +109,14 @@ type Config struct {
 	Pool   *rpc.Pool
 	Source Source
 	Logger hclog.Logger // nil: nothing is logged
-	// Near returns the chunkserver to prefer for reading, and the rack whose chunkservers come
-	// next; 0 and "": none.
+	// Near returns the preferred chunkserver for reads, or 0, and the rack to prefer next, or "".
 	Near func() (dfs.ServerID, string)
 	// OpTimeout bounds how long one read or mutation is retried; 0 means 60 s.
 	OpTimeout time.Duration
-	// AckTimeout is how long one attempt may take; 0 means 10 s. A write waits for twice as long,
-	// for a chunkserver that is there: it may have to find out who holds it up.
+	// AckTimeout bounds one attempt; 0 means 10 s. A write to a responsive chunkserver gets
+	// slowFactor times as long, because the server may have to find out which replica delays it.
 	AckTimeout time.Duration
-	// Local makes ReadLocal try.
+	// Local enables ReadLocal.
 	Local bool
 	// HedgeAfter is how long to wait before a second replica is asked; 0: adaptive; negative:
 	// never.
@@ -136,12 +136,12 @@ type IO struct {
 	src  Source
 	log  hclog.Logger
 	seed uint64 // rotates the order of replicas, differently for each client
-	logs logs   // of chunkservers on this host
+	logs logs   // open replica logs on this host
 
-	planner planner
+	planner  planner
 	plans    planCache
-	local   localCounts
-	detector   *rpc.Vigil // of the chunkservers that are waited for
+	local    localCounts
+	detector *rpc.Vigil // watches the chunkservers with outstanding requests
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -151,7 +151,7 @@ type IO struct {
 	closed    bool                     // guarded by mu: no new goroutine from here on
 	streams   map[peer]*stream         // guarded by mu
 	servers   map[dfs.ServerID]*server // guarded by mu
-	reporting map[reportKey]struct{}   // guarded by mu: reports on their way
+	reporting map[reportKey]struct{}   // guarded by mu: reports in flight
 	hedges    float64                  // guarded by mu: hedged reads in the budget
 }
 
@@ -197,7 +197,7 @@ func (x *IO) Close() {
 	x.logs.close()
 }
 
-// start runs f in a goroutine that Close joins; false when closed.
+// start runs f in a goroutine that Close joins. It returns false if the IO is closed.
 func (x *IO) start(f func()) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -208,7 +208,7 @@ func (x *IO) start(f func()) bool {
 	return true
 }
 
-// report tells the master about a bad replica in the background, once at a time per replica.
+// report reports a bad replica to the leader in the background, unless a report is in flight.
 func (x *IO) report(l Location, f Failure) {
 	key := reportKey{l.Chunk, f.Server}
 	x.mu.Lock()
@@ -236,7 +236,7 @@ func (x *IO) report(l Location, f Failure) {
 	}
 }
 
-// newBackoff returns the pauses between attempts at a chunkserver.
+// newBackoff returns the backoff between attempts at a chunkserver.
 func newBackoff() rpc.Backoff {
 	return rpc.Backoff{First: 5 * time.Millisecond, Last: 500 * time.Millisecond}
 }

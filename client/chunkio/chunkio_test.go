@@ -135,7 +135,13 @@ func (b *bench) read(t *testing.T, off, n int64) []byte {
 func TestWriteAndRead(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		data := b.fill(t, 3<<20+12345)
-		for _, r := range []dfs.Range{{Off: 0, Len: 1 << 20}, {Off: 4096, Len: 4096}, {Off: 5, Len: 7}, {Off: 4090, Len: 10000}, {Off: 2<<20 + 1, Len: 1<<20 - 1}} {
+		for _, r := range []dfs.Range{
+			{Off: 0, Len: 1 << 20},
+			{Off: 4096, Len: 4096},
+			{Off: 5, Len: 7},
+			{Off: 4090, Len: 10000},
+			{Off: 2<<20 + 1, Len: 1<<20 - 1},
+		} {
 			if got := b.read(t, r.Off, r.Len); !bytes.Equal(got, data[r.Off:r.End()]) {
 				t.Errorf("%v: wrong bytes", r)
 			}
@@ -204,7 +210,7 @@ func TestReadCorruptReplicas(t *testing.T) {
 					got := make([]byte, p.Len)
 					p.CopyTo(got, 0)
 					p.Free()
-					synctest.Wait() // what it reports is reported in the background
+					synctest.Wait() // reports are sent in the background
 					x.Close()
 					if !bytes.Equal(got, data[100:15100]) {
 						t.Fatal("wrong bytes")
@@ -240,8 +246,7 @@ func TestReadAllCorrupt(t *testing.T) {
 	})
 }
 
-// TestReadPartlyCorruptReplicas: a range that no replica has whole is put together, and a replica with
-// damage is asked last.
+// A range that no replica has intact is assembled from parts, and a corrupt replica is tried last.
 func TestReadPartlyCorruptReplicas(t *testing.T) {
 	run(t, chunkio.Config{HedgeAfter: -1}, func(t *testing.T, b *bench) {
 		const n = 100*dfs.BlockSize + 10
@@ -257,13 +262,19 @@ func TestReadPartlyCorruptReplicas(t *testing.T) {
 				return nil
 			}
 		}
-		for _, r := range []dfs.Range{{Off: 0, Len: n}, {Off: 0, Len: 1 << 20}, {Off: 5, Len: n - 7}, {Off: 4*dfs.BlockSize - 1, Len: 2}, {Off: 50 * dfs.BlockSize, Len: dfs.BlockSize}} {
+		for _, r := range []dfs.Range{
+			{Off: 0, Len: n},
+			{Off: 0, Len: 1 << 20},
+			{Off: 5, Len: n - 7},
+			{Off: 4*dfs.BlockSize - 1, Len: 2},
+			{Off: 50 * dfs.BlockSize, Len: dfs.BlockSize},
+		} {
 			if got := b.read(t, r.Off, r.Len); !bytes.Equal(got, data[r.Off:min(n, r.End())]) {
 				t.Errorf("%v: wrong bytes", r)
 			}
 		}
 		bad[1], bad[2] = nil, append(bad[2], 3)
-		time.Sleep(time.Minute) // no server is avoided any more, but for this chunk
+		time.Sleep(time.Minute) // servers are now avoided only for this chunk
 		x := chunkio.New(chunkio.Config{Pool: b.pool, Source: &source{b: b}, HedgeAfter: -1})
 		defer x.Close()
 		before := b.Servers[0].Reads.Load() + b.Servers[2].Reads.Load()
@@ -332,7 +343,7 @@ func TestReadGivesUp(t *testing.T) {
 func TestHedgedRead(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		data := b.fill(t, 8192)
-		for range 30 { // what is usual
+		for range 30 { // establish the usual latency
 			b.read(t, 0, 4096)
 		}
 		var stuck atomic.Int64
@@ -552,7 +563,7 @@ func TestWindow(t *testing.T) {
 		if n := now.Load(); n != chunkio.WindowBytes>>20 {
 			t.Errorf("%d MiB outstanding, want %d", n, chunkio.WindowBytes>>20)
 		}
-		// A caller that goes away while it waits for room leaves nothing behind.
+		// A caller that gives up while it waits for the window leaves nothing behind.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		if _, err := w.Start(ctx, write(40<<20, []byte("x"))); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Start: %v", err)
@@ -603,8 +614,7 @@ func TestWriteTimesOutAtAllServersDead(t *testing.T) {
 	})
 }
 
-// TestHungPrimary: a primary that takes frames and says nothing any more is given up after a
-// second.
+// TestHungPrimary: the client abandons a primary that accepts frames but stays silent for a second.
 func TestHungPrimary(t *testing.T) {
 	run(t, chunkio.Config{AckTimeout: 5 * time.Second}, func(t *testing.T, b *bench) {
 		b.Net.Pause(b.Primary(b.chunk).Host)
@@ -624,7 +634,7 @@ func TestHungPrimary(t *testing.T) {
 	})
 }
 
-// TestSlowPrimary: one that answers is left its time, and gets nothing twice.
+// TestSlowPrimary: a slow but responsive primary gets time, and no mutation is resent.
 func TestSlowPrimary(t *testing.T) {
 	run(t, chunkio.Config{AckTimeout: 5 * time.Second}, func(t *testing.T, b *bench) {
 		var tries atomic.Int64
@@ -642,12 +652,12 @@ func TestSlowPrimary(t *testing.T) {
 	})
 }
 
-// TestFrozenReplica: readers wait for a server that says nothing any more once, and for a moment;
-// there is no budget for that. One that answers again is read from again.
+// TestFrozenReplica: readers wait for a silent server only once and briefly, regardless of the
+// hedging budget. Once it responds again, they read from it again.
 func TestFrozenReplica(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		data := b.fill(t, 8192)
-		for range 30 { // what is usual
+		for range 30 { // establish the usual latency
 			b.read(t, 0, 4096)
 		}
 		victim := slices.IndexFunc(b.Servers, func(s *fake.Server) bool { return s.Reads.Load() > 0 })
@@ -753,7 +763,7 @@ func TestCloseFailsWhatIsOutstanding(t *testing.T) {
 	})
 }
 
-// TestStreamIsShared: many writers use one stream per server, and it goes away when nobody uses it.
+// TestStreamIsShared: many writers use one stream per server, which closes when it is idle.
 func TestStreamIsShared(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		var wg sync.WaitGroup

@@ -7,14 +7,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Small mutations that nobody waits for leave together: a chunkserver, the replicas after it and
-// the way back take many at a time for little more than one. The first after a pause leaves at
-// once; those that follow soon are kept back until gatherFor has passed since, there are
-// dfs.MaxTogether, or somebody waits for one of them.
+// Small write-back mutations are batched, because a batch costs the chain little more than a single
+// mutation. The first one after a pause is sent at once. Those that follow are held back until
+// gatherFor has passed, dfs.MaxTogether are queued, or a caller waits for one of them.
 
 const gatherFor = 10 * time.Millisecond
 
-// gatherLocked decides whether the queue, to whose end s has just come, is to leave.
+// gatherLocked decides whether to send the queue now, after s was appended to it.
 func (st *stream) gatherLocked(s *sending) {
 	since := time.Since(st.drainedAt)
 	switch {
@@ -26,16 +25,17 @@ func (st *stream) gatherLocked(s *sending) {
 	}
 }
 
-// batchLenLocked returns how many of the queue leave in one frame, at least one.
+// batchLenLocked returns how many queued mutations go into the next frame, at least one.
 func (st *stream) batchLenLocked() int {
 	n := 0
-	for st.batching && n < min(len(st.queue), dfs.MaxTogether) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE && st.queue[n].data.Len() <= dfs.SmallTogether {
+	for st.batching && n < min(len(st.queue), dfs.MaxTogether) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE &&
+		st.queue[n].data.Len() <= dfs.SmallTogether {
 		n++
 	}
 	return max(1, n)
 }
 
-// hurry has what is queued leave now.
+// hurry sends the queue without waiting for the batch to fill.
 func (st *stream) hurry() {
 	st.mu.Lock()
 	kept := !st.sendNow && len(st.queue) > 0

@@ -11,8 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestGather: what nobody waits for leaves together, the first of it at once, and everything as
-// soon as somebody does wait.
+// TestGather: write-back mutations are batched. The first is sent at once, and all are sent as soon
+// as a caller waits.
 func TestGather(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		var mu sync.Mutex
@@ -96,7 +96,7 @@ func TestGather(t *testing.T) {
 		}
 		arrived("when they are many", 65)
 
-		// One that overlaps what is kept back waits for it, and so ends the keeping.
+		// A mutation that overlaps a held one waits for it, which sends the batch.
 		begin()
 		start(2, true)
 		arrived("at first", 1)

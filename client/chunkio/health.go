@@ -12,14 +12,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reading preferences: what is remembered about a chunkserver between reads.
+// Parameters of replica selection and hedging.
 const (
-	badFor      = 5 * time.Second        // a server that failed is asked last for so long
-	maxCorrupt  = 4096                   // damaged replicas remembered of one server
-	smallRead   = 64 * dfs.KiB           // reads up to this are judged apart from larger ones
+	badFor      = 5 * time.Second        // how long a failed server is tried last
+	maxCorrupt  = 4096                   // corrupt replicas remembered per server
+	smallRead   = 64 * dfs.KiB           // reads up to this size have their own latency estimate
 	hedgeShare  = 0.05                   // hedged reads per read, in the long run
 	hedgeBurst  = 8                      // hedged reads that may come at once
-	hedgeFirst  = 200 * time.Millisecond // until anything is known of a server
+	hedgeFirst  = 200 * time.Millisecond // hedge delay until a server's latency is known
 	hedgeLeast  = 5 * time.Millisecond
 	hedgeMost   = 2 * time.Second
 	latencyGain = 1.0 / 16
@@ -27,18 +27,18 @@ const (
 
 // server is what is known about one chunkserver. Safe for concurrent use.
 type server struct {
-	badUntil atomic.Int64 // Unix nanoseconds
-	asked    atomic.Int64 // bytes that reads under way are for
-	unreported   atomic.Int64 // bytes of reads from its logs that it has not been told of, for its figures
-	socket   localSocket
+	badUntil   atomic.Int64 // Unix nanoseconds
+	asked      atomic.Int64 // bytes requested by reads in flight
+	unreported atomic.Int64 // bytes read locally and not yet reported for the server's metrics
+	socket     localSocket
 
 	mu      sync.Mutex
-	addr    string                      // guarded by mu: as last heard
+	addr    string                      // guarded by mu: the latest known address
 	latency [2]latency                  // guarded by mu: of small and of large reads
-	corrupt map[dfs.ChunkID]dfs.Version // guarded by mu: replicas that had bad bytes, at most maxDamaged
+	corrupt map[dfs.ChunkID]dfs.Version // guarded by mu: replicas found corrupt, at most maxCorrupt
 }
 
-// latency follows mean and mean deviation of a duration, as TCP does of round trips (Jacobson
+// latency tracks the mean and mean deviation of a duration, as TCP does for round trips (Jacobson
 // 1988).
 type latency struct {
 	samples   int
@@ -87,7 +87,7 @@ func (s *server) bad() bool {
 	return until != 0 && time.Now().UnixNano() < until
 }
 
-// markCorrupt notes that a replica has bad bytes.
+// markCorrupt records that the server's replica is corrupt.
 func (s *server) markCorrupt(l *Location) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +97,8 @@ func (s *server) markCorrupt(l *Location) {
 	s.corrupt[l.Chunk] = l.Version
 }
 
-// isCorrupt reports whether that was noted of a replica; one that was made anew since is of another
-// version.
+// isCorrupt reports whether a replica was marked corrupt. A repaired replica has a new version, so
+// the mark does not apply to it.
 func (s *server) isCorrupt(l *Location) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +108,7 @@ func (s *server) isCorrupt(l *Location) bool {
 
 func (s *server) failed() { s.badUntil.Store(time.Now().Add(badFor).UnixNano()) }
 
-// answered notes how long a successful read took.
+// answered records the latency of a successful read.
 func (s *server) answered(n int64, took time.Duration) {
 	if s.badUntil.Load() != 0 {
 		s.badUntil.Store(0)
@@ -118,8 +118,8 @@ func (s *server) answered(n int64, took time.Duration) {
 	s.latency[sizeClass(n)].add(took)
 }
 
-// hedgeAfter returns how long a read of n bytes may take before another replica is asked; negative:
-// never.
+// hedgeAfter returns how long a read of n bytes may take before it is hedged. A negative result
+// disables hedging.
 func (x *IO) hedgeAfter(s *server, n int64) time.Duration {
 	if x.cfg.HedgeAfter != 0 {
 		return x.cfg.HedgeAfter
@@ -146,7 +146,7 @@ func (x *IO) takeHedge() bool {
 	return true
 }
 
-// recordAddr notes where a server is that is about to be called.
+// recordAddr stores the address of a server that is about to be called, for probe.
 func (x *IO) recordAddr(r Replica) *server {
 	s := x.server(r.Server)
 	s.mu.Lock()
@@ -155,7 +155,7 @@ func (x *IO) recordAddr(r Replica) *server {
 	return s
 }
 
-// probe asks a chunkserver whether it is there, on a connection that nothing else uses.
+// probe checks that a chunkserver responds, on a connection of its own.
 func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 	s := x.server(id)
 	s.mu.Lock()
@@ -165,7 +165,7 @@ func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 	if err != nil {
 		return err
 	}
-	_, err = dfsv1.NewChunkClient(cc).Stat(ctx, &dfsv1.ChunkStatRequest{}) // of no chunk: its error says who answers
+	_, err = dfsv1.NewChunkClient(cc).Stat(ctx, &dfsv1.ChunkStatRequest{}) // names no chunk; the error identifies the responder
 	return err
 }
 

@@ -13,8 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestProbe: a chunkserver that proves its id is asked by that id. Asked as anybody else it would
-// not be heard, and a failed handshake says nothing of whether it is alive.
+// A probe must use the chunkserver's id if the server authenticates with it. With any other id the
+// handshake fails, which says nothing about whether the server is alive.
 func TestProbe(t *testing.T) {
 	ca, err := auth.NewCA(1, time.Now())
 	if err != nil {
@@ -52,8 +52,8 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestOrder: the own machine's chunkserver is asked first, then those of its rack, and whatever
-// does not seem to work last.
+// TestOrder: reads try the local chunkserver first, then those in its rack, and unhealthy ones
+// last.
 func TestOrder(t *testing.T) {
 	replicas := func(racks ...string) (list []Replica) {
 		for i, rack := range racks {

@@ -15,31 +15,29 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reading past the socket (docs/adr/0021-short-circuit-reads.md): the chunkserver says where in a
-// replica's log the bytes are, and this process reads them there itself. Nothing here is needed for
-// a read to be right: whatever fails is read again in the ordinary way, and counted.
+// Local reads (docs/adr/0021-short-circuit-reads.md): the chunkserver says where the bytes are in a
+// replica's log, and this process reads them directly. Correctness does not depend on this path.
+// Every failure is counted, and falls back to an ordinary read.
 
 const (
-	// planTimeout is how long an answer may take before the read goes the ordinary way, which asks
-	// a second server when one is slow; where that never does (Config.HedgeAfter), it is
-	// AckTimeout.
+	// planTimeout is how long a plan may take before the client falls back to an ordinary read,
+	// which can be hedged. If Config.HedgeAfter disables hedging, AckTimeout applies instead.
 	planTimeout = 250 * time.Millisecond
-	// A server whose logs cannot be had is not asked again for so long: because it is on another
-	// host or hands out none; because something is short or slow.
-	remoteBackoff   = 10 * time.Second
-	busyBackoff = time.Second
-	// verifyStep is how much is read before it is verified, while the processor's cache still has
-	// it.
+	// Local reads from a server are suspended for remoteBackoff if it is on another host or passes
+	// no descriptors, and for busyBackoff if it is slow or resources are short.
+	remoteBackoff = 10 * time.Second
+	busyBackoff   = time.Second
+	// verifyStep is how much is read before it is verified, so that it is still in the CPU cache.
 	verifyStep = 256 * dfs.KiB
 )
 
-// LocalReads counts reads from logs on this host.
+// LocalReads counts direct reads from replica logs on this host.
 type LocalReads struct {
-	Reads      int64 // by ReadLocal, that succeeded
-	Bytes      int64 // got by them
-	Fallbacks  int64 // that began and had to be done in the ordinary way
-	Mismatches int64 // of those, the ones that met bytes which are not as the plan said
-	Opened     int64 // descriptors got
+	Reads      int64 // successful reads
+	Bytes      int64 // bytes that they returned
+	Fallbacks  int64 // reads that fell back to the network
+	Mismatches int64 // fallbacks caused by bytes that did not match the read plan
+	Opened     int64 // descriptors received
 	Open       int   // descriptors held now
 }
 
@@ -51,7 +49,7 @@ func (x *IO) LocalReads() LocalReads {
 	return LocalReads{c.reads.Load(), c.bytes.Load(), c.fallbacks.Load(), c.mismatches.Load(), c.opened.Load(), x.logs.open()}
 }
 
-// ReadsLocally reports whether ReadLocal has succeeded.
+// ReadsLocally reports whether ReadLocal has ever succeeded.
 func (x *IO) ReadsLocally() bool { return x.local.reads.Load() > 0 }
 
 // localSocket is what is known of a chunkserver's socket for passing logs.
@@ -59,7 +57,7 @@ type localSocket struct {
 	mu      sync.Mutex
 	process fdpass.Process // guarded by mu; zero: not known
 	path    string         // guarded by mu
-	retryAt  time.Time      // guarded by mu: not used before then
+	retryAt time.Time      // guarded by mu: the socket is not used before this time
 }
 
 // usable reports whether the server may be asked now.
@@ -69,7 +67,7 @@ func (s *localSocket) usable(now time.Time) bool {
 	return !now.Before(s.retryAt)
 }
 
-// backOff keeps the server from being asked for d.
+// backOff suspends local reads from the server for d.
 func (s *localSocket) backOff(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +80,7 @@ func (s *localSocket) known() (fdpass.Process, string) {
 	return s.process, s.path
 }
 
-// learn notes what an answer says of the socket.
+// learn stores the socket address in a reply.
 func (s *localSocket) learn(reply *dfsv1.ReadPlanReply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,20 +96,19 @@ type ReadInfo struct {
 	Version dfs.Version // of the replica
 }
 
-// errNotLocal says that a read was not tried.
+// errNotLocal reports that no local read was attempted.
 var errNotLocal = errors.New("no replica on this host")
 
-// localMin is the shortest read that is worth a plan of its own: a shorter one costs less as one
-// call with the bytes in the reply.
+// localMin is the smallest read that is worth its own plan. A smaller one is cheaper as an ordinary
+// RPC.
 const localMin = 32 * dfs.KiB
 
-// ReadLocal fills dst with bytes of a chunk from off on, from the log of a replica on this host. ok
-// is false when that cannot be done, for whatever reason, or is not worth it: then the content of
-// dst is undefined, and Read has the bytes or the error.
+// ReadLocal fills dst with a chunk's bytes from off on, from the log of a replica on this host. ok
+// is false if that fails for any reason or is not worthwhile. The content of dst is then undefined,
+// and the caller must use Read.
 //
-// edition is a number that was learnt after the read had begun, and is the same only as long as
-// nobody changes the file; 0: there is none. What earlier reads of the same edition were told of
-// the replica counts for this one, too.
+// dataVersion is the file's data version, obtained after the read began, or 0 if there is none.
+// Plans from earlier reads of the same data version are reused.
 func (x *IO) ReadLocal(ctx context.Context, l Location, dataVersion uint64, off int64, dst []byte) (info ReadInfo, ok bool) {
 	if !x.cfg.Local || !dfs.CheckRange(off, int64(len(dst)), l.ChunkSize) {
 		return info, false
@@ -137,12 +134,12 @@ func (x *IO) ReadLocal(ctx context.Context, l Location, dataVersion uint64, off 
 
 // localRead is one read of a log.
 type localRead struct {
-	x       *IO
-	l       *Location
-	dataVersion uint64 // of the file; 0: not known
-	small   bool   // it is not worth a plan of its own
-	r       Replica
-	s       *server // that has r
+	x           *IO
+	l           *Location
+	dataVersion uint64 // of the file; 0 if unknown
+	small       bool   // not worth its own plan
+	r           Replica
+	s           *server // the server of r
 }
 
 // read picks the replica and reads plan by plan.
@@ -198,9 +195,9 @@ func (x *IO) localReplica(l *Location) (Replica, *server, bool) {
 	return Replica{}, nil, false
 }
 
-// recheck has a replica whose log does not hold what was planned at chunk offset at read that block
-// itself: if it is damaged, its server finds out, and it is reported as for every read. If not, the
-// log was changed meanwhile.
+// recheck rereads a block through the chunkserver after the log did not match the plan at chunk
+// offset at. If the replica is corrupt, the server detects that and the client reports it, as for
+// any read. Otherwise the log had changed since the plan was made.
 func (x *IO) recheck(ctx context.Context, l *Location, r Replica, at int64) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.AckTimeout)
 	defer cancel()
@@ -209,7 +206,7 @@ func (x *IO) recheck(ctx context.Context, l *Location, r Replica, at int64) {
 	}
 }
 
-// plan is where bytes [off, off+len) of a chunk are in a log.
+// plan is a read plan: it says where bytes [off, off+len) of a chunk are in a log.
 type plan struct {
 	off, len    int64
 	chunkLength int64
@@ -268,10 +265,10 @@ func planOf(reply *dfsv1.ReadPlanReply, off int64) *plan {
 	}
 }
 
-// ValidPlan checks a chunkserver's answer against the question, which was for n bytes at off.
+// ValidPlan reports whether a reply is a consistent plan for a request of n bytes at off.
 func ValidPlan(reply *dfsv1.ReadPlanReply, off, n int64) bool { return planOf(reply, off).valid(n) }
 
-// valid checks an answer against the question, which was for n bytes.
+// valid reports whether the plan is consistent with a request of n bytes.
 func (p *plan) valid(n int64) bool {
 	if p.len < 0 || p.len > n || p.len == 0 && p.off < p.chunkLength {
 		return false
@@ -289,8 +286,8 @@ func (p *plan) valid(n int64) bool {
 	return pieces == len(p.crcs)
 }
 
-// read fills dst with the bytes from off on, all of which the plan covers, from the log, and
-// verifies them. With an error it says near which offset of the chunk it was met.
+// read fills dst from the log with the bytes from off on, which the plan must cover, and verifies
+// them. After an error, bad is the approximate chunk offset of the failure.
 func (p *plan) read(f *os.File, off int64, dst []byte) (bad int64, err error) {
 	crcs, at, end := p.crcs, off, off+int64(len(dst))
 	for _, e := range p.extents {
@@ -334,12 +331,12 @@ func (x *extentReader) pieceEnd(off int64) int64 {
 	return min(x.stop, (off+dfs.BlockSize-1)&^(dfs.BlockSize-1))
 }
 
-// read reads [off, end). Whole pieces are read where they belong, cut ones by way of a buffer. With
-// an error it says where it was met.
+// read reads [off, end): whole pieces directly into dst, and partial ones through a buffer. After
+// an error, it returns the offset of the failure.
 func (x *extentReader) read(off, end int64) (int64, error) {
 	for off < end {
 		start, stop := x.pieceStart(off), x.pieceEnd(off+1)
-		if start < off || stop > end { // a piece that the range or the extent cuts
+		if start < off || stop > end { // only a part of this piece is wanted
 			to := min(end, stop)
 			if err := x.readPartial(start, stop, off, to); err != nil {
 				return off, err
@@ -366,10 +363,10 @@ func (x *extentReader) read(off, end int64) (int64, error) {
 	return off, nil
 }
 
-// blocks recycles the buffers for pieces that are cut.
+// blocks pools the buffers for partial pieces.
 var blocks = sync.Pool{New: func() any { return new([dfs.BlockSize]byte) }}
 
-// readPartial reads the piece [start, stop) and keeps [from, to) of it.
+// readPartial reads and verifies the piece [start, stop), and copies [from, to) of it to dst.
 func (x *extentReader) readPartial(start, stop, from, to int64) error {
 	bp := blocks.Get().(*[dfs.BlockSize]byte)
 	defer blocks.Put(bp)
@@ -389,7 +386,7 @@ func (x *extentReader) crc(off int64) uint32 { return x.crcs[off/dfs.BlockSize-x
 // readFull reads the bytes of the chunk from off on.
 func (x *extentReader) readFull(b []byte, off int64) error {
 	if _, err := x.f.ReadAt(b, x.pos+off-x.start); errors.Is(err, os.ErrClosed) {
-		return err // by logs, a moment ago
+		return err // the descriptor cache has just closed it
 	} else if err != nil {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "%s: %v", x.f.Name(), err)
 	}

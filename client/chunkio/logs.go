@@ -15,7 +15,7 @@ import (
 
 const (
 	maxLogs = 128              // descriptors held at once
-	logIdle = 10 * time.Second // after which an unused one is closed; one that was deleted or replaced, and takes space until then, goes after a quarter of that
+	logIdle = 10 * time.Second // an idle one is closed after this; that of a deleted or replaced log after a quarter
 )
 
 // logKey names a log file. Its number is random, so a log that was replaced has another key.
@@ -25,7 +25,7 @@ type logKey struct {
 	log    uint64
 }
 
-// openLog is a log that is open, or being got.
+// openLog is a log descriptor that is open or being fetched.
 type openLog struct {
 	got  chan struct{} // closed when f and err are set
 	f    *os.File
@@ -33,14 +33,14 @@ type openLog struct {
 	used time.Time // guarded by logs.mu
 }
 
-// logs keeps the descriptors of logs that were read lately. A file that is closed while somebody
-// reads it stays open until he is done.
+// logs caches the descriptors of recently read logs. If a file is closed during a read, its
+// descriptor stays open until that read ends.
 type logs struct {
 	x *IO
 
 	mu       sync.Mutex
 	m        map[logKey]*openLog // guarded by mu
-	sweeping bool                // guarded by mu: a goroutine closes idle ones
+	sweeping bool                // guarded by mu: the sweep goroutine is running
 }
 
 // get returns the log, asking the server's socket if it is not open.
@@ -97,7 +97,7 @@ func (t *logs) removeLocked(key logKey, o *openLog) {
 	}
 }
 
-// evictLocked closes the log that was not used for longest if there are too many.
+// evictLocked closes the least recently used logs until there is space for another.
 func (t *logs) evictLocked() {
 	for len(t.m) >= maxLogs {
 		var oldest logKey
@@ -108,7 +108,7 @@ func (t *logs) evictLocked() {
 				if at == nil || o.used.Before(at.used) {
 					oldest, at = key, o
 				}
-			default: // being got
+			default: // still being fetched
 			}
 		}
 		if at == nil {
@@ -118,7 +118,7 @@ func (t *logs) evictLocked() {
 	}
 }
 
-// closeLocked forgets and closes a log that was got.
+// closeLocked removes and closes a log whose fetch has finished.
 func (t *logs) closeLocked(key logKey, o *openLog) {
 	t.removeLocked(key, o)
 	if err := o.f.Close(); err != nil {
@@ -126,7 +126,7 @@ func (t *logs) closeLocked(key logKey, o *openLog) {
 	}
 }
 
-// drop closes a log that did not hold what it should.
+// drop closes a log that did not match its plan.
 func (t *logs) drop(key logKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +139,7 @@ func (t *logs) drop(key logKey) {
 	}
 }
 
-// shrink closes all logs: the process needs descriptors.
+// shrink closes all logs, because the process is short of descriptors.
 func (t *logs) shrink() { t.closeUnused(time.Now()) }
 
 // closeUnused closes the logs that were not used after at, and returns whether any are left.
@@ -180,13 +180,13 @@ func (t *logs) sweep() {
 			return
 		}
 		if !t.closeUnused(time.Now().Add(-logIdle)) && t.stopIfEmpty() {
-			t.x.plans.clear() // nobody has read by them for as long
+			t.x.plans.clear() // the plans have been idle just as long
 			return
 		}
 	}
 }
 
-// stopIfEmpty ends the sweeping if there is nothing to sweep.
+// stopIfEmpty marks the sweep as stopped if no log is open, and reports whether it did.
 func (t *logs) stopIfEmpty() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -201,5 +201,5 @@ func (t *logs) open() int {
 	return len(t.m)
 }
 
-// close closes everything; nobody reads any more.
+// close closes all logs. No read may be in progress.
 func (t *logs) close() { t.closeUnused(time.Now()) }

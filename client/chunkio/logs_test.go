@@ -87,7 +87,7 @@ func TestLogs(t *testing.T) {
 	if f := get(1); f != first {
 		t.Fatal("the one in use was closed")
 	}
-	// What was not used since is closed, and opened anew when it is needed.
+	// An idle log is closed, and reopened when it is needed.
 	if x.logs.closeUnused(time.Now()) {
 		t.Fatalf("%d are left", x.logs.open())
 	}
@@ -110,8 +110,8 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-// TestLogsFail: what is wrong with a server's socket keeps it from being asked for a while; that a
-// log is gone does not.
+// TestLogsFail: a failure of a server's socket suspends local reads for a while, but a missing log
+// does not.
 func TestLogsFail(t *testing.T) {
 	x, s := logsOf(t)
 	if _, err := x.logs.get(context.Background(), logKey{7, 0, 1}, s); !errors.Is(err, dfserr.ErrNotExist) || !s.socket.usable(time.Now()) {
@@ -134,13 +134,16 @@ func TestLogsFail(t *testing.T) {
 	}
 }
 
-// TestPlanValid: answers that do not fit the question are refused before anything is read by them.
+// Plans that do not match the request are rejected before they are used.
 func TestPlanValid(t *testing.T) {
 	extent := func(off, n, at int64, before, after uint32) *dfsv1.PlannedExtent {
 		return &dfsv1.PlannedExtent{Offset: off, Length: n, LogOffset: at, Before: before, After: after}
 	}
 	base := func() *plan {
-		return &plan{off: 100, len: 9000, chunkLength: 20_000, crcs: make([]uint32, 3), extents: []*dfsv1.PlannedExtent{extent(100, 8000, 64, 100, 92), extent(9000, 100, 9000, 808, 0)}}
+		return &plan{
+			off: 100, len: 9000, chunkLength: 20_000, crcs: make([]uint32, 3),
+			extents: []*dfsv1.PlannedExtent{extent(100, 8000, 64, 100, 92), extent(9000, 100, 9000, 808, 0)},
+		}
 	}
 	p := base()
 	if !p.valid(9000) {

@@ -8,22 +8,22 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Kept plans (docs/adr/0042-kept-plans.md). A plan may be used again for as long as nobody changes
-// the file, which the caller knows by the file's edition. So small reads at random places of a file
-// need no call each.
+// The cache of read plans (docs/adr/0042-kept-plans.md). A plan can be reused while the file's data
+// version stays the same, so small random reads need no RPC each.
 
 const (
-	// stretchBytes is how much of a chunk one kept plan is for, aligned.
+	// stretchBytes is the size of a stretch, the aligned range of a chunk that one cached plan
+	// covers.
 	stretchBytes = dfs.MaxPlan
-	// maxStretches is how many stretches are remembered, with a plan or without: as much of files
-	// as maxLogs logs of chunks of the usual size have. Where reads go about in more than that,
-	// plans would be gone before they are used, and none are asked for.
+	// maxStretches bounds the tracked stretches, with or without a plan. It covers maxLogs chunks
+	// of the default size. With a larger working set, plans would be evicted before their reuse, so
+	// none are fetched.
 	maxStretches = maxLogs * dfs.DefaultChunkSize / stretchBytes
-	// maxPlanBytes bounds the memory of the plans. One of a stretch that a mount has written in
-	// order takes 14 KiB.
+	// maxPlanBytes bounds the memory of the plans. The plan of a stretch that a mount has written
+	// sequentially takes 14 KiB.
 	maxPlanBytes = 16 * dfs.MiB
-	// readsForPlan is with which read of a stretch, of one edition, a plan of all of it is worth
-	// asking for: it costs a little more than a small read.
+	// readsForPlan is the number of reads of a stretch, within one data version, at which its plan
+	// is fetched. A plan costs slightly more than a small read.
 	readsForPlan = 2
 )
 
@@ -31,7 +31,7 @@ const (
 type stretchKey struct {
 	server  dfs.ServerID
 	chunk   dfs.ChunkID
-	version dfs.Version // as located: who learns of another asks anew
+	version dfs.Version // as located; a new version needs a new plan
 	index   int64
 }
 
@@ -39,16 +39,16 @@ func stretchOf(l *Location, r Replica, off int64) stretchKey {
 	return stretchKey{r.Server, l.Chunk, l.Version, off / stretchBytes}
 }
 
-// stretch is what is known of one; keptPlans.mu guards it.
+// stretch is the cache entry of one stretch. planCache.mu guards it.
 type stretch struct {
-	key     stretchKey
-	dataVersion uint64 // of the file, of which p is
-	reads   int    // of that edition, without a plan
-	p       *plan  // nil: there is none
-	at      *list.Element
+	key         stretchKey
+	dataVersion uint64 // of the file, for which p is valid
+	reads       int    // reads of that data version without a plan
+	p           *plan  // nil if not fetched
+	at          *list.Element
 }
 
-// planCache remembers plans of stretches.
+// planCache is an LRU cache of read plans by stretch.
 type planCache struct {
 	mu     sync.Mutex              // a leaf
 	m      map[stretchKey]*stretch // guarded by mu
@@ -56,8 +56,8 @@ type planCache struct {
 	bytes  int64                   // guarded by mu: of plans
 }
 
-// find returns the plan of a stretch that holds for an edition, nil when there is none. due says
-// that it is time to ask for it; keep or drop follows.
+// find returns a stretch's plan for a data version, or nil. If due is true, the caller must fetch
+// the plan and then call keep or drop.
 func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,7 +80,7 @@ func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool)
 	return nil, s.reads == readsForPlan
 }
 
-// keep remembers a plan that was asked for after the file was seen to be of an edition.
+// keep stores a plan that was requested after the caller read the data version.
 func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +106,7 @@ func (t *planCache) dropLocked(s *stretch) {
 	t.bytes -= s.p.memory()
 }
 
-// shrinkLocked forgets what was not used for longest.
+// shrinkLocked evicts the least recently used stretches beyond the limits.
 func (t *planCache) shrinkLocked() {
 	for t.recent.Len() > maxStretches || t.bytes > maxPlanBytes {
 		t.dropLocked(t.recent.Back().Value.(*stretch))
@@ -122,7 +122,7 @@ func (t *planCache) clear() {
 	t.bytes = 0
 }
 
-// memory is about how many bytes a plan takes.
+// memory returns a plan's approximate size in bytes.
 func (p *plan) memory() int64 {
 	const whole, perExtent = 256, 96
 	if p == nil {
@@ -131,13 +131,13 @@ func (p *plan) memory() int64 {
 	return whole + 4*int64(len(p.crcs)) + perExtent*int64(len(p.extents))
 }
 
-// reaches reports whether a plan tells what is at an offset, be it that the chunk has ended before.
+// reaches reports whether a plan covers an offset, or shows that the chunk ends before it.
 func (p *plan) reaches(off int64) bool {
 	return off >= p.off && (off < p.off+p.len || p.off+p.len >= p.chunkLength)
 }
 
-// planFor returns a plan that tells what is at off and, unless it ends before, in the n bytes from
-// there. errNotLocal: none is worth asking for.
+// planFor returns a plan that covers off, and up to n bytes from there. It returns errNotLocal if a
+// plan is not worth fetching.
 func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
 	if q.dataVersion != 0 {
 		key := stretchOf(q.l, q.r, off)

@@ -12,8 +12,7 @@ import (
 
 func newPlanCache() *planCache { return &planCache{m: map[stretchKey]*stretch{}} }
 
-// TestCachedPlan: a plan holds for one edition of the file, and is worth asking for when some reads
-// have come.
+// A cached plan is valid for one data version, and is fetched after several reads.
 func TestCachedPlan(t *testing.T) {
 	kept, key, p := newPlanCache(), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
 	want := func(dataVersion uint64, plan *plan, due bool) {
@@ -28,13 +27,13 @@ func TestCachedPlan(t *testing.T) {
 			want(dataVersion, nil, false)
 		}
 		want(dataVersion, nil, true)
-		want(dataVersion, nil, false) // it is being asked for
+		want(dataVersion, nil, false) // it is being fetched
 	}
 	ask(5)
 	kept.keep(key, 5, p)
 	want(5, p, false)
 	ask(6)
-	kept.keep(key, 5, p) // was under way
+	kept.keep(key, 5, p) // was in flight
 	want(6, nil, false)
 	kept.keep(key, 6, p)
 	want(6, p, false)
@@ -45,8 +44,7 @@ func TestCachedPlan(t *testing.T) {
 	ask(6)
 }
 
-// TestPlanCacheBounded: neither their number nor their memory grows without end, and those used
-// last stay.
+// The number and the memory of cached plans are bounded, and the most recently used ones stay.
 func TestPlanCacheBounded(t *testing.T) {
 	kept := newPlanCache()
 	check := func() {
@@ -83,8 +81,8 @@ func TestPlanCacheBounded(t *testing.T) {
 	check()
 }
 
-// TestPlansForSmallReads: one plan of a whole stretch serves small reads of one edition, and
-// whatever comes of asking for it, they can go another way.
+// TestPlansForSmallReads: one plan of a whole stretch serves the small reads of one data version.
+// However its fetch ends, the reads can fall back.
 func TestPlansForSmallReads(t *testing.T) {
 	withPlans(t, func(x *IO, s *planServer, _ func(off, n int64) chan error) {
 		loc := &Location{Chunk: 1, Version: 2, ChunkSize: 64 * dfs.MiB}
@@ -109,7 +107,7 @@ func TestPlansForSmallReads(t *testing.T) {
 			s.answer <- nil
 		}
 		for range 2 * readsForPlan {
-			read(0, 0, dfs.BlockSize, errNotLocal) // it is not known who writes
+			read(0, 0, dfs.BlockSize, errNotLocal) // no data version
 		}
 		few(1)
 		asked = append(asked, whole)
@@ -119,7 +117,7 @@ func TestPlansForSmallReads(t *testing.T) {
 		read(1, 16*dfs.MiB, 1, errNotLocal) // another stretch
 		few(2)
 		asked = append(asked, [2]int64{10 * dfs.MiB, dfs.MiB})
-		read(0, 10*dfs.MiB, dfs.MiB, nil) // a large one is worth its own
+		read(0, 10*dfs.MiB, dfs.MiB, nil) // a large read is worth its own plan
 		asked = append(asked, whole)
 		read(2, 8*dfs.MiB, 1, nil)
 
@@ -131,7 +129,7 @@ func TestPlansForSmallReads(t *testing.T) {
 		asked = append(asked, whole)
 		read(3, 8*dfs.MiB, 1, dfserr.ErrStaleVersion)
 		few(3)
-		s.longest = 100 // so much in pieces that the plan ends early
+		s.longest = 100 // so fragmented that the plan ends early
 		s.answer <- nil
 		asked = append(asked, whole)
 		read(3, 8*dfs.MiB+100, 1, errNotLocal)

@@ -7,10 +7,10 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Reads of one replica that wait at the same time share a plan, as writers share an fsync in a
-// group commit: one is asked for at a time, and those that come meanwhile wait for the next, which
-// covers all of them. So every plan was asked for after the reads that it serves had begun. A
-// mount's kernel asks for 128 KiB at a time, and for many at once.
+// Concurrent reads of one replica share a plan, as writers share an fsync in a group commit. One
+// request is in flight at a time, and reads that arrive meanwhile wait for the next, which covers
+// them all. Every plan is therefore requested after the reads that it serves began. This matters
+// for a mount, whose kernel issues many concurrent reads of 128 KiB.
 
 // planKey names a replica to get plans from.
 type planKey struct {
@@ -19,15 +19,15 @@ type planKey struct {
 	version dfs.Version
 }
 
-// planning is the state of one replica while a plan of it is asked for.
+// planning is the state of a replica with a plan request in flight.
 type planning struct {
-	done chan struct{} // closed when the plan under way is there
-	next *planBatch    // the reads that wait for the plan after it; nil: none
+	done chan struct{} // closed when that request ends
+	next *planBatch    // the reads that wait for the next plan, or nil
 }
 
 // planBatch is a plan for several reads.
 type planBatch struct {
-	from, to int64         // in the chunk: what they need, with what lies between
+	from, to int64         // the smallest range of the chunk that covers them all
 	ready    chan struct{} // closed when p and err are set
 	p        *plan
 	err      error
@@ -38,7 +38,7 @@ type planner struct {
 	x *IO
 
 	mu sync.Mutex
-	m  map[planKey]*planning // guarded by mu: the replicas of which a plan is asked for
+	m  map[planKey]*planning // guarded by mu: replicas with a request in flight
 }
 
 // get returns a plan that covers off and, unless the chunk ends or the plan would be too long, n
@@ -71,19 +71,19 @@ func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, of
 	if lead {
 		t.lead(ctx, l, key, g, b, s)
 	}
-	<-b.ready // within the patience for this plan and for the one before
+	<-b.ready // bounded by the timeouts of this plan and the previous one
 	if b.err == nil && off >= b.p.off+b.p.len && b.p.off+b.p.len < b.p.chunkLength {
-		return t.x.plan(ctx, l, r, s, off, n) // it got too long before it came to this read
+		return t.x.plan(ctx, l, r, s, off, n) // the shared plan reached its size limit before this read's range
 	}
 	return b.p, b.err
 }
 
-// lead asks for the plan of a batch when the one before is there. That its own read is given up
-// does not matter to the others.
+// lead requests a batch's plan once the previous request has ended. It ignores the cancellation of
+// its own read, because other reads depend on the plan.
 func (t *planner) lead(ctx context.Context, l *Location, key planKey, g *planning, b *planBatch, s *server) {
 	<-g.done
 	t.mu.Lock()
-	g = &planning{done: make(chan struct{})} // whoever comes from here on waits for another batch
+	g = &planning{done: make(chan struct{})} // later reads wait for another batch
 	t.m[key] = g
 	t.mu.Unlock()
 	b.p, b.err = t.x.plan(context.WithoutCancel(ctx), l, key.replica, s, b.from, b.to-b.from)
@@ -91,7 +91,7 @@ func (t *planner) lead(ctx context.Context, l *Location, key planKey, g *plannin
 	close(b.ready)
 }
 
-// finished lets the next batch go, or forgets the replica if there is none.
+// finished releases the next batch, or drops the replica's entry if there is none.
 func (t *planner) finished(key planKey, g *planning) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -101,8 +101,8 @@ func (s *planServer) wantAsked(t *testing.T, want ...[2]int64) {
 	}
 }
 
-// TestPlansAreShared: reads that come while a plan is on its way do not use that one, but one that
-// covers them all.
+// TestPlansAreShared: reads that arrive while a plan is in flight share the next one, which covers
+// them all.
 func TestPlansAreShared(t *testing.T) {
 	withPlans(t, func(_ *IO, s *planServer, get func(off, n int64) chan error) {
 		const k = dfs.KiB
@@ -124,7 +124,7 @@ func TestPlansAreShared(t *testing.T) {
 	})
 }
 
-// TestSharedPlanFails: a failure is that of all who waited, and the next read asks anew.
+// TestSharedPlanFails: all waiting reads share a failure, and the next read asks again.
 func TestSharedPlanFails(t *testing.T) {
 	withPlans(t, func(_ *IO, s *planServer, get func(off, n int64) chan error) {
 		first, second, third := get(0, 1), get(10, 1), get(20, 1)
@@ -145,8 +145,8 @@ func TestSharedPlanFails(t *testing.T) {
 	})
 }
 
-// TestSharedPlanTooShort: a read that the common plan does not reach gets one of its own, and one
-// behind the chunk's end does not.
+// TestSharedPlanTooShort: a read that the shared plan does not reach gets its own, unless it lies
+// beyond the chunk's end.
 func TestSharedPlanTooShort(t *testing.T) {
 	withPlans(t, func(_ *IO, s *planServer, get func(off, n int64) chan error) {
 		s.longest, s.length = 50, 1000

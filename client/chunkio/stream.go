@@ -17,10 +17,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// slowFactor is how many times AckTimeout a server that is there may take for a write after
-// anything has moved: an acknowledgement of the same chunk, or bytes to the server. It finds out
-// itself who holds it up, sooner than that, and to send the bytes again would only make a slow link
-// slower.
+// slowFactor is the multiple of AckTimeout that a responsive server may take for a write, counted
+// from the last progress: an acknowledgement for the same chunk, or bytes sent to the server. The
+// server finds out sooner which replica delays it, and resending would only burden a slow link.
 const slowFactor = 20
 
 // streamIdle is how long a stream without anything outstanding is kept.
@@ -32,13 +31,13 @@ type sending struct {
 	header  *dfsv1.WriteHeader
 	data    mem.BufferSlice // one reference, freed once sent
 	version dfs.Version
-	sentAt  time.Time // guarded by stream.mu; zero: not yet
+	sentAt  time.Time // guarded by stream.mu; zero until sent
 	size    int       // guarded by stream.mu: bytes of data, once sent
-	gather  bool      // it may be kept back
+	gather  bool      // it may be held back for batching
 }
 
-// stream is a Write call to one chunkserver, shared by all Writers. It dies as a whole: every
-// attempt on it then fails, and the next mutation opens another.
+// stream is a Write call to one chunkserver, shared by all Writers. When it fails, all attempts on
+// it fail, and the next mutation opens a new stream.
 type stream struct {
 	x      *IO
 	to     peer
@@ -48,18 +47,18 @@ type stream struct {
 
 	sendMu sync.Mutex // held while taking from queue and sending: keeps the order; taken before mu
 
-	mu     sync.Mutex
-	queue  []*sending              // guarded by mu: to be sent
-	sendNow   bool                    // guarded by mu: what is queued is to leave now (gather.go)
-	drainedAt time.Time               // guarded by mu: when the queue was last empty after something had left
-	out    map[uint64]*sending     // guarded by mu: sent or being sent, by tag
-	tag    uint64                  // guarded by mu: last given out
-	usedAt time.Time               // guarded by mu: of the last mutation or acknowledgement
-	ackAt  time.Time               // guarded by mu: of the last acknowledgement, at first of the opening
-	dead   bool                    // guarded by mu: takes nothing any more
-	batching  bool                    // guarded by mu: the server takes frames that carry several mutations
-	call   dfsv1.Chunk_WriteClient // guarded by mu: nil until the call is open
-	bytes  int                     // guarded by mu: payload in out
+	mu        sync.Mutex
+	queue     []*sending              // guarded by mu: to be sent
+	sendNow   bool                    // guarded by mu: the queue is due to be sent (gather.go)
+	drainedAt time.Time               // guarded by mu: when a send last emptied the queue
+	out       map[uint64]*sending     // guarded by mu: sent or being sent, by tag
+	tag       uint64                  // guarded by mu: the last tag assigned
+	usedAt    time.Time               // guarded by mu: of the last mutation or acknowledgement
+	ackAt     time.Time               // guarded by mu: of the last acknowledgement, or of the stream's start
+	dead      bool                    // guarded by mu: accepts no more attempts
+	batching  bool                    // guarded by mu: the server accepts frames with several mutations
+	call      dfsv1.Chunk_WriteClient // guarded by mu: nil until the call is open
+	bytes     int                     // guarded by mu: payload in out
 }
 
 // peer is a chunkserver at an address.
@@ -68,8 +67,8 @@ type peer struct {
 	addr   string
 }
 
-// send gives an attempt to the stream to a server. It does not block. Nil: the IO is closed, and
-// nothing was taken. The caller calls pump on the stream once it holds no lock.
+// send queues an attempt on the stream to a server, without blocking. The caller must call pump on
+// the result once it holds no lock. If the IO is closed, send queues nothing and returns nil.
 func (x *IO) send(to peer, s *sending) *stream {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -87,7 +86,7 @@ func (x *IO) send(to peer, s *sending) *stream {
 	return st
 }
 
-// put queues an attempt; false when the stream is dead.
+// put queues an attempt. It returns false if the stream is dead.
 func (st *stream) put(s *sending) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -100,12 +99,12 @@ func (st *stream) put(s *sending) bool {
 	return true
 }
 
-// directBytes is how much may be under way for a caller to send by itself: so little that SendMsg,
-// which gives each stream 64 KiB to buffer, does not wait.
+// directBytes bounds the outstanding bytes up to which a caller sends from its own goroutine.
+// SendMsg buffers 64 KiB per stream, so it does not block then.
 const directBytes = 48 << 10
 
-// waitingLocked returns a Writer that has waited for an acknowledgement for so long that its server
-// is to be asked whether it is there; nil: none has.
+// waitingLocked returns a Writer that has waited so long for an acknowledgement that its server
+// should be probed, or nil.
 func (st *stream) waitingLocked(now time.Time) *Writer {
 	if now.Sub(st.heardLocked()) < dfs.AskAfter {
 		return nil
@@ -119,7 +118,7 @@ func (st *stream) waitingLocked(now time.Time) *Writer {
 	return nil
 }
 
-// heardLocked returns since when an acknowledgement is waited for, if any is.
+// heardLocked returns the start of the current wait for an acknowledgement.
 func (st *stream) heardLocked() time.Time {
 	first := time.Time{}
 	for _, s := range st.out {
@@ -133,8 +132,8 @@ func (st *stream) heardLocked() time.Time {
 	return first
 }
 
-// pump sees to it that the queue is sent: here and now when that is a little and nobody else is at
-// it, which spares a small write the way through another goroutine; else by the stream's own.
+// pump sends the queue. It sends a single small mutation directly if no other goroutine is sending,
+// which saves a goroutine switch. Otherwise it wakes the stream's goroutine.
 func (st *stream) pump() {
 	if st.small() && st.sendMu.TryLock() {
 		list, call := st.pop(directBytes)
@@ -146,7 +145,7 @@ func (st *stream) pump() {
 	}
 }
 
-// wakeUp has the stream's goroutine look at the queue.
+// wakeUp makes the stream's goroutine check the queue.
 func (st *stream) wakeUp() {
 	select {
 	case st.wake <- struct{}{}:
@@ -161,7 +160,7 @@ func (st *stream) small() bool {
 	return st.call != nil && st.sendNow && len(st.queue) == 1 && st.bytes+st.queue[0].data.Len() <= directBytes
 }
 
-// due reports whether something is queued that is to leave now.
+// due reports whether the queue must be sent now.
 func (st *stream) due() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -189,8 +188,8 @@ func (st *stream) transmit(call dfsv1.Chunk_WriteClient, list []*sending) {
 	}
 }
 
-// pop takes the next attempts to send together and gives them tags; none when there are none, or
-// when with the first more than limit bytes were under way. The caller holds sendMu.
+// pop dequeues the next batch of attempts and tags them. It returns none if none is due, or if the
+// first would raise the outstanding bytes above limit. The caller holds sendMu.
 func (st *stream) pop(limit int) ([]*sending, dfsv1.Chunk_WriteClient) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -216,7 +215,7 @@ func (st *stream) pop(limit int) ([]*sending, dfsv1.Chunk_WriteClient) {
 	return list, st.call
 }
 
-// takeLocked ends the stream's interest in an attempt.
+// takeLocked removes and returns an outstanding attempt, or nil.
 func (st *stream) takeLocked(tag uint64) *sending {
 	s := st.out[tag]
 	if s != nil {
@@ -226,14 +225,14 @@ func (st *stream) takeLocked(tag uint64) *sending {
 	return s
 }
 
-// run is the stream's life.
+// run serves the stream until it ends, and then fails all its attempts.
 func (st *stream) run() {
 	err := st.serve()
 	if err == nil {
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "stream to %s ended", st.to.addr)
 	}
 	if cause := context.Cause(st.ctx); cause != nil && !errors.Is(cause, context.Canceled) {
-		err = cause // why we ended it ourselves
+		err = cause // the reason for which watch canceled it
 	}
 	st.cancel(nil)
 	st.x.mu.Lock()
@@ -279,7 +278,7 @@ func (st *stream) serve() error {
 	received := make(chan error, 1)
 	wg.Go(func() {
 		err := st.receive(call)
-		st.cancel(nil) // a blocked send ends
+		st.cancel(nil) // unblocks a send
 		received <- err
 	})
 	st.mu.Lock()
@@ -295,7 +294,7 @@ func (st *stream) serve() error {
 		}
 		select {
 		case <-st.wake:
-		case err := <-received: // the stream's own end, which says more than a failed send
+		case err := <-received: // the receive error is more informative than a failed send
 			return err
 		}
 	}
@@ -326,8 +325,8 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 	}
 }
 
-// watch gives up the whole stream when its server has stopped or no acknowledgement comes any more,
-// attempts whose own stays out, and a stream that nobody uses.
+// watch ends the stream if it is idle, if its server has stopped, or if all acknowledgements have
+// ceased. It also fails single attempts whose acknowledgement is overdue.
 func (st *stream) watch() {
 	limit := slowFactor * st.x.cfg.AckTimeout
 	ticker := time.NewTicker(min(limit/4, dfs.AskAfter))
@@ -359,7 +358,7 @@ func (st *stream) watch() {
 			}
 		}
 		if !busy && now.Sub(st.usedAt) >= streamIdle {
-			st.dead = true // under mu: nothing can have been put since
+			st.dead = true // under mu, so that put cannot race with it
 		}
 		dead, waiting := st.dead, st.waitingLocked(now)
 		st.mu.Unlock()

@@ -9,14 +9,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What is acknowledged and not synced is gone when all machines that have the chunk lose power.
-// They cannot know that, so a Writer remembers what it needs to notice, and its next Sync says so.
+// Acknowledged but unsynced writes are lost if all of a chunk's servers lose power. The servers
+// cannot detect that, so a Writer keeps enough state to detect it, and its next Sync reports it.
 
-// unsynced is what a Writer has had acknowledged since it was synced.
+// unsynced summarizes a Writer's acknowledgements since its last sync.
 type unsynced struct {
-	last acked // the one to ask for: with it, all before it are there
-	from int64 // where the changed bytes begin, in the chunk
-	lost bool  // the primary began anew without some of it
+	last acked // the latest one; if the replicas have it, they have all earlier ones
+	from int64 // lowest chunk offset written
+	lost bool  // a later activation of the primary lacks some of them
 }
 
 // acked is an acknowledgement; the zero value is none.
@@ -24,12 +24,12 @@ type acked struct {
 	request    uint64
 	seq        dfs.Seq
 	version    dfs.Version
-	activation uint64  // of the primary; 0: not said
-	began      dfs.Seq // the last mutation in its log when that began
+	activation uint64  // of the primary; 0 if not reported
+	began      dfs.Seq // the last mutation in the primary's log at that activation
 }
 
-// record takes an acknowledgement. Those of one version come in order of their activations, because
-// they come from one server; those of an older version may be late.
+// record adds an acknowledgement. Those of one version come from one server, so their activations
+// arrive in order. Those of an older version may arrive late.
 func (u *unsynced) record(a acked, off int64) {
 	if u.last == (acked{}) {
 		u.last, u.from = a, off
@@ -49,10 +49,9 @@ func (u *unsynced) record(a acked, off int64) {
 	}
 }
 
-// Sync returns when everything acknowledged before the call is on stable storage on every replica,
-// and tells whether the file is known to have had no chunk after this one at some moment of the
-// call. ErrUnsyncedLost, which is returned once: some of what this Writer has had acknowledged
-// since the last Sync is gone.
+// Sync returns when everything acknowledged before the call is on stable storage on every replica.
+// last reports that this was the file's last chunk at some moment during the call. If writes
+// acknowledged to this Writer since the last Sync are lost, Sync returns ErrUnsyncedLost, once.
 func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	w.mu.Lock()
 	l, u := w.loc, w.unsynced
@@ -76,8 +75,8 @@ func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	return last, err
 }
 
-// BeginTruncate says that the chunk is about to be cut off at an offset. The caller calls done when it
-// has been: what had been acknowledged before, if it was all behind there, is not missed any more.
+// BeginTruncate announces a truncation of the chunk at off. The caller calls done after it has
+// succeeded. If it removed all unsynced writes, Sync then no longer checks for them.
 func (w *Writer) BeginTruncate(off int64) (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,8 +90,7 @@ func (w *Writer) BeginTruncate(off int64) (done func()) {
 	}
 }
 
-// Use has the Writer go on with a configuration that was learnt elsewhere, unless it knows a newer
-// one.
+// Use switches the Writer to configuration l, unless it has a newer one.
 func (w *Writer) Use(l Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

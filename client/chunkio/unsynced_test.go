@@ -2,7 +2,7 @@ package chunkio
 
 import "testing"
 
-// Acknowledgements tell a loss by where a new activation begins, in whatever order they come.
+// The start of a new activation reveals a loss, in whatever order the acknowledgements arrive.
 func TestUnsyncedDetectsLoss(t *testing.T) {
 	first := acked{request: 1, seq: 7, version: 10, activation: 100, began: 5}
 	for _, c := range []struct {

@@ -24,8 +24,8 @@ type Mutation struct {
 	Off  int64           // in the chunk; of a TRUNCATE the new length; unused by APPEND
 	Len  int64           // bytes of Data, or of the range that ZERO clears
 	Data mem.BufferSlice // WRITE and APPEND: at most dfs.FrameSize bytes
-	// CRCs are of the pieces of Data cut at block boundaries of the chunk (WRITE); CRC is of all of
-	// it (APPEND).
+	// CRCs has one checksum per piece of Data, split at the chunk's block boundaries (WRITE). CRC
+	// covers all of Data (APPEND).
 	CRCs []uint32
 	CRC  uint32
 	// MinOff is the least offset an APPEND may choose.
@@ -33,17 +33,17 @@ type Mutation struct {
 	// Sync asks that the mutation be put on stable storage on every replica before it is
 	// acknowledged. Result.Synced tells whether it was.
 	Sync bool
-	// Gather says that nobody waits for the mutation yet: it may be kept back for a few
-	// milliseconds, to leave together with others. Pending.Hurry ends that.
+	// Gather says that no caller waits for the mutation yet, so it may be held back for a few
+	// milliseconds for batching. Pending.Hurry sends it at once.
 	Gather bool
-	// Guard, unless nil, is asked before every attempt, the first one included; see Pending.Guard
-	// for one that comes later.
+	// Guard, if set, is consulted before every attempt, including the first. Pending.Guard sets a
+	// guard after the start.
 	Guard Guard
-	// Done, unless nil, is called once when the outcome of a mutation that was started is known,
-	// before anybody who waits is told; also when nobody does. It must not block.
+	// Done, if set, is called once with the outcome of a started mutation, before any waiter is
+	// woken, and even if there is none. It must not block.
 	Done func(Result, error)
-	// OnAbandon, unless nil, is called when somebody who waited for the mutation does not do so any
-	// more, before he is told. It must not block.
+	// OnAbandon, if set, is called when a waiter gives up, before its Wait returns. It must not
+	// block.
 	OnAbandon func()
 }
 
@@ -53,8 +53,8 @@ type Result struct {
 	ChunkLength int64 // committed, after the mutation
 	Version     dfs.Version
 	Seq         dfs.Seq
-	Counted     bool  // Holes is set: the acknowledgement is not that of a repetition
-	Holes       int64 // bytes below ChunkLength that hold nothing, after the mutation
+	Counted     bool  // Holes is valid; false for the acknowledgement of a duplicate
+	Holes       int64 // hole bytes below ChunkLength, after the mutation
 	Synced      bool  // it is on stable storage on every replica, with everything before it
 }
 
@@ -62,27 +62,27 @@ type Result struct {
 // nothing is outstanding.
 type Writer struct {
 	x  *IO
-	id uint64 // names this Writer to the replicas, for ever
+	id uint64 // identifies this Writer to the replicas; never changes
 
 	ackedAt atomic.Int64 // Unix nanoseconds, of the last acknowledgement
 
 	mu         sync.Mutex
 	loc        Location      // guarded by mu
-	next       uint64        // guarded by mu: request number to give out
+	next       uint64        // guarded by mu: the next request number
 	queue      []*Pending    // guarded by mu: outstanding, by request number
 	bytes      int64         // guarded by mu: payload of queue
 	changed    chan struct{} // guarded by mu: closed and replaced when queue shrinks
 	retry      []*Pending    // guarded by mu: those of queue that must be sent again
-	recovering bool          // guarded by mu: recover runs
+	recovering bool          // guarded by mu: recover is running
 	unsynced   unsynced      // guarded by mu
 }
 
-// Guard decides whether a mutation may be sent, or sent again. It is asked after the configuration
-// has been learnt under which that would be, must not block, and must not call the Writer.
+// Guard decides whether a mutation may be sent or resent. The Writer consults it after learning the
+// configuration that the attempt would use. It must not block or call the Writer.
 type Guard interface {
-	// MaySend returns nil when it may; ErrBusy when that is not known yet; any other error ends the
-	// mutation. After ErrBusy it is asked again every guardPoll, and when news, unless nil, is
-	// closed.
+	// MaySend returns nil to allow the attempt, and ErrBusy if it cannot tell yet. Any other error
+	// fails the mutation. After ErrBusy, the Writer asks again every guardPoll, and when wake, if
+	// not nil, is closed.
 	MaySend() (wake <-chan struct{}, err error)
 }
 
@@ -98,13 +98,13 @@ type Pending struct {
 
 	// The rest is guarded by w.mu.
 	finished  bool
-	abandoned bool // nobody waits any more: not to be retried
+	abandoned bool // the waiter has given up, so it is not retried
 	version   dfs.Version
 	failure   error // of the last attempt
 	culprit   dfs.ServerID
 	attempts  int
-	guard     Guard   // nil: none
-	stream    *stream // of the last attempt; nil: none
+	guard     Guard   // may be nil
+	stream    *stream // of the last attempt, or nil
 }
 
 // NewWriter returns a Writer for the chunk at l, which must have been located for writing.
@@ -139,16 +139,16 @@ func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 	return p.Wait(ctx)
 }
 
-// Start sends a mutation once there is room in the window, nothing outstanding overlaps it and its
-// Guard agrees; ctx bounds that wait, and OpTimeout the wait for the Guard. From then on it is
-// retried until it is acknowledged, refused, or the operation's time is up, whether anyone waits or
-// not. Data is freed when that is known, or when Start fails.
+// Start sends a mutation once it fits the window, nothing outstanding overlaps it, and its Guard
+// allows it. ctx bounds that wait, and OpTimeout bounds the wait for the Guard. The mutation is
+// then retried until it is acknowledged, is refused or times out, whether or not a caller waits.
+// Data is freed at that point, or when Start fails.
 func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	var heldAt time.Time // when the Guard first held the mutation back
 	w.mu.Lock()
 	for {
 		changed, chunk := (<-chan struct{})(w.changed), w.loc.Chunk
-		var kept *stream // what is in the way may be
+		var kept *stream // may be holding back the mutations that block this one
 		var poll <-chan time.Time
 		if w.canSendLocked(&m) {
 			if m.Guard == nil {
@@ -203,7 +203,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	return p, nil
 }
 
-// canSendLocked reports whether m may be sent now.
+// canSendLocked reports whether m fits the window and overlaps nothing outstanding.
 func (w *Writer) canSendLocked(m *Mutation) bool {
 	if len(w.queue) == 0 {
 		return true
@@ -219,9 +219,8 @@ func (w *Writer) canSendLocked(m *Mutation) bool {
 	return true
 }
 
-// overlaps reports whether the order of two mutations matters. Appends that are outstanding
-// together may go in any order; against anything else an append counts as being everywhere, and so
-// does a truncation.
+// overlaps reports whether the order of two mutations matters. Concurrent appends may take effect
+// in any order. Otherwise, an append or a truncation overlaps everything.
 func overlaps(a, b *Mutation) bool {
 	const everywhere = 1 << 62
 	span := func(m *Mutation) (from, to int64) {
@@ -239,9 +238,8 @@ func overlaps(a, b *Mutation) bool {
 	return aFrom < bTo && bFrom < aTo
 }
 
-// Wait returns the outcome. When ctx ends first the mutation's outcome is unknown, and it is not
-// retried any further, but it may still be carried out; the Writer keeps later overlapping ones
-// behind it.
+// Wait returns the outcome. If ctx ends first, the outcome is unknown: the mutation is not retried,
+// but may still take effect. The Writer still orders later overlapping mutations after it.
 func (p *Pending) Wait(ctx context.Context) (Result, error) {
 	select {
 	case <-p.done:
@@ -265,14 +263,14 @@ func (p *Pending) Wait(ctx context.Context) (Result, error) {
 	}
 }
 
-// Guard has g, if it is not nil, asked before the mutation is sent again.
+// Guard sets the guard to consult before the mutation is resent. g may be nil.
 func (p *Pending) Guard(g Guard) {
 	p.w.mu.Lock()
 	defer p.w.mu.Unlock()
 	p.guard = g
 }
 
-// Hurry has the mutation leave, if it is being kept back (Mutation.Gather).
+// Hurry sends the mutation now if it is being held back (see Mutation.Gather).
 func (p *Pending) Hurry() {
 	p.w.mu.Lock()
 	st := p.stream
@@ -285,7 +283,7 @@ func (p *Pending) Hurry() {
 // Done is closed when the outcome is known.
 func (p *Pending) Done() <-chan struct{} { return p.done }
 
-// finishLocked settles the outcome.
+// finishLocked completes a mutation with its outcome.
 func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 	if p.finished {
 		return
@@ -306,8 +304,8 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 	close(p.done)
 }
 
-// sendLocked hands p to the stream of the primary and returns that, to be pumped without w.mu; nil
-// when p has failed.
+// sendLocked queues p on the primary's stream and returns the stream, which the caller must pump
+// after releasing w.mu. It returns nil if p has failed.
 func (w *Writer) sendLocked(p *Pending) *stream {
 	p.version = w.loc.Version
 	p.attempts++
@@ -321,7 +319,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 		Writer: w.id, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
 		Sync: p.m.Sync, Permit: []byte(r.Permit),
 	}
-	p.m.Data.Ref() // the stream's own, until it has sent them
+	p.m.Data.Ref() // the stream's reference, until it has sent the data
 	st := w.x.send(peer{r.Server, r.Addr}, &sending{p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1})
 	p.stream = st
 	if st == nil {
@@ -331,7 +329,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 	return st
 }
 
-// acked takes an acknowledgement of an attempt.
+// acked handles the acknowledgement of an attempt.
 func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -341,27 +339,29 @@ func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck) {
 	}
 	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
-		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version, Seq: dfs.Seq(ack.GetSeq()), Counted: ack.GetCounted(), Holes: ack.GetHoles(),
+		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version,
+		Seq: dfs.Seq(ack.GetSeq()), Counted: ack.GetCounted(), Holes: ack.GetHoles(),
 		Synced: ack.GetSynced(),
 	}, nil)
 }
 
-// broke takes the news that an attempt will not be acknowledged.
+// broke handles an attempt that will never be acknowledged.
 func (w *Writer) broke(s *sending, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.failLocked(s.p, s.version, err, 0)
 }
 
-// corruptAttempts is how often data that arrives damaged is sent again.
+// corruptAttempts bounds the attempts of a mutation whose data is corrupted in transit.
 const corruptAttempts = 4
 
-// failLocked decides what a failed attempt means: the end, or another one.
+// failLocked handles a failed attempt: it either fails the mutation or schedules a retry.
 func (w *Writer) failLocked(p *Pending, version dfs.Version, err error, culprit dfs.ServerID) {
 	if p.finished {
 		return
 	}
-	final := dfserr.ClassOf(err) == dfserr.GiveUp && !errors.Is(err, dfserr.ErrNotExist) && !errors.Is(err, dfserr.ErrNoAccess) && !errors.Is(err, context.Canceled) &&
+	final := dfserr.ClassOf(err) == dfserr.GiveUp && !errors.Is(err, dfserr.ErrNotExist) &&
+		!errors.Is(err, dfserr.ErrNoAccess) && !errors.Is(err, context.Canceled) &&
 		!errors.Is(err, context.DeadlineExceeded)
 	switch {
 	case final, errors.Is(err, dfserr.ErrChunkFull), errors.Is(err, dfserr.ErrNotTail), p.abandoned,
@@ -387,8 +387,8 @@ func (w *Writer) failLocked(p *Pending, version dfs.Version, err error, culprit 
 	}
 }
 
-// recover brings the Writer to a configuration that works and sends again what failed. What fails
-// again later starts another recovery.
+// recover finds a working configuration and resends the failed mutations. A later failure starts
+// another recovery.
 func (w *Writer) recover() {
 	for {
 		w.mu.Lock()
@@ -411,10 +411,10 @@ func (w *Writer) recover() {
 		if err == nil && next.Version == old.Version && attempts > 0 {
 			p := newBackoff()
 			p.Skip(attempts - 1)
-			_ = p.Wait(w.x.ctx) // cut short: failLocked sees the end
+			_ = p.Wait(w.x.ctx) // if the IO is closed, failLocked handles that
 		}
 		w.mu.Lock()
-		if err == nil && next.Version >= w.loc.Version { // the same may have new permits
+		if err == nil && next.Version >= w.loc.Version { // the same version may come with new permits
 			w.loc = next
 		}
 		var st *stream // all go to the same primary
@@ -431,7 +431,7 @@ func (w *Writer) recover() {
 				w.finishLocked(q, Result{}, err)
 			case q.failure != nil && (w.x.ctx.Err() != nil || q.abandoned || time.Now().After(q.deadline)):
 				w.failLocked(q, q.version, q.failure, 0)
-			case q.abandoned: // it has never left, and a fence that has counted it would not stop it
+			case q.abandoned: // it was never sent, and a fence that has counted it would not stop it
 				w.finishLocked(q, Result{}, context.Canceled)
 			case errors.Is(refused, dfserr.ErrBusy) && !time.Now().After(q.deadline):
 				held = append(held, q)
@@ -439,7 +439,7 @@ func (w *Writer) recover() {
 				w.finishLocked(q, Result{}, finalRefusal(refused))
 			default:
 				if sent := w.sendLocked(q); sent != nil {
-					st = sent // another than before only when that one died
+					st = sent // changes only if the previous stream died
 				}
 			}
 		}
@@ -477,8 +477,8 @@ func (w *Writer) await(wake <-chan struct{}) {
 	}
 }
 
-// worst picks the failure to act on: one under the current version, best one that names a server.
-// It also returns how often the most unlucky mutation has been tried.
+// worst picks the failure to act on: one under the current version, preferably one that names a
+// server. It also returns the highest attempt count among the failed mutations.
 func worst(batch []*Pending, version dfs.Version) (*Pending, int) {
 	var pick *Pending
 	attempts := 0
@@ -494,7 +494,7 @@ func worst(batch []*Pending, version dfs.Version) (*Pending, int) {
 	return pick, attempts
 }
 
-// relocate finds the configuration to go on with.
+// relocate returns the configuration to retry with.
 func (w *Writer) relocate(old Location, q *Pending) (Location, error) {
 	w.mu.Lock()
 	culprit, failure := q.culprit, q.failure
@@ -504,7 +504,7 @@ func (w *Writer) relocate(old Location, q *Pending) (Location, error) {
 	return w.x.renew(ctx, old, culprit, failure)
 }
 
-// gaveUpError says that a mutation's time was up.
+// gaveUpError reports that a mutation has timed out.
 type gaveUpError struct {
 	chunk    dfs.ChunkID
 	attempts int
@@ -515,8 +515,8 @@ func (e *gaveUpError) Error() string {
 	return fmt.Sprintf("write to chunk %s: gave up after %d attempts: %v", e.chunk, e.attempts, e.last)
 }
 
-// Unwrap: that an attempt of ours timed out or was cut off is not the caller's deadline or
-// cancellation.
+// Unwrap maps an attempt's timeout or cancellation to ErrUnavailable, so that callers do not
+// mistake it for the end of their own context.
 func (e *gaveUpError) Unwrap() error {
 	if isLost(e.last) {
 		return dfserr.ErrUnavailable
