@@ -1,6 +1,7 @@
-// Package fake is a cluster in memory for the client's tests: one master and some chunkservers that
-// speak the real protocol over an rpc.Mem and do what they are asked, without Raft, disks, leases
-// or chains. Hooks let a test make any call fail, stall or lie. It does not check permissions.
+// Package fake is an in-memory cluster for the client's tests: one master and some chunkservers
+// that speak the real protocol over an rpc.Mem, without Raft, disks, leases, chains or permission
+// checks. Hooks let a test make any call fail, stall or return wrong data. The package is
+// implementation and may change.
 //
 // Cluster.mu guards all state; hooks are called without it.
 package fake
@@ -23,8 +24,8 @@ import (
 type Cluster struct {
 	Net *rpc.Mem
 
-	// Before, if set, sees each call to the master before it is handled, After after it; an error
-	// is returned to the caller in place of the reply.
+	// Before and After, if set, run before and after the master handles each call. An error from
+	// either replaces the reply.
 	Before, After func(method string, req any) error
 
 	Servers []*Server
@@ -170,7 +171,7 @@ func (c *Cluster) Sessions() int {
 	return len(c.sessions)
 }
 
-// ForgetSessions ends every session, as after a long silence.
+// ForgetSessions ends every session, as if they had expired.
 func (c *Cluster) ForgetSessions() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -271,5 +272,5 @@ func (c *Cluster) lengthLocked(n *inode) int64 {
 	return length
 }
 
-// errNotFound is the answer about names and inodes that do not exist.
+// errNotFound is the error for names and inodes that do not exist.
 func errNotFound(what any) error { return dfserr.Errorf(dfserr.ErrNotExist, "%v", what) }

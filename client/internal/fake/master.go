@@ -133,7 +133,7 @@ func (c *Cluster) find(r *dfsv1.Ref) (*inode, error) {
 	return n, nil
 }
 
-// attr returns what to tell about an inode.
+// attr returns an inode's attributes for a reply.
 func (c *Cluster) attr(n *inode) *dfsv1.Attr {
 	a := proto.Clone(n.attr).(*dfsv1.Attr)
 	a.Length = c.lengthLocked(n)
@@ -458,7 +458,7 @@ func (m *masterService) GetChunks(_ context.Context, r *dfsv1.GetChunksRequest) 
 			first = out.GetAttr().GetChunks() - 1
 			last = first
 		}
-		if r.GetUnsynced() { // what others wrote is not kept track of here, but for the tail
+		if r.GetUnsynced() { // the fake tracks no unsynced chunks, and returns only the last
 			first = max(first, out.GetAttr().GetChunks()-1)
 		}
 		for i := first; i <= last; i++ {
@@ -519,7 +519,7 @@ func (m *masterService) ReportFailure(_ context.Context, r *dfsv1.ReportFailureR
 		if k == nil {
 			return nil, errNotFound(r.GetChunk())
 		}
-		if k.version == r.GetVersion() && len(k.replicas) > 1 && !r.GetCorrupt() { // a reader's word that a replica is corrupt costs it nothing
+		if k.version == r.GetVersion() && len(k.replicas) > 1 && !r.GetCorrupt() { // a reader's report of corruption does not remove the replica
 			left := slices.DeleteFunc(slices.Clone(k.replicas), func(s *Server) bool { return s.ID == r.GetServer() })
 			c.reconfigureLocked(k, left)
 		}

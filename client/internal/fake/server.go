@@ -22,23 +22,23 @@ type Server struct {
 	ID         uint64
 	Host, Addr string
 
-	// OnWrite sees each frame before it is carried out: an error refuses it. OnAck sees it after:
-	// an error is sent in place of the acknowledgement, ErrSilent sends none. OnRead sees each
-	// read; an error is returned. Mangle may change the payload of an answer on its way out. Set
-	// them before the server is used, or through a synchronised closure.
+	// OnWrite runs before each mutation, and an error refuses it. OnAck runs after it: an error
+	// replaces the acknowledgement, and ErrSilent drops it. OnRead runs before each read, and an
+	// error fails it. Mangle may change the payload of a reply. Set the hooks before the server is
+	// used, or use a synchronised closure.
 	OnWrite func(ctx context.Context, h *dfsv1.WriteHeader) error
 	OnAck   func(h *dfsv1.WriteHeader) error
 	OnRead  func(ctx context.Context, r *dfsv1.ReadRequest) error
 	Mangle  func(data []byte)
 	OnSync  func(r *dfsv1.SyncRequest) error
-	// NoSync has writes that are to be synced acknowledged without that.
+	// NoSync makes the server ignore the sync flag of writes.
 	NoSync atomic.Bool
-	// Tail is what answers to Sync say about the end of the file.
+	// Tail is returned in Sync replies: the chunk is the file's last.
 	Tail atomic.Bool
 
 	Reads, Writes, Syncs atomic.Int64
-	SyncedWrites         atomic.Int64 // writes that were to be synced
-	Frames               atomic.Int64 // that brought writes
+	SyncedWrites         atomic.Int64 // writes with the sync flag
+	Frames               atomic.Int64 // write frames received
 
 	c    *Cluster
 	data map[uint64][]byte // guarded by Cluster.mu: replicas
@@ -57,7 +57,7 @@ func (s *Server) start(t *testing.T) {
 // Restart makes a killed server listen again, with its data.
 func (s *Server) Restart(t *testing.T) { s.start(t) }
 
-// Corrupt flips a bit of a replica behind the checksums' back; the server itself notices.
+// Corrupt makes the server fail every read with ErrCorrupt.
 func (s *Server) Corrupt() {
 	s.OnRead = func(_ context.Context, r *dfsv1.ReadRequest) error {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %d", r.GetChunk())
@@ -97,7 +97,7 @@ func (s *Server) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.W
 	}
 }
 
-// write carries out a mutation and answers it.
+// write applies a mutation and acknowledges it.
 func (s *Server) write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck], h *dfsv1.WriteHeader, data []byte) error {
 	s.Writes.Add(1)
 	ack := &dfsv1.WriteAck{Tag: h.GetTag()}

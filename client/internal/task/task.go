@@ -1,5 +1,5 @@
-// Package task holds what the parts of one client do in the background, and how long an operation
-// may take.
+// Package task holds a client's background goroutines and its operation timeout. It is
+// implementation and may change.
 package task
 
 import (
@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Group is the goroutines of a client. Safe for concurrent use.
+// Group tracks a client's goroutines. It is safe for concurrent use.
 type Group struct {
 	sync.WaitGroup
 	Life context.Context // ends when the client is closed
@@ -18,17 +18,17 @@ type Group struct {
 	opTimeout time.Duration
 }
 
-// NewGroup returns the Group of a client whose operations take opTimeout at most.
+// NewGroup returns a Group with the given operation timeout.
 func NewGroup(opTimeout time.Duration) *Group {
 	g := &Group{opTimeout: opTimeout}
 	g.Life, g.End = context.WithCancel(context.Background())
 	return g
 }
 
-// Op bounds one operation.
+// Op returns a context that bounds one operation.
 func (g *Group) Op(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, g.opTimeout)
 }
 
-// ID draws a number that is not zero: of a handle, an owner of locks, a place in a queue.
+// ID returns a random non-zero id, for a handle, a lock owner or an entry in a wait queue.
 func ID() uint64 { return 1 + rand.Uint64N(1<<64-1) }
