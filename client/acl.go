@@ -10,31 +10,31 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// ACL is a POSIX access control list, as acl(5) describes it; the zero value is none. Its method
-// Entries returns what it says.
+// ACL is a POSIX access control list, as described in acl(5). The zero value means no ACL. Its
+// Entries method returns the entries.
 type ACL = namespace.ACL
 
-// ACLEntry gives somebody permissions: it has a Tag, an ID and a Perm.
+// ACLEntry grants permissions to a user, a group or a class. It has a Tag, an ID and a Perm.
 type ACLEntry = namespace.ACLEntry
 
-// ACLPerm is 4 to read, 2 to write and 1 to execute or search, added up.
+// ACLPerm is a sum of permission bits: 4 to read, 2 to write, and 1 to execute or search.
 type ACLPerm = namespace.Access
 
-// Whom an ACLEntry is for.
+// The tags of an ACLEntry, which say to whom it applies.
 const (
 	ACLOwner      = namespace.ACLOwner
-	ACLUser       = namespace.ACLUser // with that ID
+	ACLUser       = namespace.ACLUser // the user with the entry's ID
 	ACLOwnerGroup = namespace.ACLOwnerGroup
-	ACLGroup      = namespace.ACLGroup // with that ID
-	ACLMask       = namespace.ACLMask  // the most that ACLUser, ACLOwnerGroup and ACLGroup give
+	ACLGroup      = namespace.ACLGroup // the group with the entry's ID
+	ACLMask       = namespace.ACLMask  // upper limit for ACLUser, ACLOwnerGroup and ACLGroup
 	ACLOther      = namespace.ACLOther
 )
 
-// MaxACLEntries is how many entries an ACL may have.
+// MaxACLEntries is the maximum number of entries in an ACL.
 const MaxACLEntries = namespace.MaxACLEntries
 
-// ACLEntries returns what decides who may use an inode: its ACL, or the three entries that its
-// permission bits stand for.
+// ACLEntries returns the inode's effective access ACL: its own, or the three entries that
+// correspond to its permission bits.
 func (a *Attr) ACLEntries() []ACLEntry {
 	if a.ACL != "" {
 		return a.ACL.Entries()
@@ -43,16 +43,17 @@ func (a *Attr) ACLEntries() []ACLEntry {
 	return []ACLEntry{{Tag: ACLOwner, Perm: bits(6)}, {Tag: ACLOwnerGroup, Perm: bits(3)}, {Tag: ACLOther, Perm: bits(0)}}
 }
 
-// SetACL sets who may use what a path leads to, and with it the permission bits; the owner and root
-// may. The entries, in any order, have one each for ACLOwner, ACLOwnerGroup and ACLOther. If they
-// name anybody and have no mask, they get one that takes nothing away. Without entries the ACL
-// goes, and the bits stay. ErrTooBig: there are more than MaxACLEntries.
+// SetACL sets the access ACL of path, and with it the permission bits. Only the owner and root may
+// call it. The entries may be in any order, and must include one each for ACLOwner, ACLOwnerGroup
+// and ACLOther. If they name a user or group but have no mask, SetACL adds a mask that restricts
+// nothing. An empty list removes the ACL and keeps the permission bits. More than MaxACLEntries
+// entries give ErrTooBig.
 func (c *Client) SetACL(ctx context.Context, path string, entries []ACLEntry) error {
 	return c.setACL(ctx, path, namespace.AccessACLName, entries)
 }
 
-// SetDefaultACL is SetACL for the ACL that a directory hands on to what is made in it. There it
-// takes the place of the umask.
+// SetDefaultACL is SetACL for a directory's default ACL, which new entries inherit. In such a
+// directory it replaces the umask.
 func (c *Client) SetDefaultACL(ctx context.Context, path string, entries []ACLEntry) error {
 	return c.setACL(ctx, path, namespace.DefaultACLName, entries)
 }
@@ -70,8 +71,8 @@ func (f *File) SetACL(ctx context.Context, entries []ACLEntry) error {
 	return pathErr("setacl", f.name, err)
 }
 
-// SetGroup gives an open file, which need not have a name, to a group. Its owner may, for a group
-// that the owner is in, and root.
+// SetGroup changes the group of an open file, which need not have a name. Root may choose any
+// group, and the owner any group that the owner belongs to.
 func (f *File) SetGroup(ctx context.Context, gid uint32) error {
 	if err := f.use("chown"); err != nil {
 		return err
@@ -88,7 +89,7 @@ func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEnt
 	return pathErr("setacl", path, err)
 }
 
-// newACL returns the ACL of some entries, with a mask if they need one.
+// newACL builds an ACL from entries, adding a mask if they need one.
 func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 	mask, needsMask := ACLEntry{Tag: ACLMask}, false
 	for _, e := range entries {
@@ -103,18 +104,18 @@ func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 	return acl, cmp.Or(err, c.requireLevel(ctx, "ACLs"))
 }
 
-// Flags are those of chattr(1) that regular files and directories have.
+// Flags are the chattr(1) flags of a regular file or directory.
 type Flags = namespace.Flags
 
-// The flags. The first two bind root, too, who alone sets and clears them.
+// The flags. Immutable and AppendOnly also apply to root, and only root may set or clear them.
 const (
-	Immutable  = namespace.Immutable  // nothing of it changes, nor its names, nor the names in it
-	AppendOnly = namespace.AppendOnly // the same, but a file opens with O_APPEND, and a directory gets new names
-	NoDump     = namespace.NoDump     // for programs that make backups
+	Immutable  = namespace.Immutable  // the inode, its names and its entries cannot change
+	AppendOnly = namespace.AppendOnly // as Immutable, but allows O_APPEND opens and new entries
+	NoDump     = namespace.NoDump     // backup programs should skip it
 	NoAtime    = namespace.NoAtime    // reading does not change its access time
 )
 
-// SetFlags sets the flags of what a path leads to, in place of those that it has.
+// SetFlags replaces the flags of path.
 func (c *Client) SetFlags(ctx context.Context, path string, flags Flags) error {
 	if err := c.requireLevel(ctx, "flags"); err != nil {
 		return pathErr("chattr", path, err)

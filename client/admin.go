@@ -15,12 +15,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// FSStats is the cluster's space and content. Byte counts are sums over live chunkservers' disks.
+// FSStats describes the cluster's space and content. Capacity, Free and Used are sums over the
+// disks of live chunkservers.
 type FSStats struct {
 	Capacity, Free, Used int64 // bytes
 	Inodes, Chunks       int64
 	DataBytes            int64 // sum of file lengths
-	ACLs                 bool  // some file or directory has had one
+	ACLs                 bool  // some file or directory has had an ACL
 }
 
 // Usable returns the capacity and the free space in bytes of files with the default number of
@@ -42,27 +43,27 @@ func (c *Client) StatFS(ctx context.Context) (FSStats, error) {
 	return statsOf(reply), err
 }
 
-// ChunkInfo is one chunk of a file.
+// ChunkInfo describes one chunk of a file.
 type ChunkInfo struct {
 	Index       int64 // in the file
 	Chunk       dfs.ChunkID
 	Version     dfs.Version
-	Length      int64 // bytes stored, as the most advanced valid replica has it
-	Replication int   // wanted
+	Length      int64 // bytes stored in the most advanced valid replica
+	Replication int   // wanted number of replicas
 	Replicas    []ReplicaInfo
-	born        bool // as the master knows, there have been replicas
+	born        bool // the leader knows that replicas have existed
 }
 
 // States of a replica.
 const (
 	ReplicaValid       = "valid"       // at the configuration's version
-	ReplicaStale       = "stale"       // at an older version, or on a disk that has missed something
-	ReplicaCorrupt     = "corrupt"     // has bad bytes, which its server does not serve
+	ReplicaStale       = "stale"       // at an older version, or on a disk that has missed writes
+	ReplicaCorrupt     = "corrupt"     // fails its checksums; its server does not serve the bad bytes
 	ReplicaFailed      = "failed"      // on a failed disk: it does not count, and repair replaces it
 	ReplicaMissing     = "missing"     // the server does not have it
-	ReplicaUnwritten   = "unwritten"   // nobody has written to the chunk yet: no server has it
+	ReplicaUnwritten   = "unwritten"   // the chunk has never been written, so no server has it
 	ReplicaUnreachable = "unreachable" // the server does not answer
-	ReplicaCopying     = "copying"     // being made
+	ReplicaCopying     = "copying"     // being created by a copy
 )
 
 // ReplicaInfo is one replica, as its chunkserver describes it.
@@ -77,14 +78,14 @@ type ReplicaInfo struct {
 	permit    string
 }
 
-// statTimeout bounds the question to one chunkserver about one replica.
+// statTimeout bounds one Stat RPC to a chunkserver.
 const statTimeout = 3 * time.Second
 
-// statsAtOnce is how many replicas are asked about at a time.
+// statsAtOnce bounds the concurrent Stat RPCs.
 const statsAtOnce = 32
 
-// Chunks returns the chunks of a file in order, holes left out, each with its replicas as their
-// chunkservers see them; primary first. A file whose bytes are in its inode has none.
+// Chunks returns a file's chunks in order, omitting holes. Each lists its replicas, primary first,
+// as their chunkservers describe them. An inline file has no chunks.
 func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
@@ -105,9 +106,9 @@ func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	return all, ctx.Err()
 }
 
-// Locate is Chunks as the master has them, for programs that place work near its data. No
-// chunkserver is asked about replicas: they have neither version nor length, and their state is
-// ReplicaValid or ReplicaUnreachable.
+// Locate is Chunks without contacting chunkservers, for programs that schedule work near its data.
+// The replicas have no version or length, and their state is ReplicaValid or ReplicaUnreachable,
+// according to the leader.
 func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	if err := f.useFor("chunks", false); err != nil {
 		return nil, err
@@ -115,7 +116,7 @@ func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, err
 	return f.c.locate(ctx, f.name, f.Inode(), first, first+int64(n))
 }
 
-// Chunks is Client.Chunks for the n indexes from first on.
+// Chunks is Client.Chunks for the n chunk indexes that start at first.
 func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	all, err := f.Locate(ctx, first, n)
 	if err != nil {
@@ -125,7 +126,7 @@ func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, err
 	return all, ctx.Err()
 }
 
-// locate returns the chunks with an index from first to before end.
+// locate returns the chunks with an index in [first, end).
 func (c *Client) locate(ctx context.Context, path string, inode dfs.InodeID, first, end int64) ([]ChunkInfo, error) {
 	var all []ChunkInfo
 	for ; first < end; first += files.ChunksPage {
@@ -134,13 +135,19 @@ func (c *Client) locate(ctx context.Context, path string, inode dfs.InodeID, fir
 			return nil, pathErr("chunks", path, err)
 		}
 		for _, k := range reply.GetChunks() {
-			info := ChunkInfo{Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()), Replication: int(k.GetReplication()), born: k.GetBorn()}
+			info := ChunkInfo{
+				Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()),
+				Replication: int(k.GetReplication()), born: k.GetBorn(),
+			}
 			for _, s := range k.GetReplicas() {
 				state := ReplicaUnreachable
 				if s.GetAlive() {
 					state = ReplicaValid
 				}
-				info.Replicas = append(info.Replicas, ReplicaInfo{Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), State: state, permit: string(s.GetPermit())})
+				info.Replicas = append(info.Replicas, ReplicaInfo{
+					Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(),
+					Rack: s.GetRack(), State: state, permit: string(s.GetPermit()),
+				})
 			}
 			all = append(all, info)
 		}
@@ -213,33 +220,33 @@ func (c *Client) inspectReplica(ctx context.Context, k *ChunkInfo, r *ReplicaInf
 	}
 }
 
-// ServerReport is one chunkserver in a ClusterReport. Its disks are in ClusterReport.Disks, so that
-// it can be compared with ==.
+// ServerReport describes one chunkserver in a ClusterReport. Its disks are in ClusterReport.Disks,
+// so that a ServerReport can be compared with ==.
 type ServerReport struct {
 	Server               dfs.ServerID
 	Addr, Rack           string
-	State                string // "live", "away" (not heard, and not given up yet) or "dead"
+	State                string // "live", "away" (heartbeats are overdue) or "dead"
 	Capacity, Used, Free int64  // bytes
 	Chunks               int64
-	LastHeartbeat        time.Duration // ago
+	LastHeartbeat        time.Duration // time since the last heartbeat
 	Software             string
 	ReadOnly             bool
 	FailedDisks          int
 	Draining             bool
-	ChunksLeft           int64     // of a draining one: chunks that still have a replica there; -1: not counted yet
-	BytesLeft            int64     // of a draining one: what those replicas hold, about
-	Load                 *Load     // nil: it is not live, or of a version that does not count
-	CertificateEnds      time.Time // zero: it has no certificate, or does not say
+	ChunksLeft           int64     // if draining: chunks that still have a replica there; -1 if not counted yet
+	BytesLeft            int64     // if draining: approximate size of those replicas
+	Load                 *Load     // nil if it is not live, or its release reports no metrics
+	CertificateEnds      time.Time // zero if it has no certificate, or does not report it
 }
 
-// SlowDisk is a disk that takes much longer than the others in the cluster.
+// SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
 type SlowDisk struct {
 	Server dfs.ServerID
 	Dir    string
-	Takes  time.Duration // for a small write that is made durable
+	Takes  time.Duration // latency of a small synced write
 }
 
-// ClusterReport is the state of the cluster as the leading master sees it.
+// ClusterReport is the state of the cluster as the leader sees it.
 type ClusterReport struct {
 	ClusterID                         dfs.ClusterID
 	Leader                            string // address
@@ -247,35 +254,37 @@ type ClusterReport struct {
 	Totals                            FSStats
 	Servers                           []ServerReport
 	UnderReplicated, Missing, Corrupt int64 // chunks
-	OneRack                           int64 // chunks with enough replicas, all in one rack, though there are several
+	OneRack                           int64 // chunks with enough replicas, but all in one of several racks
 	PendingDeletion                   int64 // chunks
 	RepairsRunning                    int64
 	RepairsScanned                    bool             // the counts are from a scan that finished after the last change
-	RepairsCounted                    bool             // the counts are from a scan, be it an older one; false: the master has just started
-	Waiting                           int64            // chunks without a good replica now, because chunkservers are away that may come back
-	MinReplicas                       int              // that must take a write; 0: the master does not say
-	Rebalance                         *RebalanceReport // nil: the master has begun none since it started
-	Refuses                           string           // why the master takes nothing but deletions now; empty: it takes changes
+	RepairsCounted                    bool             // the counts are from some scan; false just after the leader's start
+	Waiting                           int64            // chunks with no good replica while chunkservers are away that may return
+	MinReplicas                       int              // replicas that a write requires; 0 if the leader does not report it
+	Rebalance                         *RebalanceReport // nil if the leader has started none since its own start
+	Refuses                           string           // why the leader accepts only deletions; empty if it accepts all changes
 	Index                             dfs.Index
-	Backup                            *BackupReport // nil: the master is of a version that makes no backups
+	Backup                            *BackupReport // nil if the leader's release makes no backups
 	SlowDisks                         []SlowDisk
-	Apart                             [][2]dfs.ServerID // chunkservers that work and do not reach each other
-	AnyGroup                          []Member          // clients that were admitted for some users, and may name all groups
-	Load                              *ClusterLoad      // nil: the master is of a version that does not count
+	Apart                             [][2]dfs.ServerID // pairs of working chunkservers that cannot reach each other
+	AnyGroup                          []Member          // clients that are limited to some users, but may claim any group
+	Load                              *ClusterLoad      // nil if the leader's release reports no metrics
 	Moves                             Moves
-	UsedByDay                         []DayUsed                     // one for each of the last 400 days on which the cluster ran, the oldest first; see Growth
-	Disks                             map[dfs.ServerID][]DiskReport // of each chunkserver, as it has last told of them
+	UsedByDay                         []DayUsed                     // one per day of operation, up to 400, oldest first; see Growth
+	Disks                             map[dfs.ServerID][]DiskReport // each chunkserver's disks, as it last reported them
 }
 
-// BackupReport says how the master's backups stand.
+// BackupReport describes the state of the metadata backups.
 type BackupReport struct {
-	Made    time.Time `json:"made,omitzero"`             // when the latest that the master knows of was made; zero: there is none
-	Dir     string    `json:"dir"`                       // where one is made every hour; empty: nowhere
-	Failure string    `json:"failure,omitempty"`         // why the last attempt at that failed; empty: it has not
-	Beside  bool      `json:"on_masters_disk,omitempty"` // Dir is on the master's own disk, nobody has taken a backup elsewhere for a day, and other machines rely on that master
+	Made    time.Time `json:"made,omitzero"`     // time of the latest known backup; zero if there is none
+	Dir     string    `json:"dir"`               // destination of the hourly backups; empty if there is none
+	Failure string    `json:"failure,omitempty"` // why the last hourly backup failed; empty if it did not
+	// Beside warns that Dir is on the master's own disk, that no backup has been taken elsewhere
+	// for a day, and that other machines rely on this master.
+	Beside bool `json:"on_masters_disk,omitempty"`
 }
 
-// ClusterReport asks for the state of the cluster.
+// ClusterReport returns the state of the cluster.
 func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ClusterReport, &dfsv1.ClusterReportRequest{})
 	if err != nil {
@@ -283,7 +292,8 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	}
 	out := &ClusterReport{
 		ClusterID: dfs.ClusterID(r.GetClusterId()), Leader: r.GetLeader(), SafeMode: r.GetSafeMode(), Totals: statsOf(r.GetTotals()),
-		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(), OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
+		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(),
+		OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
 	}
@@ -314,7 +324,9 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	for _, s := range r.GetServers() {
 		out.Disks[dfs.ServerID(s.GetServer())] = disksOf(s.GetDisks())
 		for _, d := range s.GetSlowDisks() {
-			out.SlowDisks = append(out.SlowDisks, SlowDisk{Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond})
+			out.SlowDisks = append(out.SlowDisks, SlowDisk{
+				Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond,
+			})
 		}
 		out.Servers = append(out.Servers, ServerReport{
 			Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), State: s.GetState(),
@@ -327,15 +339,14 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	return out, nil
 }
 
-// ForgetServer takes a chunkserver that is gone for good off the list of those that the master
-// knows, and waits for after its next start. It must be dead, and no chunk may list it; otherwise
-// refusal says why it is not forgotten, and what to do. A server that is not known is forgotten
-// already.
+// ForgetServer removes a permanently lost chunkserver from the list of servers that the master
+// knows and waits for after a restart. The server must be dead, and no chunk may list it. Otherwise
+// refusal explains why it stays and what to do. Forgetting an unknown server succeeds.
 func (c *Client) ForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
 	return c.forgetServer(ctx, &dfsv1.ForgetServerRequest{Server: uint64(id)})
 }
 
-// MayForgetServer says what ForgetServer would, and changes nothing.
+// MayForgetServer is a dry run of ForgetServer.
 func (c *Client) MayForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
 	return c.forgetServer(ctx, &dfsv1.ForgetServerRequest{Server: uint64(id), Plan: true})
 }
@@ -345,62 +356,66 @@ func (c *Client) forgetServer(ctx context.Context, req *dfsv1.ForgetServerReques
 	return r.GetRefusal(), err
 }
 
-// MoveAction says what to do about moving replicas.
+// MoveAction selects what DrainServer and Rebalance do.
 type MoveAction uint8
 
 const (
-	// MoveBegin has them moved.
+	// MoveBegin starts moving replicas.
 	MoveBegin MoveAction = iota
-	// MovePreview changes nothing, and says what moving them would come to.
+	// MovePreview changes nothing, and only returns the plan.
 	MovePreview
-	// MoveCancel has no more of them moved.
+	// MoveCancel stops moving replicas.
 	MoveCancel
 )
 
-// MovePlan is what moving replicas comes to, as far as can be said before.
+// MovePlan estimates the effect of moving replicas.
 type MovePlan struct {
 	Replicas, Bytes   int64
-	Targets           int // chunkservers that get some
-	Fullest, Emptiest int // chunkserver that takes replicas, afterwards: percent of its room for data
+	Targets           int // chunkservers that receive replicas
+	Fullest, Emptiest int // usage afterwards, in percent, among the chunkservers that accept replicas
 }
 
 func movePlanOf(p *dfsv1.MovePlan) MovePlan {
 	return MovePlan{
-		Replicas: p.GetReplicas(), Bytes: p.GetBytes(), Targets: int(p.GetTargets()), Fullest: int(p.GetFullestPercent()), Emptiest: int(p.GetEmptiestPercent()),
+		Replicas: p.GetReplicas(), Bytes: p.GetBytes(), Targets: int(p.GetTargets()),
+		Fullest: int(p.GetFullestPercent()), Emptiest: int(p.GetEmptiestPercent()),
 	}
 }
 
-// DrainServer has every replica moved off a chunkserver, and no new ones placed there. It returns
-// when that has begun; ClusterReport says how much is left. No replica is given up before its
-// successor is complete. refusal says why it is not done, and what to do. ErrNotExist: no such
-// server is known.
+// DrainServer moves every replica off a chunkserver, and stops placing new ones there. It returns
+// once the drain has started; ClusterReport shows how much is left. No replica is deleted before
+// its replacement is complete. A non-empty refusal explains why nothing was done, and what to do.
+// An unknown server gives ErrNotExist.
 func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel})
+	r, err := ask(ctx, c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{
+		Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel,
+	})
 	return movePlanOf(r.GetPlan()), r.GetRefusal(), err
 }
 
-// Rebalance has replicas moved until the chunkservers are about equally full. It returns when that
-// has begun; ClusterReport says how it stands. fullest and emptiest say how full the chunkservers
-// are now, in percent. A plan without replicas: there is nothing to do. It ends by itself, and does
-// not go on after a restart of the master: repeat it then.
+// Rebalance moves replicas until the chunkservers are about equally full. It returns once that has
+// started; ClusterReport shows the progress. fullest and emptiest are the chunkservers' current
+// extremes of usage, in percent. A plan with no replicas means that there is nothing to do.
+// Rebalancing ends by itself. It does not resume after a restart of the master, so call Rebalance
+// again then.
 func (c *Client) Rebalance(ctx context.Context, action MoveAction) (plan MovePlan, fullest, emptiest int, err error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.Rebalance, &dfsv1.RebalanceRequest{Plan: action == MovePreview, Cancel: action == MoveCancel})
 	return movePlanOf(r.GetPlan()), int(r.GetFullestPercent()), int(r.GetEmptiestPercent()), err
 }
 
-// Reverted is a chunk that could not go on by itself, and what Revert has done about it.
+// Reverted describes a chunk that could not recover by itself, and what Revert did about it.
 type Reverted struct {
 	Index   int64 // in the file
 	Chunk   dfs.ChunkID
-	Taken   Remnant // with what the chunk goes on
-	Refusal string  // why it does not, and what to do; empty: it does
+	Taken   Remnant // the replica with which the chunk continues
+	Refusal string  // why the chunk was not reverted, and what to do; empty if it was
 }
 
-// Revert has each chunk of a file go on with the best replica that is there, where the cluster
-// waits for better ones that will not come back: what only those have is lost, and the file may
-// have bytes of an earlier day. It does nothing about chunks that need no such order. While a
-// better replica is there, or its chunkserver is not given up yet, it refuses. plan: it changes
-// nothing, and says what it would do. A repetition goes on where one that failed has ended.
+// Revert accepts data loss in a file. Each chunk that waits for better replicas that will never
+// return continues with its best surviving replica. Writes that only the lost replicas had are
+// gone, so the file may contain older bytes. Other chunks are not affected. Revert refuses a chunk
+// while a better replica exists, or while that replica's chunkserver is not yet dead. With plan, it
+// is a dry run. After a failure, calling it again continues where it stopped.
 func (c *Client) Revert(ctx context.Context, path string, plan bool) (all []Reverted, err error) {
 	r, err := ref(ctx, path, false)
 	for first, more := int64(0), true; more && err == nil; more = first > 0 {
@@ -414,7 +429,7 @@ func (c *Client) Revert(ctx context.Context, path string, plan bool) (all []Reve
 	return all, pathErr("revert", path, err)
 }
 
-// RebalanceReport says how the last rebalancing stands.
+// RebalanceReport describes the progress of the latest rebalancing.
 type RebalanceReport struct {
 	Running bool  `json:"running"`
 	Moved   int64 `json:"moved"` // replicas
@@ -430,14 +445,14 @@ type Finding struct {
 	Problem    string   // "missing", "under-replicated" or "corrupt"
 	Live, Want int      // replicas
 	Length     int64    // of the file, bytes
-	Left       *Remains // of a chunk without a good replica; nil: it has one, or the master does not say
+	Left       *Remains // set for a chunk with no good replica, if the leader reports it
 }
 
-// Remains is what there is of a chunk without a good replica.
+// Remains describes what is left of a chunk that has no good replica.
 type Remains struct {
-	Replicas []Remnant // the best first; with those that are waited for
-	// Revertible: Revert has the chunk go on with the best of them, where nothing better will come
-	// back.
+	Replicas []Remnant // best first; includes those that the leader is waiting for
+	// Revertible says that no better replica will return, so Revert can continue with the best of
+	// these.
 	Revertible bool
 }
 
@@ -445,15 +460,18 @@ type Remains struct {
 type Remnant struct {
 	Server dfs.ServerID
 	Addr   string
-	// State is that of the chunkserver: "live", "returning" (it has not told yet what it has),
+	// State is the chunkserver's state: "live", "returning" (its chunk report is outstanding),
 	// "away" or "dead".
 	State string
-	// Worth is what is known of the replica: "whole"; "short", it may lack the last writes that
-	// were not synced; "damaged", some bytes cannot be read; "stuck", its disk takes no writes;
-	// "old", of an earlier day, or not known of which; "lost". Of a chunkserver that is not live it
-	// is what was known.
+	// Worth is the replica state, or the last known one if the chunkserver is not live:
+	//   - "whole": no defect is known.
+	//   - "short": unsynced; it may lack the last writes that were not synced.
+	//   - "damaged": corrupt; some bytes cannot be read.
+	//   - "stuck": read-only; its disk accepts no writes.
+	//   - "old": stale, or of unknown age.
+	//   - "lost": missing.
 	Worth   string
-	HeardAt time.Time // since then the chunkserver has not been heard; zero: not known
+	HeardAt time.Time // when the leader last heard from the chunkserver; zero if unknown
 }
 
 func remnantOf(r *dfsv1.Remnant) Remnant {
@@ -485,8 +503,8 @@ type FsckTotals struct {
 	MinimallyReplicated int64 `json:"minimally_replicated"`
 }
 
-// Fsck walks the tree at path and calls each for every problem, then returns the totals. An error
-// of each ends it. It is not retried once it has begun to answer.
+// Fsck walks the tree at path, calls each for every problem, and returns the totals. An error from
+// each stops the walk. Fsck does not retry once the leader has begun to reply.
 func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error) (*FsckTotals, error) {
 	r, err := ref(ctx, path, true)
 	if err != nil {
@@ -497,7 +515,7 @@ func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error
 		return nil, pathErr("fsck", path, err)
 	}
 	var totals *FsckTotals
-	var own error // of each, or of a stream that broke after it began: not to be retried
+	var own error // from each, or from a stream that broke midway; not retried
 	octx, cancelOp := c.tasks.Op(ctx)
 	defer cancelOp()
 	err = ready.Call(octx, func(_ context.Context, m dfsv1.MasterClient) error {

@@ -12,40 +12,40 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Attr is everything that is known about one inode at one moment.
+// Attr is a snapshot of an inode's attributes.
 type Attr struct {
 	Inode       dfs.InodeID
 	Mode        fs.FileMode // type and permission bits
 	UID, GID    uint32
 	Nlink       uint32
 	Rdev        uint32 // of a device
-	Size        int64  // bytes; of a file its exact length, unless SizeIsBound
+	Size        int64  // bytes; a file's exact length, unless SizeIsBound
 	Atime       time.Time
 	Mtime       time.Time
 	Ctime       time.Time
-	Btime       time.Time // when it was created
+	Btime       time.Time // creation time
 	Target      string    // of a symbolic link
 	ChunkSize   int64     // of a file, bytes
 	Replication int       // of a file: wanted replicas of each chunk
 	Inline      bool      // the file's bytes are in the inode
 	Chunks      int64     // index of the last chunk + 1; 0 when inline
-	Version     dfs.Index // of the last change of these attributes
+	Version     dfs.Index // Raft index of the last change of these attributes
 	Xattrs      int       // number of extended attributes
-	ACL         ACL       // that decides who may use it; none: the permission bits do
-	DefaultACL  ACL       // of a directory: what is made in it inherits
+	ACL         ACL       // the access ACL; empty if only the permission bits apply
+	DefaultACL  ACL       // of a directory: the ACL that new entries inherit
 	Flags       Flags
-	// Holes is how many of the Size bytes hold nothing: parts of a file that were never written, or
-	// punched. Bytes written to chunks count from when the modification time is recorded, at a
-	// close as a rule; until then a new chunk counts as full.
+	// Holes is how many of the Size bytes were never written or have been punched. Writes to chunks
+	// are counted when the modification time is recorded, usually at close. Until then a new chunk
+	// counts as full.
 	Holes int64
-	// SizeIsBound, in directory listings and after Peek: the chunkservers that know the length did
-	// not answer, and the file has at least Size bytes.
+	// SizeIsBound says that Size is only a lower bound, because the chunkservers that know the
+	// length did not answer. Only directory listings and Peek set it.
 	SizeIsBound bool
 	permit      uint64
 }
 
-// FileInfo describes one name and the inode behind it. It implements fs.FileInfo and fs.DirEntry;
-// Sys returns the *Attr.
+// FileInfo describes a name and its inode. It implements fs.FileInfo and fs.DirEntry; Sys returns
+// the *Attr.
 type FileInfo struct {
 	name string
 	Attr Attr
@@ -56,7 +56,7 @@ var (
 	_ fs.DirEntry = (*FileInfo)(nil)
 )
 
-// Name returns the last name of the path asked for, or the entry's name.
+// Name returns the last element of the requested path, or the entry's name.
 func (i *FileInfo) Name() string { return i.name }
 
 // Size returns the length in bytes.
@@ -83,7 +83,7 @@ func (i *FileInfo) Info() (fs.FileInfo, error) { return i, nil }
 // String formats i as fs.FormatFileInfo does.
 func (i *FileInfo) String() string { return fs.FormatFileInfo(i) }
 
-// infoOf makes a FileInfo for the last name of p.
+// infoOf returns a FileInfo named after the last element of p.
 func infoOf(p string, a *dfsv1.Attr) *FileInfo {
 	name := "/"
 	if t := strings.TrimRight(p, "/"); t != "" {
@@ -110,12 +110,12 @@ func attrResult(a metacache.Attr, err error) (Attr, error) {
 	return attrOf(a), nil
 }
 
-// Allocated is how many bytes a file's content takes, once and not once per replica. It is 0 only
-// of a file that holds nothing.
+// Allocated returns the bytes that a file's content occupies, not counting replication. It is 0
+// only for a file that holds no data.
 func (a *Attr) Allocated() int64 {
 	n := a.Size - a.Holes
 	if a.Chunks > 0 && n < dfs.BlockSize {
-		n = min(a.Size, dfs.BlockSize) // of a chunk that exists something may be written that was not counted yet
+		n = min(a.Size, dfs.BlockSize) // an existing chunk may hold writes that are not counted yet
 	}
 	return max(0, n)
 }

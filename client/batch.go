@@ -16,48 +16,49 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Limits of a Batch; beyond them Commit gives ErrTooBig.
+// Limits of a Batch. Beyond them, Commit returns ErrTooBig.
 const (
-	MaxBatch      = dfs.BatchMax   // changes, and conditions
-	MaxBatchBytes = dfs.BatchBytes // of paths and contents
-	// MaxSmallFile is the most bytes of a file that a Batch writes and a Tx reads.
+	MaxBatch      = dfs.BatchMax   // number of changes, and number of conditions
+	MaxBatchBytes = dfs.BatchBytes // total size of paths and contents
+	// MaxSmallFile is the size of the largest file that a Batch can write and a Tx can read.
 	MaxSmallFile = dfs.InlineMax
 )
 
-// Batch is changes that Client.Commit makes as one, or not at all. They happen in the order in
-// which they were added, and each finds what those before it have done: a path may be named twice.
-// What is wrong with an argument, Commit says. The zero value is an empty Batch. One goroutine uses
-// it at a time.
+// Batch is a list of changes that Client.Commit applies atomically. They apply in the order in
+// which they were added, and each sees the effects of the earlier ones, so a path may appear twice.
+// Commit reports invalid arguments. The zero value is an empty Batch. A Batch is not safe for
+// concurrent use.
 type Batch struct {
 	conditions []Condition
 	changes    []func(ctx context.Context, c *Client) (*dfsv1.BatchChange, error)
 }
 
-// Condition is something that has to be so for a Batch to happen.
+// Condition is a precondition of a Batch.
 type Condition struct {
 	kind     dfsv1.Condition_Kind
 	path     string
 	noFollow bool
 	inode    dfs.InodeID
 	version  dfs.Index
-	reason   string // of the error that resolving the path has given; of AS_READ only
+	reason   string // for AS_READ: the reason of the error that resolving the path returned
 }
 
-// Absent holds while nothing has a path, not even a symbolic link that leads nowhere.
+// Absent holds while path does not exist, not even as a dangling symbolic link.
 func Absent(path string) Condition {
 	return Condition{kind: dfsv1.Condition_ABSENT, path: path, noFollow: true}
 }
 
-// Unchanged holds while a path leads to what was described, and neither its attributes nor its
-// content have changed since; of a directory, nor the names in it. Reading changes nothing. Of a
-// file of more than MaxSmallFile bytes that is being written nobody can tell: ErrInvalid.
+// Unchanged holds while path leads to the inode that since describes, and its attributes and
+// content have not changed. For a directory, the content is its entries. Reads do not count as
+// changes. For a file of more than MaxSmallFile bytes that is being written, the condition cannot
+// be decided, and Commit returns ErrInvalid.
 func Unchanged(path string, since *FileInfo) Condition {
 	return Condition{
 		kind: dfsv1.Condition_UNCHANGED, path: path, noFollow: since.Mode()&fs.ModeSymlink != 0, inode: since.Attr.Inode, version: since.Attr.Version,
 	}
 }
 
-// If adds conditions. All are looked at before the first change.
+// If adds conditions. Commit checks all of them before the first change.
 func (b *Batch) If(conditions ...Condition) { b.conditions = append(b.conditions, conditions...) }
 
 // add adds a change of one name.
@@ -71,7 +72,7 @@ func (b *Batch) add(op, path string, change func(c *Client, parent *dfsv1.Ref, n
 	})
 }
 
-// create adds the making of an inode; fill completes the change.
+// create adds the creation of an inode; fill completes the change.
 func (b *Batch) create(op, path string, mode uint32, fill func(*dfsv1.BatchChange) error) {
 	b.add(op, path, func(c *Client, parent *dfsv1.Ref, name []byte) (*dfsv1.BatchChange, error) {
 		change := &dfsv1.BatchChange{Change: &dfsv1.BatchChange_Create{Create: c.createRequest(parent, name, mode)}}
@@ -79,9 +80,9 @@ func (b *Batch) create(op, path string, mode uint32, fill func(*dfsv1.BatchChang
 	})
 }
 
-// WriteFile gives a file a content of at most MaxSmallFile bytes, and makes it with the permission
-// bits of perm if it is not there. A larger file that is there has to be removed first
-// (ErrFileTooLarge). A fifo, a socket or a device takes no content (ErrInvalid).
+// WriteFile replaces a file's content with at most MaxSmallFile bytes, creating the file with the
+// permission bits of perm if necessary. An existing larger file must be removed first
+// (ErrFileTooLarge). A fifo, a socket or a device gives ErrInvalid.
 func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	data = bytes.Clone(data)
 	b.create("write", path, namespace.TypeRegular|permBits(perm), func(c *dfsv1.BatchChange) error {
@@ -93,12 +94,12 @@ func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	})
 }
 
-// Mkdir makes a directory.
+// Mkdir creates a directory.
 func (b *Batch) Mkdir(path string, perm fs.FileMode) {
 	b.create("mkdir", path, namespace.TypeDir|permBits(perm), func(*dfsv1.BatchChange) error { return nil })
 }
 
-// Symlink makes path a symbolic link to target.
+// Symlink creates path as a symbolic link to target.
 func (b *Batch) Symlink(target, path string) {
 	b.create("symlink", path, namespace.TypeSymlink|0o777, func(c *dfsv1.BatchChange) error {
 		c.GetCreate().SymlinkTarget = []byte(target)
@@ -106,7 +107,7 @@ func (b *Batch) Symlink(target, path string) {
 	})
 }
 
-// Remove takes away the name of a file or of an empty directory.
+// Remove removes a file or an empty directory.
 func (b *Batch) Remove(path string) {
 	b.add("remove", path, func(_ *Client, parent *dfsv1.Ref, name []byte) (*dfsv1.BatchChange, error) {
 		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_Remove{Remove: &dfsv1.RemoveRequest{Parent: parent, Name: name}}}, nil
@@ -125,12 +126,15 @@ func (b *Batch) Rename(oldPath, newPath string) {
 func (b *Batch) Chmod(path string, mode fs.FileMode) {
 	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
 		r, err := ref(ctx, path, false)
-		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: r, Mode: new(permBits(mode))}}}, pathErr("chmod", path, err)
+		return &dfsv1.BatchChange{
+			Change: &dfsv1.BatchChange_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: r, Mode: new(permBits(mode))}},
+		}, pathErr("chmod", path, err)
 	})
 }
 
-// Publish gives an open file, such as one of CreateUnnamed, a name, in place of the file that has
-// it. Commit syncs it first, so that it is whole under that name whatever fails. It stays open.
+// Publish links an open file, such as one from CreateUnnamed, at path, replacing any file there.
+// Commit syncs the file first, so it is complete under that name even after a crash. The file stays
+// open.
 func (b *Batch) Publish(f *File, path string) {
 	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
 		parent, name, err := parentRef(ctx, path)
@@ -144,13 +148,13 @@ func (b *Batch) Publish(f *File, path string) {
 	})
 }
 
-// Commit makes the changes of a Batch as one, if its conditions hold: nobody sees some without the
-// others, and none is lost without the others. Of a Batch without changes it tells whether the
-// conditions hold at one moment.
+// Commit applies a Batch atomically if its conditions hold: no client sees only some of its
+// changes, and no failure loses only some. For a Batch without changes, Commit checks that all
+// conditions hold at the same moment.
 //
-// After an error nothing has happened, unless it is ErrUnknownSession, ErrUnavailable, ErrNoSpace
-// or that of ctx: then all may have. ErrConflict: a condition does not hold; ErrLocksLost: that of
-// Lock.Held. The error of a change says which it is.
+// After ErrUnknownSession, ErrUnavailable, ErrNoSpace or an error of ctx, the whole Batch may have
+// been applied. After any other error, nothing was. A failed condition gives ErrConflict, or
+// ErrLocksLost if it is Lock.Held. The error of a failed change identifies that change.
 func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
 		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, MaxBatch)
@@ -158,7 +162,10 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if err := c.requireLevel(ctx, "batches"); err != nil {
 		return err
 	}
-	r := &dfsv1.BatchRequest{Conditions: make([]*dfsv1.Condition, len(b.conditions)), Changes: make([]*dfsv1.BatchChange, len(b.changes)), MinIndex: c.masters.Seen()}
+	r := &dfsv1.BatchRequest{
+		Conditions: make([]*dfsv1.Condition, len(b.conditions)),
+		Changes:    make([]*dfsv1.BatchChange, len(b.changes)), MinIndex: c.masters.Seen(),
+	}
 	for i, want := range b.conditions {
 		at, err := ref(ctx, want.path, want.noFollow)
 		if err != nil {
@@ -174,9 +181,10 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	return mutate(ctx, c, dfsv1.MasterClient.Batch, r, &r.Header)
 }
 
-// CreateUnnamed makes and opens a file without a name, as O_TMPFILE does: with the owner, group and
-// ACL that it would get in dir. Nobody else can find it. It is gone when it is closed, or when this
-// client ends or loses its session, unless Batch.Publish has given it a name.
+// CreateUnnamed creates and opens a file without a name, as O_TMPFILE does. The file gets the
+// owner, group and ACL that it would get in dir, and no other client can find it. Unless
+// Batch.Publish gives it a name, it is deleted when it is closed, or when this client ends or loses
+// its session.
 func (c *Client) CreateUnnamed(ctx context.Context, dir string, perm fs.FileMode) (*File, error) {
 	return c.CreateUnnamedFile(ctx, dir, perm, CreateOptions{})
 }
@@ -193,13 +201,13 @@ func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.File
 	return f, pathErr("create", dir, err)
 }
 
-// createUnnamed completes and makes a request.
+// createUnnamed completes and sends the request for an unnamed file.
 func (c *Client) createUnnamed(ctx context.Context, who *dfsv1.Caller, shown string, r *dfsv1.CreateRequest) (*File, Attr, error) {
 	if err := c.requireLevel(ctx, "files without a name"); err != nil {
 		return nil, Attr{}, err
 	}
 	f, a, err := c.files.CreateUnnamed(ctx, who, r)
-	if errors.Is(err, dfserr.ErrStaleInode) { // a master has failed in between, and the next has found nobody to have it open
+	if errors.Is(err, dfserr.ErrStaleInode) { // after a failover, the new leader found no handle on the file
 		f, a, err = c.files.CreateUnnamed(ctx, who, r)
 	}
 	if err != nil {
@@ -208,9 +216,10 @@ func (c *Client) createUnnamed(ctx context.Context, who *dfsv1.Caller, shown str
 	return c.newFile(shown, os.O_RDWR, f, &a), attrOf(a), nil
 }
 
-// PutFile stores what r has as a new file with the permission bits of perm, in place of the file
-// that has the path. It appears whole, and on stable storage, or not at all: programs that read go
-// on with the old one, and a writer that fails or dies leaves nothing.
+// PutFile stores the content of r as a new file with the permission bits of perm, replacing any
+// file at that path. The new file appears complete and on stable storage, or not at all. Programs
+// that have the old file open keep reading it, and a writer that fails or dies leaves nothing
+// behind.
 func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.FileMode) error {
 	dir, _, err := dfs.SplitDirBase(name)
 	if err = cmp.Or(checkPath(name), err); err != nil {
@@ -233,7 +242,7 @@ func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.
 		return pathErr("put", name, stripPath(err))
 	}
 	f = f.WithContext(ctx)
-	defer func() { _ = f.Close() }() // what is published is synced
+	defer func() { _ = f.Close() }() // a published file is already synced
 	if _, err := f.ReadFrom(io.MultiReader(&head, r)); err != nil {
 		return pathErr("put", name, stripPath(err))
 	}

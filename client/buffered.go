@@ -14,34 +14,35 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// BufferedWriter writes a stream to a File without waiting for acknowledgements: it fills frames of
-// 1 MiB and keeps up to chunkio.WindowBytes of them in flight. Nothing is promised about what Write
-// or ReadFrom took until Flush, or the File's Sync, Unlock or Close, succeeds. Safe for concurrent
-// use, though of concurrent Writes the order is open.
+// BufferedWriter writes a stream to a File without waiting for acknowledgements. It fills frames of
+// 1 MiB, and keeps up to 8 MiB per chunk in flight. Data passed to Write or ReadFrom is not
+// guaranteed to be written until Flush, or the File's Sync, Unlock or Close, succeeds. It is safe
+// for concurrent use, but the order of concurrent Writes is undefined.
 //
-// On a File opened with O_APPEND each frame is appended, and acknowledged, before the next one is
+// On a File opened with O_APPEND, each frame is appended and acknowledged before the next one is
 // sent.
 type BufferedWriter struct {
 	f       *File
-	reading atomic.Int32 // calls of ReadFrom
+	reading atomic.Int32 // ReadFrom calls in progress
 
 	mu     longLock
 	off    int64         // guarded by mu: in the file, of the first byte in buf
-	buf    *[]byte       // guarded by mu: being filled; nil: none
+	buf    *[]byte       // guarded by mu: the frame being filled, or nil
 	n      int           // guarded by mu: bytes in buf
 	stream *files.Stream // guarded by mu
-	err    error         // guarded by mu: stays
+	err    error         // guarded by mu: sticky
 	ended  bool          // guarded by mu: the File has detached it
 }
 
-// longLock is a mutex that is held during calls. Virtual time goes on while somebody waits for it.
+// longLock is a mutex that is held across RPCs. Unlike sync.Mutex, it lets virtual time advance
+// while a goroutine waits for it.
 type longLock chan struct{}
 
 func (l longLock) Lock()   { l <- struct{}{} }
 func (l longLock) Unlock() { <-l }
 
-// Buffered returns a writer that continues at the File's position. It does not move the position.
-// Writing the same range by other means before Flush has no defined outcome.
+// Buffered returns a writer that starts at the File's position, and does not move that position.
+// The result of writing the same range by other means before Flush is undefined.
 func (f *File) Buffered() *BufferedWriter {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()
@@ -59,7 +60,7 @@ func (f *File) bufferedAt(off int64) *BufferedWriter {
 	return w
 }
 
-// detach ends the File's interest in the writer, and in what that still has on its way.
+// detach removes the writer from its File, and abandons its frames in flight.
 func (w *BufferedWriter) detach() {
 	w.mu.Lock()
 	w.ended = true
@@ -89,9 +90,9 @@ func (f *file) flushBuffers(ctx context.Context) (first error) {
 	return first
 }
 
-// flushUnderLocks is flushBuffers before an owner's locks change. With final they do so whatever
-// comes of it: what has not arrived then never will. A writer that is in ReadFrom has no order with
-// the change, and may wait for what follows it.
+// flushUnderLocks is flushBuffers before an owner's locks change. With final, the locks change even
+// if the flush fails, so unwritten data is abandoned. It skips writers that are in ReadFrom: they
+// are not ordered with the lock change, and their input may depend on what follows it.
 func (f *file) flushUnderLocks(ctx context.Context, kind LockKind, owner uint64, final bool) (first error) {
 	if f.open.Locks.Idle(kind == ByteRange, owner) {
 		return nil
@@ -111,7 +112,7 @@ func (f *file) flushUnderLocks(ctx context.Context, kind LockKind, owner uint64,
 	return first
 }
 
-// Write takes p. An error may be that of an earlier frame.
+// Write buffers p. An error may be that of an earlier frame.
 func (w *BufferedWriter) Write(p []byte) (int, error) {
 	if err := w.f.useFor("write", true); err != nil {
 		return 0, err
@@ -131,7 +132,7 @@ func (w *BufferedWriter) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// ReadFrom takes everything that r has. An error may be r's own, or that of an earlier frame.
+// ReadFrom copies r until EOF. An error may be r's own, or that of an earlier frame.
 func (w *BufferedWriter) ReadFrom(r io.Reader) (int64, error) {
 	if err := w.f.useFor("write", true); err != nil {
 		return 0, err
@@ -158,9 +159,9 @@ func (w *BufferedWriter) ReadFrom(r io.Reader) (int64, error) {
 	}
 }
 
-// Skip leaves out n bytes: what Write takes next goes that much further on. In a new file the bytes
-// between are a hole. The file does not grow by it before something is written behind: Truncate
-// gives it a hole at its end. Not for a File opened with O_APPEND.
+// Skip advances the write offset by n bytes, which leaves a hole in a new file. The file grows only
+// when data is written after the gap; use Truncate for a hole at the end. Skip fails on a File
+// opened with O_APPEND.
 func (w *BufferedWriter) Skip(n int64) error {
 	if err := w.f.useFor("write", true); err != nil {
 		return err
@@ -184,7 +185,7 @@ func (w *BufferedWriter) Skip(n int64) error {
 	return pathErr("write", w.f.name, err)
 }
 
-// limit is how many bytes the frame that begins at off holds: to the next multiple of FrameSize.
+// limit returns the capacity of the frame at off, which ends at the next multiple of FrameSize.
 func (w *BufferedWriter) limit() int {
 	if w.appends() {
 		return dfs.FrameSize
@@ -194,7 +195,7 @@ func (w *BufferedWriter) limit() int {
 
 func (w *BufferedWriter) appends() bool { return w.f.flag&os.O_APPEND != 0 }
 
-// freeLocked returns the free part of the frame being filled, sending it first when there is none.
+// freeLocked returns the free part of the current frame. It first sends the frame if it is full.
 func (w *BufferedWriter) freeLocked() ([]byte, error) {
 	if w.err != nil {
 		return nil, w.err
@@ -236,7 +237,7 @@ func (w *BufferedWriter) pushLocked(ctx context.Context) (err error) {
 	return w.reapLocked(ctx, false)
 }
 
-// reapLocked takes note of acknowledged frames; with all it waits for every one.
+// reapLocked collects acknowledged frames. With all, it waits for every frame.
 func (w *BufferedWriter) reapLocked(ctx context.Context, all bool) error {
 	lost, err := w.stream.Reap(ctx, all)
 	if lost {
@@ -245,15 +246,15 @@ func (w *BufferedWriter) reapLocked(ctx context.Context, all bool) error {
 	return err
 }
 
-// failLocked keeps an error, even the end of a context: what Write has taken is lost, and what it
-// takes after that cannot be written where it belongs.
+// failLocked makes an error sticky, even the end of a context: buffered data is lost, and later
+// data could not be written at the right offset.
 func (w *BufferedWriter) failLocked(err error) error {
 	w.err = err
 	w.stream.Abandon()
 	return w.f.open.Failed(context.Background(), err)
 }
 
-// Flush returns when every replica has everything taken so far.
+// Flush returns when every replica has all the data buffered so far.
 func (w *BufferedWriter) Flush(ctx context.Context) error {
 	return pathErr("write", w.f.name, w.flush(ctx))
 }

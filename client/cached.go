@@ -9,10 +9,10 @@ import (
 	"dfs/internal/namespace"
 )
 
-// What Inodes answers from memory. See metacache.Tree for when that is allowed.
+// This file holds the cached answers of Inodes. See metacache.Tree for when they are valid.
 
-// lease prepares a request for something that may be cached: the session to grant a lease to, 0
-// when nothing is to be cached, and the moment.
+// lease prepares a request whose reply may be cached. It returns the session to which the leader
+// should grant a lease, or 0 if the client does not cache, and the Mark for storing the reply.
 func (c *Client) lease() (session uint64, m metacache.Mark) {
 	if !c.cfg.CacheNames {
 		return 0, 0
@@ -22,7 +22,7 @@ func (c *Client) lease() (session uint64, m metacache.Mark) {
 	return c.masters.SessionID(), m
 }
 
-// cachedLookup answers a lookup from memory, if it can: err is then nil or ErrNotExist.
+// cachedLookup answers a lookup from the cache, if possible. err is then nil or ErrNotExist.
 func (c *Client) cachedLookup(who Caller, parent dfs.InodeID, name []byte) (_ Attr, ok bool, err error) {
 	if dfs.CheckName(name) != nil || !c.may(who, parent, namespace.Exec) {
 		return Attr{}, false, nil
@@ -38,7 +38,7 @@ func errAbsent(dir dfs.InodeID, name []byte) error {
 	return dfserr.Errorf(dfserr.ErrNotExist, "%q in directory %d", name, dir)
 }
 
-// cachedPage lists a part of a directory from memory, if all of it is there.
+// cachedPage returns a page of a directory, if all of it is cached.
 func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int) (DirPage, bool) {
 	if limit <= 0 || !c.may(who, dir, namespace.Read) {
 		return DirPage{}, false
@@ -53,7 +53,7 @@ func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int
 	return page, ok
 }
 
-// may reports whether somebody is known to have permissions on a directory.
+// may reports whether cached attributes show that a caller has the given access to a directory.
 func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
 	if c.CountsAs(who).UID == 0 {
 		return true
@@ -62,62 +62,62 @@ func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
 	return ok && c.permits(who, &a, want)
 }
 
-// permits reports whether an inode's mode gives somebody permissions. Capabilities are for the
-// master to judge.
+// permits reports whether an inode's mode and ACL grant a caller the given access. It ignores
+// capabilities, which only the leader evaluates.
 func (c *Client) permits(who Caller, a *metacache.Attr, want namespace.Access) bool {
 	who = c.CountsAs(who)
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.ID, &a.Inode, want) == nil
 }
 
-// allSearch reports whether everybody is known to be allowed to look up names in a directory.
+// allSearch reports whether cached attributes show that all users may search a directory.
 func (c *Client) allSearch(dir dfs.InodeID) bool {
 	const search = 0o111
 	a, ok := c.tree.Attr(dir)
 	return ok && a.Mode&search == search && a.ACL == ""
 }
 
-// Holder keeps copies, outside of the client, of what Inodes has answered from memory, for as long
-// as it is told nothing else.
+// Holder is an external cache, such as a kernel's, of what Inodes has answered from memory. It may
+// use its copies until the client invalidates them.
 type Holder interface {
-	// Forget returns once no copy of the inodes' attributes is in use that was made before the
-	// call.
+	// Forget returns once no copy of the inodes' attributes that predates the call is in use.
 	Forget(inodes ...dfs.InodeID)
-	// ForgetAll does so for all inodes.
+	// ForgetAll does the same for all inodes.
 	ForgetAll()
 }
 
-// NameHolder is a Holder that also keeps the names of directories, each for NameValid after
-// MayKeepName has allowed it. What this client renames or removes it sees to by itself.
+// NameHolder is a Holder that also caches the names of directories, each for NameValid after
+// MayKeepName has allowed it. It must itself invalidate the names that this client renames or
+// removes.
 type NameHolder interface {
 	Holder
-	// Named returns those of some directories whose names may be in use; without any named, all.
-	// A name counts from before the call of MayKeepName. It never waits.
+	// Named returns those of dirs whose names may be in use, or all such directories if dirs is
+	// empty. A name must count as in use from before the call of MayKeepName. Named never blocks.
 	Named(dirs ...dfs.InodeID) []dfs.InodeID
-	// ForgetName is called before another client renames or removes a directory. That one waits
-	// until it has returned and the directory is not Named any more, or the name is over.
+	// ForgetName is called before another client renames or removes a directory. That client waits
+	// until ForgetName has returned and Named omits the directory, or until the name expires.
 	ForgetName(dir dfs.InodeID)
 }
 
-// NameValid is for how long a NameHolder may use a name.
+// NameValid is how long a NameHolder may use a name.
 const NameValid = dfs.NameValid
 
-// MayKeepName reports whether a name stands for a directory, and the NameHolder may go by that. It
-// never waits.
+// MayKeepName reports whether name in parent refers to directory dir, and the NameHolder may cache
+// that. It never blocks.
 func (t Inodes) MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bool {
-	if !t.c.masters.AsksNames() || !t.c.tree.TrustedFor(NameValid) { // so that it ends with the trust
+	if !t.c.masters.AsksNames() || !t.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
 		return false
 	}
 	a, absent, ok := t.c.tree.Lookup(metacache.Name{Dir: parent, Name: name})
 	return ok && !absent && a.ID == dir && a.IsDir()
 }
 
-// HeldBy says who keeps copies of the attributes that Known returns. It is told to forget them
-// before others' changes are acknowledged, and before methods return that have made changes. What
-// Known returned must not be used any more a short while after it was asked: of the end of trust
-// the holder is not told. Nil: nobody does any more.
+// HeldBy registers the Holder of copies of the attributes that Known returns; nil unregisters it.
+// The client invalidates the copies before another client's change is acknowledged, and before its
+// own changing methods return. The Holder is not notified when trust in the cache lapses, so it may
+// use a result of Known only for a short time.
 func (t Inodes) HeldBy(h Holder) { t.c.copies.held.Store(&h) }
 
-// copies is the Holder, if there is one. It implements pending.Copies.
+// copies forwards to the Holder, if there is one. It implements pending.Copies.
 type copies struct{ held atomic.Pointer[Holder] }
 
 func (c *copies) holder() Holder {

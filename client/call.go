@@ -12,13 +12,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// ask makes a call that may be repeated, once the masters know of all that was changed behind.
+// ask makes an idempotent call, after all write-back changes are committed.
 func ask[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q) (R, error) {
 	return masters.Ask(ctx, c.masters, masters.Committed, method, req)
 }
 
-// mutate makes a change by path then. Each attempt puts its header into the request's.
-func mutate[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q, header **dfsv1.MutationHeader) error {
+// mutate makes a change by path, after the same barrier as ask. Each attempt stores its header in
+// *header.
+func mutate[Q, R any](
+	ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error),
+	req Q, header **dfsv1.MutationHeader,
+) error {
 	return c.pending.ByPath(ctx, c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
 		*header = h
 		_, err := method(m, ctx, req)
@@ -26,7 +30,7 @@ func mutate[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterCl
 	})
 }
 
-// pathErr wraps err as os does, so that os.IsNotExist and its like know it; nil stays nil.
+// pathErr wraps a non-nil err as package os does, so that os.IsNotExist and the like recognize it.
 func pathErr(op, path string, err error) error {
 	if err == nil {
 		return nil
@@ -34,7 +38,7 @@ func pathErr(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: path, Err: dfserr.ForOS(err)}
 }
 
-// stripPath takes the path off an error of pathErr.
+// stripPath undoes pathErr.
 func stripPath(err error) error {
 	if pe, ok := err.(*fs.PathError); ok {
 		return pe.Err
@@ -42,7 +46,7 @@ func stripPath(err error) error {
 	return err
 }
 
-// ref names an inode by an absolute path. It checks what can be checked here.
+// ref validates an absolute path, and returns a reference to its inode.
 func ref(ctx context.Context, path string, noFollow bool) (*dfsv1.Ref, error) {
 	if err := checkPath(path); err != nil {
 		return nil, err
@@ -59,7 +63,7 @@ func ref(ctx context.Context, path string, noFollow bool) (*dfsv1.Ref, error) {
 	return &dfsv1.Ref{Path: []byte(path), NoFollow: noFollow}, nil
 }
 
-// checkPath tells what is wrong with a path: not absolute, too long, a NUL, a name over NameMax.
+// checkPath rejects a path that is relative or too long, or has a NUL or a name over NameMax.
 func checkPath(path string) error {
 	if path == "" || path[0] != '/' {
 		return dfserr.Errorf(dfserr.ErrInvalid, "path %q is not absolute", path)
@@ -68,7 +72,7 @@ func checkPath(path string) error {
 	return err
 }
 
-// parentRef cuts a path into the reference of its directory and its last name.
+// parentRef splits a path into a reference to its directory and its last element.
 func parentRef(ctx context.Context, path string) (*dfsv1.Ref, []byte, error) {
 	if err := checkPath(path); err != nil {
 		return nil, nil, err

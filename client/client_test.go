@@ -276,7 +276,8 @@ func TestRandomModel(t *testing.T) {
 					n, err := f.ReadAt(p, int64(off))
 					want := model[min(off, len(model)):min(off+size, len(model))]
 					if !bytes.Equal(p[:n], want) || (n < size) != (err == io.EOF) || (err != nil && err != io.EOF) {
-						t.Fatalf("seed %d step %d: ReadAt %d at %d of %d: %d bytes, equal %v, %v", seed, step, size, off, len(model), n, bytes.Equal(p[:n], want), err)
+						t.Fatalf("seed %d step %d: ReadAt %d at %d of %d: %d bytes, equal %v, %v", seed, step, size, off, len(model), n,
+							bytes.Equal(p[:n], want), err)
 					}
 				}
 			}
@@ -680,7 +681,7 @@ func TestSessionLost(t *testing.T) {
 		f := create(t, c, "/f")
 		synctest.Wait()
 		b.ForgetSessions()
-		check(t, c.Mkdir(ctx, "/d", 0o755)) // never carried out: made again in a new session
+		check(t, c.Mkdir(ctx, "/d", 0o755)) // never applied, so it is retried in a new session
 		if n := b.Calls("OpenSession"); n != 2 {
 			t.Errorf("%d sessions were opened", n)
 		}
@@ -783,7 +784,8 @@ func TestBadArguments(t *testing.T) {
 			}
 		}
 		for name, err := range map[string]error{
-			"name": c.Mkdir(ctx, "/"+long, 0o755), "path": errOf(c.Stat(ctx, "/"+strings.Repeat("a/", 3000))), "target": c.Symlink(ctx, strings.Repeat("x", 5000), "/l"),
+			"name": c.Mkdir(ctx, "/"+long, 0o755), "path": errOf(c.Stat(ctx, "/"+strings.Repeat("a/", 3000))),
+			"target": c.Symlink(ctx, strings.Repeat("x", 5000), "/l"),
 		} {
 			if !errors.Is(err, dfserr.ErrNameTooLong) {
 				t.Errorf("%s too long: %v", name, err)
@@ -807,7 +809,7 @@ func TestBadArguments(t *testing.T) {
 		if n, err := f.ReadAt(make([]byte, 1), 1<<62); n != 0 || err != io.EOF {
 			t.Errorf("reading far beyond: %d, %v", n, err)
 		}
-		check(t, f.Close()) // none of this stayed
+		check(t, f.Close()) // none of these errors was sticky
 		g := must[*client.File](t)(c.Open(ctx, "/f"))
 		if _, err := g.Write([]byte("x")); !errors.Is(err, dfserr.ErrBadHandle) {
 			t.Errorf("writing a file opened for reading: %v", err)
@@ -922,7 +924,7 @@ func TestSync(t *testing.T) {
 			t.Errorf("%d chunks were synced", n)
 		}
 		check(t, f.Sync(t.Context()))
-		if n := syncs(); n != 5 { // nothing is dirty; the tail may be, by others
+		if n := syncs(); n != 5 { // nothing is dirty, but other clients may have written the tail
 			t.Errorf("%d chunks were synced", n)
 		}
 		for _, s := range b.Servers {
@@ -941,8 +943,8 @@ func TestSync(t *testing.T) {
 	})
 }
 
-// A Sync covers what was written also while, and after, the close of another descriptor settles the
-// file's tail, which takes the Writers away.
+// A Sync covers earlier writes even during and after the close of another descriptor, which
+// finalizes the file's tail and makes the Writers unusable.
 func TestSyncWhileFinalizing(t *testing.T) {
 	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
 		t.Run(name, func(t *testing.T) {
@@ -987,8 +989,8 @@ func TestSyncWhileFinalizing(t *testing.T) {
 	}
 }
 
-// A Record that finds another one at it waits for that: a time that is set after it returns is not
-// overtaken by that of the last write.
+// A Record waits for one in progress, so the time of the last write cannot overwrite a time that is
+// set after Record returns.
 func TestRecordWaitsForRecord(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")
@@ -1016,9 +1018,8 @@ func TestRecordWaitsForRecord(t *testing.T) {
 	})
 }
 
-// TestSyncPrediction has a file whose writes are each followed by a Sync ask for that with the write. A
-// Sync that is to cover what others have written asks the primary nevertheless, as does one whose
-// write was acknowledged without it.
+// If each write is followed by a Sync, writes ask for the sync themselves. A Sync still calls the
+// primary if it must cover other clients' writes, or if its write was acknowledged unsynced.
 func TestSyncPrediction(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		var syncs, wished int64
@@ -1128,8 +1129,8 @@ func TestFS(t *testing.T) {
 	})
 }
 
-// TestRemoveAllInParts: a tree of which the master cannot tell in one step whether all of it may go
-// is removed from below, by inode, and what has to stay ends that.
+// TestRemoveAllInParts: a tree whose permissions the leader cannot check in one step is removed
+// bottom-up, by inode, until a part must stay.
 func TestRemoveAllInParts(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		for _, dir := range []string{"/top", "/top/a", "/top/b", "/top/b/c", "/top/d", "/top/e"} {

@@ -13,8 +13,8 @@ import (
 	"dfs/testcluster"
 )
 
-// Two mounts whose hosts' clocks are two seconds apart, neither of them right, write in turn.
-// Everything is dated as it happened, whether the master does it or a mount.
+// Two mounts write alternately. Their hosts' clocks are both wrong, and two seconds apart. All
+// timestamps follow the order of events, whether the leader or a mount sets them.
 func TestClockSkew(t *testing.T) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestClockSkew(t *testing.T) {
 			c.SetHostClock(ahead)
 			clients[i], mounts[i] = c, fusefs.SDK(c)
 		}
-		time.Sleep(time.Minute) // until there have been answers
+		time.Sleep(time.Minute) // until keep-alive replies have arrived
 		shared, err := mounts[0].Make(ctx, who, dfs.RootInode, []byte("shared"), client.NewNode{Mode: 0o100644})
 		check(t, err)
 
@@ -47,7 +47,7 @@ func TestClockSkew(t *testing.T) {
 			}
 			dir, err := m.Make(ctx, who, dfs.RootInode, fmt.Append(nil, turn), client.NewNode{Mode: 0o040755})
 			dated("a directory", dir, err)
-			time.Sleep(100 * time.Millisecond) // until the mount may make files there by itself
+			time.Sleep(100 * time.Millisecond) // until the mount has a delegation on the directory
 			f, made, err := m.Create(ctx, who, dir.Inode, []byte("f"), client.NewNode{Mode: 0o644}, true, false)
 			dated("a new file", made, err)
 			if made.MtimeNS <= dir.MtimeNS {

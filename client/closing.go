@@ -10,27 +10,28 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Calls of a client that caches may return before the cluster has what they did: names and small
-// files are told to the master a little later, and written bytes may be on their way. So a client
-// that is closed first waits until the cluster has everything.
+// A caching client uses write-back: its calls may return before names and small files are
+// committed, and before written bytes reach the replicas. Closing the client therefore first waits
+// until the cluster has everything.
 
 const (
-	// closeTimeout bounds what the master is told at the end though nobody depends on it.
+	// closeTimeout bounds the final RPCs on which nothing depends.
 	closeTimeout = 2 * time.Second
-	// closeNotice is after how long the log says that Close is still waiting.
+	// closeNotice is how long Close waits before it logs a warning.
 	closeNotice = 2 * time.Second
 )
 
-// Pending is what the cluster does not have yet of what has returned.
+// Pending describes a client's write-back: work that has returned to the application, but that the
+// cluster does not have yet.
 type Pending struct {
-	Changes int   // of names, and of files of which the master does not know yet
-	Files   int   // whose bytes are on their way to chunkservers
-	Err     error // why no master has answered the latest call; nil: one has, or is being asked
-	Lost    int   // directories in which changes came to nothing after they had returned, unless Inodes.SyncDir has said so
-	Bytes   int64 // that are on their way to chunkservers
+	Changes int   // uncommitted changes of names and small files
+	Files   int   // files with writes in flight to chunkservers
+	Err     error // why no master answered the latest call; nil if one did, or the call is in flight
+	Lost    int   // directories with lost changes that Inodes.SyncDir has not reported
+	Bytes   int64 // bytes in flight to chunkservers
 }
 
-// None reports whether nothing is on its way.
+// None reports whether no write-back is pending.
 func (p Pending) None() bool { return p.Changes == 0 && p.Files == 0 }
 
 // String names what is pending, as in "3 changes of names, and the bytes of 1 file".
@@ -59,17 +60,17 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// Pending returns what the cluster does not have yet of what this client's calls have done. It is
-// on its way without being asked for.
+// Pending returns the client's pending write-back, which proceeds in the background.
 func (c *Client) Pending() Pending {
 	s := c.pending.Status()
 	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes}
 }
 
-// Flush returns when all that the calls of a client with Config.CacheNames have done is on stable
-// storage, as syncfs(2) does: names, and the bytes of files, be they open or closed. ErrBehindLost:
-// changes of names came to nothing after they had returned, of which Inodes.SyncDir has not told.
-// Other clients keep no list of what they have written: they sync each File (ErrUnsupported).
+// Flush returns when all earlier changes of this client are on stable storage, as syncfs(2) does.
+// That includes names, and the bytes of both open and closed files. It returns ErrBehindLost if
+// write-back changes of a directory were lost and Inodes.SyncDir has not reported that. Flush
+// requires Config.CacheNames, and otherwise returns ErrUnsupported: other clients do not track what
+// they have written, and must sync each File.
 func (c *Client) Flush(ctx context.Context) error {
 	if !c.cfg.CacheNames {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "flush without CacheNames")
@@ -78,23 +79,23 @@ func (c *Client) Flush(ctx context.Context) error {
 		return err
 	}
 	for dir := range c.pending.Status().Lost {
-		err := c.pending.SyncDir(ctx, dir) // so that it is told once
+		err := c.pending.SyncDir(ctx, dir) // so that the loss is reported only once
 		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
 	}
 	return nil
 }
 
-// Close is Shutdown, for as long as an operation may take (Config.OpTimeout).
+// Close is Shutdown, bounded only by Config.OpTimeout.
 func (c *Client) Close() error { return c.Shutdown(context.Background()) }
 
-// Shutdown ends the client. First it waits until the cluster has everything that calls had done and
-// returned before it, also while masters or chunkservers are away, until ctx ends or OpTimeout has
-// passed. What the cluster does not have by then is lost: the error is ErrBehindLost, and the log
-// says what it was. Then it ends the session, and with it the client's locks, and the connections.
+// Shutdown closes the client. It first waits until the cluster has all pending write-back, even
+// through an outage of masters or chunkservers, until ctx ends or OpTimeout has passed. Whatever is
+// still pending then is lost: Shutdown returns ErrBehindLost, and logs the details. It then ends
+// the session, which releases the client's locks, and closes the connections.
 //
-// Files still open become useless, and what their BufferedWriters hold is lost: close them first.
-// Operations in progress fail with ErrClosed or context.Canceled. A client that has been closed, or
-// is being closed, gives ErrClosed.
+// Files that are still open become unusable, and the data in their BufferedWriters is lost, so
+// close them first. Operations in progress fail with ErrClosed or context.Canceled. If the client
+// is already closed or closing, Shutdown returns ErrClosed.
 func (c *Client) Shutdown(ctx context.Context) error {
 	if c.closing.Swap(true) {
 		return dfserr.Errorf(dfserr.ErrClosed, "client")
@@ -103,7 +104,7 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	defer cancel()
 	c.reportAccesses()
 	lost := c.awaitAll(ctx)
-	c.masters.Stop() // not before: what is on its way may have to ask where to go
+	c.masters.Stop() // not earlier: writes in flight may need to locate their chunks
 	c.endSession(ctx, c.locks.Stop())
 	c.tasks.End()
 	c.files.Chunks.Close()
@@ -113,15 +114,15 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	return lost
 }
 
-// reportAccesses tells the masters of access times that they do not know yet.
+// reportAccesses sends the buffered access times to the leader.
 func (c *Client) reportAccesses() {
 	ctx, cancel := context.WithTimeout(c.tasks.Life, closeTimeout)
 	defer cancel()
 	c.masters.Accesses.Stop(ctx)
 }
 
-// awaitAll waits until the cluster has everything that has returned. An error: some of it is lost,
-// or will be when the client ends.
+// awaitAll waits for all pending write-back. An error means that some of it is lost, or will be
+// when the client ends.
 func (c *Client) awaitAll(ctx context.Context) error {
 	log := c.cfg.Logger
 	notice := time.AfterFunc(closeNotice, func() {
@@ -135,14 +136,14 @@ func (c *Client) awaitAll(ctx context.Context) error {
 		}
 		return dfserr.Errorf(dfserr.ErrBehindLost, "the client was closed and %s given up", p)
 	}
-	for dir, err := range c.pending.Status().Lost { // of which nobody has been told by SyncDir
+	for dir, err := range c.pending.Status().Lost { // not yet reported by SyncDir
 		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
 	}
 	return nil
 }
 
-// endSession ends the session at the master, so that others need not wait until it lapses. Only for
-// its locks may they be waiting, so without any the master is given a moment.
+// endSession closes the session, so that other clients need not wait until it expires. They can
+// only be waiting for its locks, so without locks a short timeout is enough.
 func (c *Client) endSession(ctx context.Context, locks bool) {
 	timeout := closeTimeout
 	if e := c.masters.Session(); e != nil && locks {

@@ -15,8 +15,8 @@ import (
 	"dfs/testcluster"
 )
 
-// Others need not wait until the session lapses because the master was busy for a moment when its
-// client ended.
+// If the leader is briefly busy when a client closes, other clients need not wait until its session
+// expires.
 func TestSessionEndIsRepeated(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		check(t, create(t, c, "/f").Close())
@@ -34,7 +34,7 @@ func TestSessionEndIsRepeated(t *testing.T) {
 	})
 }
 
-// That there is no room is said once, and not again by the close that follows.
+// A lack of free space is reported once, and not again by the following close.
 func TestFullDiskIsReportedOnce(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		b.Before = func(method string, _ any) error {

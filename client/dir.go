@@ -8,7 +8,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Dir is a directory that was described, whatever its names lead to by now.
+// Dir identifies a directory by its inode, regardless of later renames.
 type Dir struct {
 	inode  dfs.InodeID
 	permit uint64
@@ -17,20 +17,19 @@ type Dir struct {
 // Dir returns the directory that i describes.
 func (i *FileInfo) Dir() Dir { return Dir{i.Attr.Inode, i.Attr.permit} }
 
-// dirKey is under which a context has the Dir that a path stands for.
+// dirKey is the context key of the Dir that is pinned at a path.
 type dirKey string
 
-// Below returns a context for going through a tree that others may change, as openat(2) does for a
-// local one. In calls under it, path is dir, and the entries of path are those of dir, whatever has
-// taken the place of one of the names in path since dir was described. A symbolic link that is such
-// an entry is not followed: what needs a file or a directory fails. Paths further down are not
-// affected. Contexts for several directories can be nested.
+// Below returns a context for safely traversing a tree that other clients may change, as openat(2)
+// does locally. In calls under that context, path refers to dir, and the entries of path to those
+// of dir, even if an element of path has been replaced since. An entry that is a symbolic link is
+// not followed, so calls that need a file or directory fail on it. Deeper paths are not affected.
+// Contexts for several directories can be nested.
 func Below(ctx context.Context, path string, dir Dir) context.Context {
 	return context.WithValue(ctx, dirKey(strings.TrimRight(path, "/")), dir)
 }
 
-// pinnedDir returns a reference to the directory that a path stands for under ctx, nil if it is to be
-// looked up.
+// pinnedDir returns a reference to the directory that ctx pins at path, or nil.
 func pinnedDir(ctx context.Context, path string) *dfsv1.Ref {
 	dir, ok := ctx.Value(dirKey(strings.TrimRight(path, "/"))).(Dir)
 	if !ok {

@@ -6,12 +6,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// infoBlock is how many infos are allocated together, with their names: whoever keeps one keeps
-// them all.
+// infoBlock is how many FileInfos are allocated together with their names. Retaining one of them
+// retains the whole block.
 const infoBlock = 64
 
-// infosOf describes the entries of a page of a directory. ErrInvalid: its lists do not fit
-// together. each, unless it is nil, gets every entry as the cache has it.
+// infosOf decodes a page of a directory. It returns ErrInvalid if the columns are inconsistent.
+// each, if not nil, receives every entry in the form that the cache stores.
 func infosOf(e *dfsv1.DirEntries, each func(metacache.Entry[metacache.Attr])) ([]*FileInfo, error) {
 	if err := checkEntries(e); err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func entryAttr(e *dfsv1.DirEntries, i int, a *dfsv1.Attr) {
 	a.Acl, a.DefaultAcl, a.Flags = at(e.GetAcl(), i), at(e.GetDefaultAcl(), i), at(e.GetFlags(), i)
 }
 
-// at returns an element of a column; one that was left out holds zeroes.
+// at returns element i of a column. An omitted column holds zeros.
 func at[T any](column []T, i int) (v T) {
 	if len(column) > 0 {
 		v = column[i]
@@ -69,8 +69,8 @@ func at[T any](column []T, i int) (v T) {
 	return v
 }
 
-// checkEntries makes sure that columns are of one length, or left out, and that names and targets
-// are all there.
+// checkEntries verifies that each column is omitted or has one element per entry, and that the
+// names and link targets are complete.
 func checkEntries(e *dfsv1.DirEntries) error {
 	n := len(e.GetInode())
 	for _, length := range []int{
@@ -85,7 +85,8 @@ func checkEntries(e *dfsv1.DirEntries) error {
 		}
 	}
 	if names := sum(e.GetNameBytes()); len(e.GetNameBytes()) != n || names != uint64(len(e.GetNames())) {
-		return dfserr.Errorf(dfserr.ErrInvalid, "a directory page of %d entries has %d names of %d bytes in %d", n, len(e.GetNameBytes()), names, len(e.GetNames()))
+		return dfserr.Errorf(dfserr.ErrInvalid, "a directory page of %d entries has %d names of %d bytes in %d",
+			n, len(e.GetNameBytes()), names, len(e.GetNames()))
 	}
 	if targets := sum(e.GetSymlinkTargetBytes()); targets != uint64(len(e.GetSymlinkTargets())) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "a directory page has link targets of %d bytes in %d", targets, len(e.GetSymlinkTargets()))

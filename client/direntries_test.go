@@ -32,7 +32,8 @@ func TestInfosOf(t *testing.T) {
 		if i%3 == 0 {
 			target = fmt.Sprintf("to-%d", i)
 		}
-		if info.Name() != fmt.Sprintf("n%d", i) || int(info.Attr.Inode) != i+1 || info.Attr.Mtime.UnixNano() != int64(-i) || info.Attr.Target != target || info.Attr.Size != 0 {
+		if info.Name() != fmt.Sprintf("n%d", i) || int(info.Attr.Inode) != i+1 ||
+			info.Attr.Mtime.UnixNano() != int64(-i) || info.Attr.Target != target || info.Attr.Size != 0 {
 			t.Errorf("entry %d is %+v", i, info)
 		}
 	}
@@ -41,7 +42,7 @@ func TestInfosOf(t *testing.T) {
 	}
 }
 
-// TestInfosOfMalformed: lists that do not fit together are refused.
+// TestInfosOfMalformed: inconsistent columns are rejected.
 func TestInfosOfMalformed(t *testing.T) {
 	for name, e := range map[string]*dfsv1.DirEntries{
 		"short column":     {Inode: []uint64{1, 2}, Names: []byte("ab"), NameBytes: []uint32{1, 1}, Mode: []uint32{1}},

@@ -7,17 +7,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// What errors.Is finds in the errors of this package. Each matches its errno as well:
-// errors.Is(err, syscall.ENOTEMPTY) is errors.Is(err, ErrNotEmpty).
+// The errors of this package, for use with errors.Is. Each also matches its errno: errors.Is(err,
+// syscall.ENOTEMPTY) is equivalent to errors.Is(err, ErrNotEmpty).
 var (
 	ErrNotExist     = fs.ErrNotExist
 	ErrExist        = fs.ErrExist
-	ErrPermission   = fs.ErrPermission // also when ErrNotPermitted
+	ErrPermission   = fs.ErrPermission // also matches ErrNotPermitted
 	ErrInvalid      = fs.ErrInvalid
 	ErrClosed       = fs.ErrClosed
 	ErrUnsupported  = errors.ErrUnsupported
-	ErrNotPermitted = dfserr.ForOS(dfserr.ErrNotPermitted) // for the owner alone, or for root
-	ErrOutside      = dfserr.ErrOutside                    // it is beyond Users.Path, which the text names; ErrPermission to errors.Is, not to os.IsPermission
+	ErrNotPermitted = dfserr.ForOS(dfserr.ErrNotPermitted) // only the owner, or only root, may do this
+	ErrOutside      = dfserr.ErrOutside                    // outside Users.Path, which the text names; ErrPermission for errors.Is, not os.IsPermission
 
 	ErrNotDir       = dfserr.ErrNotDir
 	ErrIsDir        = dfserr.ErrIsDir
@@ -27,28 +27,28 @@ var (
 	ErrTooManyLinks = dfserr.ErrTooManyLinks
 	ErrFileTooLarge = dfserr.ErrFileTooLarge
 	ErrNoSpace      = dfserr.ErrNoSpace
-	ErrTooManyOpen  = dfserr.ErrTooManyOpen // the client has as many open files as it may
-	ErrReadOnly     = dfserr.ErrReadOnly    // the machine, or the key, may only read
-	ErrBadHandle    = dfserr.ErrBadHandle   // the file was not opened for this
+	ErrTooManyOpen  = dfserr.ErrTooManyOpen // the client has reached its limit of open files
+	ErrReadOnly     = dfserr.ErrReadOnly    // the machine or the key is read-only
+	ErrBadHandle    = dfserr.ErrBadHandle   // the file is not open for this kind of access
 	ErrStaleInode   = dfserr.ErrStaleInode  // the file has been removed
 
 	ErrNoAttr = dfserr.ErrNoAttr // no such extended attribute
-	ErrRange  = dfserr.ErrRange  // its name is too long
-	ErrTooBig = dfserr.ErrTooBig // its value is too long
+	ErrRange  = dfserr.ErrRange  // the attribute's name is too long
+	ErrTooBig = dfserr.ErrTooBig // the attribute's value is too long
 
-	ErrWouldBlock = dfserr.ErrWouldBlock // another has a lock that excludes the one asked for
-	ErrDeadlock   = dfserr.ErrDeadlock   // its owner waits for the one who asks
-	ErrNoLocks    = dfserr.ErrNoLocks    // there are too many
+	ErrWouldBlock = dfserr.ErrWouldBlock // another owner holds a conflicting lock
+	ErrDeadlock   = dfserr.ErrDeadlock   // the lock's holder is waiting for the caller
+	ErrNoLocks    = dfserr.ErrNoLocks    // there are too many locks
 	ErrConflict   = dfserr.ErrConflict   // a condition of a Batch does not hold
-	ErrLocksLost  = dfserr.ErrLocksLost  // with the session; others may have them
+	ErrLocksLost  = dfserr.ErrLocksLost  // the locks ended with the session; other clients may hold them
 
 	ErrUnavailable    = dfserr.ErrUnavailable    // no master, or no chunkserver, could be reached
-	ErrSafeMode       = dfserr.ErrSafeMode       // the master waits for chunkservers
+	ErrSafeMode       = dfserr.ErrSafeMode       // the leader is waiting for chunk reports
 	ErrNoReplica      = dfserr.ErrNoReplica      // none of a chunk's replicas could be read
-	ErrTooFewReplicas = dfserr.ErrTooFewReplicas // a chunk has too few of them to be written
-	ErrCorrupt        = dfserr.ErrCorrupt        // the bytes are not those that were written
-	ErrNoAccess       = dfserr.ErrNoAccess       // the cluster does not know this program, or allows it less; the text says what to do
-	ErrUnknownSession = dfserr.ErrUnknownSession // the session has ended, and what was under way may have happened
-	ErrBehindLost     = dfserr.ErrBehindLost     // what had returned, and was not synced, has not happened
-	ErrWrongCluster   = dfserr.ErrWrongCluster   // not that of Config.ClusterID
+	ErrTooFewReplicas = dfserr.ErrTooFewReplicas // a chunk has too few replicas to be written
+	ErrCorrupt        = dfserr.ErrCorrupt        // the data fails its checksums
+	ErrNoAccess       = dfserr.ErrNoAccess       // the cluster does not know this member, or does not allow this; the text says what to do
+	ErrUnknownSession = dfserr.ErrUnknownSession // the session has ended; an operation in flight may have taken effect
+	ErrBehindLost     = dfserr.ErrBehindLost     // write-back was lost: unsynced work that had returned did not take effect
+	ErrWrongCluster   = dfserr.ErrWrongCluster   // the cluster does not match Config.ClusterID
 )

@@ -13,7 +13,7 @@ import (
 	"dfs/testcluster"
 )
 
-// sure ends an example that has met an error.
+// sure ends an example if err is not nil.
 func sure[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -21,8 +21,8 @@ func sure[T any](v T, err error) T {
 	return v
 }
 
-// connect stands for client.Dial: it returns a client of a new cluster inside this process, and
-// what ends both.
+// connect stands in for client.Dial. It returns a client of a new in-process cluster, and a
+// function that stops both.
 func connect(ctx context.Context) (c *client.Client, end func()) {
 	dir := sure(os.MkdirTemp("", "dfs-example-"))
 	cluster := sure(testcluster.Start(ctx, testcluster.Config{Dir: dir}))
@@ -48,7 +48,7 @@ func ExampleClient_PutFile() {
 	c, end := connect(ctx)
 	defer end()
 
-	// Programs that read /report find the old one or the new one, whole.
+	// Readers of /report see either the complete old file or the complete new one.
 	fmt.Println(c.PutFile(ctx, "/report", strings.NewReader("all is well"), 0o644))
 	fmt.Printf("%s\n", sure(c.ReadFile(ctx, "/report")))
 	// Output:
@@ -151,7 +151,7 @@ func ExampleClient_Lock() {
 	sure(lock.File().Write([]byte("no other client can write here")))
 
 	var b client.Batch
-	b.If(lock.Held()) // however late it arrives
+	b.If(lock.Held()) // the batch fails if it arrives after the lock is lost
 	b.Mkdir("/term-1", 0o755)
 	fmt.Println(c.Commit(held, &b), lock.Unlock())
 	// Output: <nil> <nil>

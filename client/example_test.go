@@ -61,7 +61,7 @@ func ExampleFile_Buffered() {
 		}
 		w := f.Buffered()
 		if _, err := w.ReadFrom(src); err != nil {
-			_ = f.Close() // the first error counts
+			_ = f.Close() // report the first error
 			return err
 		}
 		if err := w.Sync(ctx); err != nil {
@@ -73,8 +73,8 @@ func ExampleFile_Buffered() {
 	_ = copyIn
 }
 
-// ExampleFile_TryLock has one of several programs do a job: it goes by the error, whose text is for
-// people.
+// ExampleFile_TryLock lets only one of several programs do a job. It tests the error with
+// errors.Is, because the text is meant for people.
 func ExampleFile_TryLock() {
 	ctx := context.Background()
 	alone := func(c *client.Client, path string, job func() error) error {
@@ -85,7 +85,7 @@ func ExampleFile_TryLock() {
 		defer func() { _ = f.Close() }() // which unlocks it
 		switch _, err := f.TryLock(ctx, client.ExclusiveLock); {
 		case errors.Is(err, client.ErrWouldBlock):
-			return nil // another does it
+			return nil // another program does the job
 		case err != nil:
 			return err
 		}

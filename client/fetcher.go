@@ -8,10 +8,10 @@ import (
 	"dfs/internal/namespace"
 )
 
-// fetcher is the client as package ahead sees it. It implements ahead.Dirs and ahead.Files.
+// fetcher adapts the client for package ahead. It implements ahead.Dirs and ahead.Files.
 type fetcher struct{ c *Client }
 
-func (f fetcher) Go(do func())                     { f.c.tasks.Go(do) }
+func (f fetcher) Go(do func())                         { f.c.tasks.Go(do) }
 func (f fetcher) DataVersion(inode dfs.InodeID) uint64 { return f.c.tree.DataVersion(inode) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {

@@ -54,15 +54,15 @@ func (c *Client) ReadFile(ctx context.Context, path string) ([]byte, error) {
 		files.CopyInline(p, 0, reply.GetInlineData(), a.GetLength())
 		return p, nil
 	}
-	// The handle is not counted at the master: should the file be removed meanwhile, its chunks
-	// outlive it by the garbage grace.
+	// The leader does not count this handle. If the file is removed meanwhile, its chunks survive
+	// for the grace period of garbage collection.
 	opening.Handle = 0
 	f := c.opened(path, 0, c.files.Opened(opening, reply), reply)
 	defer func() { _ = f.Close() }() // reads only
 	p := make([]byte, a.GetLength())
 	n, err := f.open.ReadAt(ctx, p, 0)
 	if err == io.EOF {
-		err = nil // it was cut meanwhile
+		err = nil // the file was truncated meanwhile
 	}
 	return p[:n], pathErr("read", path, err)
 }
@@ -71,21 +71,21 @@ func (c *Client) ReadFile(ctx context.Context, path string) ([]byte, error) {
 
 const (
 	aheadFirst = 256 * dfs.KiB // fetched with the first sequential read; doubles with each fetch
-	aheadLeast = 64 * dfs.KiB  // kept ahead however slow the link is
+	aheadLeast = 64 * dfs.KiB  // minimum window, however slow the link is
 )
 
-// readAhead is what has been fetched, or is being, in front of the position. file.posMu guards it.
+// readAhead holds the fetches ahead of the file position. file.posMu guards it.
 type readAhead struct {
 	queue  []*fetch // in order, without gaps
 	next   int64    // offset after the last one in queue
 	window int64    // bytes to keep ahead
 	last   int64    // where the last sequential read ended
-	hint   int64    // length when it was last known: nothing is fetched ahead beyond it
+	hint   int64    // last known length; nothing beyond it is fetched
 
-	came atomic.Int64 // bytes that fetches have got
+	came atomic.Int64 // total bytes fetched
 }
 
-// fetch is one read ahead. What it got may be used once done is closed.
+// fetch is one read-ahead request. Its results are valid once done is closed.
 type fetch struct {
 	off     int64
 	buf     *[]byte // from the pool
@@ -94,11 +94,11 @@ type fetch struct {
 	err     error // io.EOF with a short count
 	at      boottime.Instant
 	took    time.Duration
-	came    int64  // bytes that this and other fetches got meanwhile
-	changes uint64 // of the file when it began
+	came    int64  // bytes that all fetches received while it ran
+	changes uint64 // the file's change counter at its start
 }
 
-// prime puts the bytes that came with an open in front of the first read.
+// prime queues the inline bytes that came with the open, for the first read.
 func (s *readAhead) prime(f *file, data []byte, length int64) {
 	if f.c.cfg.Readahead < 0 || f.c.cfg.LocationTTL < 0 || length > dfs.InlineMax {
 		return
@@ -110,19 +110,19 @@ func (s *readAhead) prime(f *file, data []byte, length int64) {
 	s.queue, s.next = []*fetch{t}, length
 }
 
-// reset forgets everything fetched. Fetches under way free their buffers themselves.
+// reset discards all fetches. Those in flight free their buffers themselves.
 func (s *readAhead) reset() {
 	s.queue, s.next, s.window = nil, 0, 0
 }
 
-// fresh reports whether a finished fetch may be used by a call that began at an instant: what it
-// got is hardly older than that, however long it took to come.
+// fresh reports whether a call that began at begun may use a finished fetch. The fetch must have
+// started less than LocationTTL earlier, and this client must not have changed the file since.
 func (t *fetch) fresh(f *file, begun boottime.Instant) bool {
 	return t.changes == f.open.Changes() && begun.Sub(t.at) < f.c.cfg.LocationTTL
 }
 
-// fit makes the window no larger than what comes within half of the LocationTTL when n bytes take
-// so long: what is older than that when it is wanted has come in vain.
+// fit limits the window to what arrives in half of LocationTTL, given that n bytes needed the time
+// took. A larger window would expire before it is read.
 func (s *readAhead) fit(f *file, n int64, took time.Duration) {
 	if n == 0 {
 		return
@@ -146,7 +146,7 @@ func (s *readAhead) start(f *file, off, n int64) {
 	})
 }
 
-// extend keeps window bytes under way, in pieces that are worth a call.
+// extend keeps window bytes in flight, in pieces that are large enough to justify an RPC.
 func (s *readAhead) extend(f *file, from int64) {
 	piece := f.c.files.ReadUnit()
 	for s.next < s.hint && s.next-from <= s.window-min(piece, s.window/2) {
@@ -155,8 +155,8 @@ func (s *readAhead) extend(f *file, from int64) {
 	}
 }
 
-// front returns the fetch that covers pos, once it is there; nil when there is none that may be
-// used by a call that began at an instant.
+// front waits for the fetch that covers pos. It returns nil if there is none that a call which
+// began at begun may use.
 func (s *readAhead) front(ctx context.Context, f *file, pos int64, begun boottime.Instant) (*fetch, error) {
 	for len(s.queue) > 0 {
 		t := s.queue[0]
@@ -190,7 +190,7 @@ func (s *readAhead) pop(f *file) {
 	}
 }
 
-// Read reads from the position. Sequential reading fetches ahead, more the longer it lasts.
+// Read reads at the file position. Sequential reads trigger read-ahead, with a growing window.
 func (f *File) Read(p []byte) (int, error) {
 	if err := f.useFor("read", false); err != nil {
 		return 0, err
@@ -208,7 +208,7 @@ func (f *File) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readSeq reads at the position, from what was fetched ahead when possible. It holds posMu.
+// readSeq reads at the position, from read-ahead data if possible. The caller holds posMu.
 func (f *file) readSeq(ctx context.Context, p []byte) (int, error) {
 	s := &f.seq
 	if f.pos != s.last || f.c.cfg.Readahead < 0 || f.c.cfg.LocationTTL < 0 {
@@ -227,7 +227,7 @@ func (f *file) readSeq(ctx context.Context, p []byte) (int, error) {
 	}
 	s.last = f.pos + int64(n)
 	if n == 0 {
-		s.reset() // the end, told once; the next read looks again
+		s.reset() // report EOF once; the next read checks again
 		return 0, io.EOF
 	}
 	s.window = min(2*s.window, f.c.cfg.Readahead)
@@ -236,8 +236,8 @@ func (f *file) readSeq(ctx context.Context, p []byte) (int, error) {
 	return n, nil
 }
 
-// readDirect reads at the position without help, and begins to fetch what comes after. It holds
-// posMu.
+// readDirect reads at the position without read-ahead data, and starts fetching what follows. The
+// caller holds posMu.
 func (f *file) readDirect(ctx context.Context, p []byte) (int, error) {
 	s := &f.seq
 	sequential := f.pos == s.last
@@ -254,7 +254,7 @@ func (f *file) readDirect(ctx context.Context, p []byte) (int, error) {
 		return n, err
 	}
 	s.window = min(max(aheadFirst, 2*s.window, int64(len(p))), f.c.cfg.Readahead)
-	if n >= aheadFirst { // a small one says little about the rate
+	if n >= aheadFirst { // a small read says little about the throughput
 		s.fit(f, int64(n), took)
 	}
 	s.extend(f, s.last)

@@ -14,19 +14,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// WriteAt writes p at off; the file grows, with zeros in between, as needed. It returns when every
-// replica has all of it. After an error n bytes from the beginning are known to be written; any of
-// the rest may be.
+// WriteAt writes p at off, extending the file with zeros as needed. It returns when every replica
+// has all of p. After an error, the first n bytes are known to be written, and any of the others
+// may be.
 func (f *File) WriteAt(p []byte, off int64) (int, error) { return f.writeAt(p, off, f.open.WriteAt) }
 
-// WriteBehindAt is WriteAt for a client with Config.CacheNames, except that it may return when p is
-// on its way, with up to 8 MiB of the file and 32 MiB in all that the replicas do not have yet.
-// That is so only while no other session has the file open; everybody who asks for it, or opens it,
-// waits until they have it, so that nothing of this shows. Sync, Record, Close, Truncate, locks and
-// reads of this client wait for it too. What is on its way when this process dies, or does not
-// reach the master for three seconds while others want the file, is lost.
+// WriteBehindAt is WriteAt with write-back, for a client with Config.CacheNames. It may return
+// while p is still in flight, with up to 8 MiB per file and 32 MiB in total not yet replicated. It
+// does so only while no other session has the file open. Another client that opens or asks about
+// the file waits until the replicas have the data, so write-back is invisible to it. This client's
+// Sync, Record, Close, Truncate, locks and reads also wait. Data in flight is lost if this process
+// dies, or if it cannot reach the leader for three seconds while another client wants the file.
 //
-// An error may be that of an earlier write. It stays with every File of this client that has the
+// An error may be that of an earlier write. It is sticky on every File of this client that has the
 // file open for writing: later writes, Sync and Close return it.
 func (f *File) WriteBehindAt(p []byte, off int64) (int, error) {
 	return f.writeAt(p, off, f.open.WriteBack)
@@ -43,7 +43,7 @@ func (f *File) writeAt(p []byte, off int64, write func(context.Context, []byte, 
 	return n, pathErr("write", f.name, err)
 }
 
-// mayWriteAt says what keeps n bytes from being written at off.
+// mayWriteAt checks that n bytes may be written at off.
 func (f *file) mayWriteAt(off int64, n int) error {
 	if f.flag&os.O_APPEND != 0 {
 		return pathErr("write", f.name, dfserr.Errorf(dfserr.ErrInvalid, "WriteAt on a file opened with O_APPEND"))
@@ -51,14 +51,13 @@ func (f *file) mayWriteAt(off int64, n int) error {
 	return f.mayChange("write", off, int64(n))
 }
 
-// mayChange says what keeps n bytes at off from being changed.
+// mayChange checks that n bytes at off may be changed.
 func (f *file) mayChange(op string, off, n int64) error {
 	return cmp.Or(f.useFor(op, true), pathErr(op, f.name, checkSpan(off, n)))
 }
 
-// mayOverwrite refuses a write at an offset through a handle for appending, if the file is
-// AppendOnly now. Other handles were opened before it got the flag, and may write anywhere, as on
-// Linux.
+// mayOverwrite rejects a positioned write through an append handle if the file is AppendOnly now.
+// Other write handles were opened before the flag was set, and may write anywhere, as on Linux.
 func (f *File) mayOverwrite() error {
 	if !f.appends {
 		return nil
@@ -70,11 +69,11 @@ func (f *File) mayOverwrite() error {
 	return err
 }
 
-// WriteNow is WriteBehindAt for a write that waits for nobody: its bytes go into the inode of a
-// file that nobody else knows, or on their way behind. taken is false, and nothing has been
-// written, when it might have to wait, or to report an error. If outcome is not nil the write has
-// been sent and may not be left to itself after all: outcome waits until it is made, and returns
-// what WriteBehindAt would.
+// WriteNow is a non-blocking WriteBehindAt. It accepts an inline write to a file that no other
+// session knows, or a write that can be sent as write-back at once. If the write might block or
+// fail, WriteNow writes nothing and returns false. A non-nil outcome means that the write was sent
+// but must be awaited after all: outcome waits for it, and returns the error that WriteBehindAt
+// would.
 func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
 	if len(p) == 0 || len(p) > dfs.FrameSize || f.appends || f.mayWriteAt(off, len(p)) != nil {
 		return false, nil
@@ -108,7 +107,7 @@ func (f *File) Write(p []byte) (int, error) {
 // WriteString is Write.
 func (f *File) WriteString(s string) (int, error) { return f.Write([]byte(s)) }
 
-// checkSpan says what is wrong with a range to be written.
+// checkSpan validates a range to be written.
 func checkSpan(off, n int64) error {
 	switch {
 	case off < 0:
@@ -121,10 +120,11 @@ func checkSpan(off, n int64) error {
 	return nil
 }
 
-// Append writes p at the end of the file, wherever others have moved that, and returns where it
-// went. Up to FrameSize bytes that fit into the last chunk are one atomic step: contiguous, and
-// never mixed with another's append. What is longer, or crosses into the next chunk, is several
-// such steps, between which others' appends may come. The position is left alone.
+// Append writes p at the current end of the file, including other clients' appends, and returns the
+// offset. Up to 1 MiB that fits into the last chunk is appended atomically: it is contiguous, and
+// never interleaved with another append. A longer write, or one that crosses into the next chunk,
+// takes several such steps, and other appends may come between them. Append does not move the file
+// position.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, err error) {
 	if err := f.useFor("append", true); err != nil {
 		return 0, err
@@ -133,8 +133,8 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, err error) {
 	return off, pathErr("append", f.name, f.open.AwaitInline(ctx, err))
 }
 
-// Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left
-// alone. It returns when every replica has it.
+// Zero makes n bytes at off read as zeros. It does not change the length, and ignores the part of
+// the range beyond it. It returns when every replica has the change.
 func (f *File) Zero(ctx context.Context, off, n int64) error {
 	if err := f.mayChange("zero", off, n); err != nil {
 		return err
@@ -142,8 +142,8 @@ func (f *File) Zero(ctx context.Context, off, n int64) error {
 	return pathErr("zero", f.name, f.open.Zero(ctx, off, n))
 }
 
-// ReadFrom writes what r has, from the position on, with as much in flight as the window allows,
-// and returns when every replica has all of it.
+// ReadFrom copies r to the file from the position on, with pipelined writes. It returns when every
+// replica has all of the data.
 func (f *File) ReadFrom(r io.Reader) (int64, error) {
 	if err := f.useFor("write", true); err != nil {
 		return 0, err
@@ -160,9 +160,9 @@ func (f *File) ReadFrom(r io.Reader) (int64, error) {
 	return n, err
 }
 
-// WriteFile writes data to path, making it with the permission bits of perm or replacing its
-// content. Up to InlineMax bytes take a single, atomic operation. A fifo, a socket or a device
-// takes no content (ErrInvalid).
+// WriteFile writes data to path. It creates the file with the permission bits of perm, or replaces
+// its content. Up to InlineMax bytes take a single, atomic operation. A fifo, a socket or a device
+// gives ErrInvalid.
 func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
 		reply, err := c.create(ctx, path, namespace.TypeRegular|permBits(perm), func(r *dfsv1.CreateRequest) {
@@ -174,7 +174,7 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 				err = errNotRegular()
 			}
 		}
-		if !errors.Is(err, dfserr.ErrExist) { // else a symbolic link: what it names is written
+		if !errors.Is(err, dfserr.ErrExist) { // ErrExist means a symbolic link, whose target is written below
 			return pathErr("open", path, err)
 		}
 	}
@@ -184,8 +184,8 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 // errNotRegular is the error of a write to a fifo, a socket or a device.
 func errNotRegular() error { return dfserr.Errorf(dfserr.ErrInvalid, "not a regular file") }
 
-// WriteNewFile is WriteFile for a name that must be free: it gives ErrExist when path is there
-// already. Up to InlineMax bytes take a single, atomic operation; more may be seen growing.
+// WriteNewFile is WriteFile, but returns ErrExist if path exists. Up to InlineMax bytes take a
+// single, atomic operation. Other clients may see a larger file while it grows.
 func (c *Client) WriteNewFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
 		_, err := c.create(ctx, path, namespace.TypeRegular|permBits(perm), func(r *dfsv1.CreateRequest) { r.Data = data })
@@ -194,7 +194,7 @@ func (c *Client) WriteNewFile(ctx context.Context, path string, data []byte, per
 	return c.writeOpened(ctx, path, os.O_EXCL, data, perm)
 }
 
-// writeOpened writes data to a file that is made, or opened with a flag.
+// writeOpened creates or opens a file with the additional flag, and writes data to it.
 func (c *Client) writeOpened(ctx context.Context, path string, flag int, data []byte, perm fs.FileMode) error {
 	f, err := c.OpenFile(ctx, path, os.O_WRONLY|os.O_CREATE|flag, perm)
 	if err != nil {
@@ -202,5 +202,5 @@ func (c *Client) writeOpened(ctx context.Context, path string, flag int, data []
 	}
 	f = f.WithContext(ctx)
 	_, err = f.Write(data)
-	return cmp.Or(err, f.Close()) // which says the same again
+	return cmp.Or(err, f.Close()) // Close repeats a write error
 }

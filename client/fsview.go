@@ -32,7 +32,7 @@ func (v *fsView) abs(op, name string) (string, error) {
 	return "/" + name, nil
 }
 
-// renamed makes an error speak of the name that was asked for.
+// renamed replaces the path in an error by the io/fs name that the caller used.
 func renamed(err error, name string) error {
 	if pe, ok := err.(*fs.PathError); ok {
 		return &fs.PathError{Op: pe.Op, Path: name, Err: pe.Err}

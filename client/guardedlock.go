@@ -11,30 +11,32 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Lock is a guarded lock on a file: an exclusive lock as of File.Lock, and while it is held the
-// cluster lets no other client change the file's bytes, whether that asks for locks or not. Theirs
-// is ErrWouldBlock, also through files that were open before. A file that nobody guards is as any
-// other. The name is not guarded: a program that may change the directory can remove or replace
-// the file, which Lock.Held notices.
+// Lock is a guarded lock on a file: an exclusive lock like that of File.Lock, which the cluster
+// also enforces. While it is held, other clients' changes of the file's bytes fail with
+// ErrWouldBlock, whether or not they use locks, and even through files that were already open. A
+// file without a guarded lock behaves like any other. The name is not guarded: a program that may
+// change the directory can remove or replace the file, which Lock.Held detects.
 type Lock struct {
 	f     *File
 	token dfs.Index
-	end   func() // of its context
+	end   func() // ends the lock's context
 }
 
-// Lock takes a guarded lock on a path, at which it makes an empty file if there is none. It waits
-// for as long as ctx lives; waiters are served in order. It needs the permission to write the file.
-// What others had written is there when it returns, and what they had on its way never arrives.
+// Lock takes a guarded lock on path, creating an empty file if there is none. It blocks until it
+// gets the lock or ctx ends; waiters are served in order. It needs write permission on the file.
+// When it returns, other clients' completed writes are visible, and their writes in flight are
+// fenced.
 //
-// The context that it returns ends with ctx, with Unlock, and with the cause ErrLocksLost as soon
-// as the lock may be another's: when no master has confirmed the session for its lifetime. A
-// program that was frozen may hear of that late. So what must happen under the lock alone is
-// written to Lock.File, or committed on the condition Lock.Held.
+// The returned context ends with ctx or with Unlock. It also ends, with the cause ErrLocksLost, as
+// soon as another client may hold the lock, which is when no master has confirmed the session for
+// its lifetime. A program that was frozen may notice that late. Therefore, make changes that
+// require the lock through Lock.File, or commit them under the condition Lock.Held.
 func (c *Client) Lock(ctx context.Context, path string) (*Lock, context.Context, error) {
 	return c.guard(ctx, path, true)
 }
 
-// TryLock is Lock without waiting: ErrWouldBlock while another has a lock on the file.
+// TryLock is Lock without waiting. It returns ErrWouldBlock if another owner holds a lock on the
+// file.
 func (c *Client) TryLock(ctx context.Context, path string) (*Lock, context.Context, error) {
 	return c.guard(ctx, path, false)
 }
@@ -56,14 +58,14 @@ func (c *Client) guard(ctx context.Context, path string, wait bool) (*Lock, cont
 		if err == nil {
 			return l, held, nil
 		}
-		_ = l.Unlock() // the first error counts
+		_ = l.Unlock() // report the first error
 		if !errors.Is(err, dfserr.ErrStaleInode) && !errors.Is(err, dfserr.ErrLocksLost) {
 			return nil, nil, pathErr("lock", path, err)
 		}
 	}
 }
 
-// take locks the open file. ErrStaleInode: its path is another's by now, or nobody's.
+// take locks the open file. It returns ErrStaleInode if the path no longer leads to that file.
 func (l *Lock) take(ctx context.Context, wait bool) (_ context.Context, err error) {
 	f := l.f
 	spec := l.spec()
@@ -101,17 +103,18 @@ func (l *Lock) spec() *dfsv1.LockSpec {
 // to it fail with ErrLocksLost.
 func (l *Lock) File() *File { return l.f }
 
-// Token returns the fencing token, as of File.Lock, for storage outside of the cluster.
+// Token returns the fencing token, as File.Lock does, for use with storage outside the cluster.
 func (l *Lock) Token() dfs.Index { return l.token }
 
-// Held is the condition that the lock is still held, and its file has its path. A Batch of this
-// client with it does not happen once another may have the lock, however late it arrives.
+// Held returns the condition that the lock is still held and its file is still at its path. A Batch
+// of this client with that condition is never applied once another client may hold the lock,
+// however late it arrives.
 func (l *Lock) Held() Condition {
 	return Condition{kind: dfsv1.Condition_LOCKED, path: l.f.name, inode: l.f.Inode(), version: l.token}
 }
 
-// Unlock gives the lock up and closes its file, with the errors of File.Close. ErrLocksLost: it had
-// been lost.
+// Unlock releases the lock and closes its file. It returns ErrLocksLost if the lock had been lost,
+// and otherwise the error of File.Close.
 func (l *Lock) Unlock() error {
 	l.end()
 	return cmp.Or(l.f.open.Locks.Lost(), l.f.Close())

@@ -5,11 +5,11 @@ import (
 	"context"
 )
 
-// EachData calls each for the parts of the file's bytes [off, end) that may hold something, in
-// order; two of them may touch. All other bytes there are in holes: they were never written, or
-// were punched, and read as zero. What was acknowledged before the call is found; of what is
-// written during it any part may be. Where it cannot be learnt what a chunk holds, all of it
-// counts. An error of each ends the search, and is returned as it is.
+// EachData calls each, in order, for the ranges of [off, end) that may hold data. Ranges may be
+// adjacent. All other bytes are in holes: they were never written or have been punched, and read as
+// zeros. EachData finds everything acknowledged before the call, and may find any part of
+// concurrent writes. If it cannot learn what a chunk holds, it reports the whole chunk. An error
+// from each stops the search, and is returned unwrapped.
 func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error {
 	if err := f.useFor("seek", false); err != nil {
 		return err
@@ -20,7 +20,7 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 	if err := f.Land(ctx); err != nil {
 		return err
 	}
-	var own error // of each
+	var own error // from each
 	err := f.open.EachData(ctx, off, end, func(from, to int64) error {
 		own = each(from, to)
 		return own
@@ -28,10 +28,10 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 	return cmp.Or(own, pathErr("seek", f.name, err))
 }
 
-// Checksum returns the CRC-32C (Castagnoli) of a file's bytes, whatever its chunks are: what
-// hash/crc32 gives for the same bytes anywhere. It does not read them, but joins the checksums that
-// chunkservers keep; so it does not find a replica that has gone bad, either. Of a file that is
-// written during the call it is of no use.
+// Checksum returns the CRC-32C (Castagnoli) of a file's bytes. The result does not depend on the
+// chunk layout, and equals that of hash/crc32. Checksum combines the checksums that chunkservers
+// store instead of reading the data, so it does not detect a corrupt replica. The result is
+// meaningless if the file is written during the call.
 func (c *Client) Checksum(ctx context.Context, path string) (uint32, error) {
 	f, err := c.Open(ctx, path)
 	if err != nil {

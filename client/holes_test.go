@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestEachDataWithoutReadPlans asks chunkservers that do not say what they hold: chunks that exist count
-// as full, and the rest of the file as holes.
+// If chunkservers return no read plans, existing chunks count as full, and the rest of the file as
+// holes.
 func TestEachDataWithoutReadPlans(t *testing.T) {
 	run(t, func(t *testing.T, _ *fake.Cluster, c *client.Client) {
 		ctx := t.Context()

@@ -2,28 +2,28 @@ package client
 
 import "dfs/internal/dfs"
 
-// Identifiers, as this package's functions and types have them. Zero is never a valid one. Fsck,
-// Chunks and the shell print those of chunks, chunkservers and clusters with 16 hexadecimal digits.
+// Identifiers used by this package. Zero is never valid. Fsck, Chunks and the shell print the ids
+// of chunks, chunkservers and clusters as 16 hexadecimal digits.
 type (
-	// InodeID names a file, a directory or what else has attributes, whatever names it has. It is
-	// never given to another.
+	// InodeID identifies a file, directory or other inode, regardless of its names. It is never
+	// reused.
 	InodeID = dfs.InodeID
-	// ChunkID names a chunk of a file.
+	// ChunkID identifies a chunk of a file.
 	ChunkID = dfs.ChunkID
-	// ServerID names a chunkserver, by its data.
+	// ServerID identifies a chunkserver. It belongs to the server's data, not its address.
 	ServerID = dfs.ServerID
-	// ClusterID names a cluster.
+	// ClusterID identifies a cluster.
 	ClusterID = dfs.ClusterID
-	// Version is the number of a chunk's configuration: which replicas it has. Later ones are
-	// larger.
+	// Version is the number of a chunk's configuration, that is, of its set of replicas. Later
+	// versions are greater.
 	Version = dfs.Version
-	// Index is a place in the order of all changes of metadata.
+	// Index is a position in the Raft log, which orders all metadata changes.
 	Index = dfs.Index
 )
 
 // RootInode is the inode of "/", for Inodes.
 const RootInode = dfs.RootInode
 
-// InlineMax is the largest number of bytes that a file keeps in its inode, where a single operation
-// writes or reads them.
+// InlineMax is the size of the largest inline file, whose bytes are stored in its inode. A single
+// operation reads or writes such a file.
 const InlineMax = dfs.InlineMax

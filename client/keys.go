@@ -12,59 +12,60 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Key is a proof by which a program or a browser asks through a gateway: all but its secret. It
-// never allows more than the machine on which it was made.
+// Key describes a credential with which a program or a browser authenticates at a gateway. It omits
+// the secret. A key never allows more than the machine on which it was created.
 type Key struct {
 	ID       string
 	Kind     KeyKind
 	Name     string
 	UID, GID uint32
-	Path     string // the directory that it does not leave; "": none
+	Path     string // the directory to which it is confined; "" if none
 	ReadOnly bool
 	Made     time.Time
-	Ends     time.Time     // by the master's clock
-	Left     time.Duration // until then, when the master answered
-	MadeOn   string        // the member, as in "client ws1"; "" where there are no certificates
-	Of       string        // id of the key that a token stands for; "": of none, as a sign-in by a link
-	// FirstUID to LastUID are the users of a proxy key, which asks for whichever of them a request
-	// names, and not for UID, who has made it. 0: it is none.
+	Ends     time.Time     // expiry, by the leader's clock
+	Left     time.Duration // remaining lifetime when the leader replied
+	MadeOn   string        // the member that created it, as in "client ws1"; "" without certificates
+	Of       string        // for a token, the id of its key; "" if it has none, as for a sign-in by link
+	// FirstUID and LastUID are the range of users of a proxy key, and 0 for other keys. A proxy key
+	// acts for the user that each request names, not for UID, its creator.
 	FirstUID, LastUID uint32
-	// Gateways are the addresses of those that run and take the key. Only MakeKey tells them.
+	// Gateways are the addresses of the running gateways that accept the key. Only MakeKey sets it.
 	Gateways []string
 
-	users string // whose groups count, as package auth writes it
+	users string // limits the groups that count, in the format of package auth
 }
 
-// Proxy reports whether a key asks for several users.
+// Proxy reports whether k is a proxy key.
 func (k Key) Proxy() bool { return k.FirstUID != 0 }
 
-// For returns a proxy key as it asks for one of its users, for Gateway.As.
+// For returns the proxy key bound to one user, for Gateway.As. ok is false if the key may not act
+// for that user.
 func (k Key) For(uid uint32) (_ Key, ok bool) {
 	k.UID, k.GID = uid, auth.Nobody
 	return k, k.Proxy() && k.FirstUID <= uid && uid <= k.LastUID
 }
 
-// KeyKind tells keys from what is made of them.
+// KeyKind distinguishes keys from the credentials derived from them.
 type KeyKind int32
 
 // The kinds of keys.
 const (
-	// KindKey is shown as id and secret.
+	// KindKey is presented as an id and a secret.
 	KindKey = KeyKind(dfsv1.KeyKind_KEY_KIND_KEY)
-	// KindToken stands for a key or a sign-in and ends within 30 days. It is one word, which may
-	// stand in an address.
+	// KindToken stands for a key or a sign-in, and expires within 30 days. It is a single string
+	// that may appear in a URL.
 	KindToken = KeyKind(dfsv1.KeyKind_KEY_KIND_TOKEN)
-	// KindCode is a word that a gateway exchanges for a token, once and within a minute.
+	// KindCode is a string that a gateway exchanges for a token, once and within a minute.
 	KindCode = KeyKind(dfsv1.KeyKind_KEY_KIND_CODE)
 )
 
 // KeyOptions limit a new key.
 type KeyOptions struct {
-	Name     string // for people to know it by
-	Path     string // the directory that it does not leave; "": none
+	Name     string // a label for people
+	Path     string // the directory to which it is confined; "" if none
 	ReadOnly bool
 	Life     time.Duration // up to ten years
-	// FirstUID and LastUID, unless 0, make it a proxy key (see Key). That takes an administrator.
+	// FirstUID and LastUID, if not 0, request a proxy key (see Key). Only administrators may.
 	FirstUID, LastUID uint32
 }
 
@@ -92,7 +93,7 @@ func (c *Client) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (Key, str
 	return k, reply.GetSecret(), nil
 }
 
-// noKeys says what it means that a master does not know a call about keys.
+// noKeys explains the ErrUnsupported of a master that predates keys.
 func noKeys(err error) error {
 	if errors.Is(err, dfserr.ErrUnsupported) {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "keys need a newer dfs on every master")
@@ -100,28 +101,30 @@ func noKeys(err error) error {
 	return err
 }
 
-// MakeKey makes a key for the client's user. Its secret cannot be had again.
+// MakeKey creates a key for the client's user. The secret cannot be retrieved later.
 func (c *Client) MakeKey(ctx context.Context, o KeyOptions) (_ Key, secret string, _ error) {
 	return c.makeKey(ctx, &dfsv1.MakeKeyRequest{
 		Caller: c.caller, Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds(), FirstUid: o.FirstUID, LastUid: o.LastUID,
 	})
 }
 
-// MakeKeyToken makes a token for a key that the client's user has made on this machine. It ends
-// after life, or with the key. ErrNotExist: the user has no such key.
+// MakeKeyToken creates a token for a key that the client's user has created on this machine. The
+// token expires after life, or with the key. If the user has no such key, the error is ErrNotExist.
 func (c *Client) MakeKeyToken(ctx context.Context, id string, life time.Duration) (_ Key, token string, _ error) {
-	k, secret, err := c.makeKey(ctx, &dfsv1.MakeKeyRequest{Caller: c.caller, Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: dfs.KeyText(id), LifeMs: life.Milliseconds()})
+	k, secret, err := c.makeKey(ctx, &dfsv1.MakeKeyRequest{
+		Caller: c.caller, Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: dfs.KeyText(id), LifeMs: life.Milliseconds(),
+	})
 	return k, k.ID + secret, err
 }
 
-// MakeCode returns a word that signs a browser in as the client's user: once, and within a minute.
+// MakeCode returns a one-time code that signs a browser in as the client's user within a minute.
 func (c *Client) MakeCode(ctx context.Context) (code string, _ error) {
 	k, secret, err := c.makeKey(ctx, &dfsv1.MakeKeyRequest{Caller: c.caller, Kind: dfsv1.KeyKind_KEY_KIND_CODE, LifeMs: time.Minute.Milliseconds()})
 	return k.ID + secret, err
 }
 
-// Keys returns the keys and tokens of the client's user that count, the oldest first. With all, an
-// administrator gets the keys and sign-ins of everybody, without the tokens of keys.
+// Keys returns the valid keys and tokens of the client's user, oldest first. With all, an
+// administrator gets the keys and sign-ins of all users, but not the tokens of keys.
 func (c *Client) Keys(ctx context.Context, all bool) (keys []Key, _ error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: c.caller, All: all})
 	for _, k := range r.GetKeys() {
@@ -130,42 +133,43 @@ func (c *Client) Keys(ctx context.Context, all bool) (keys []Key, _ error) {
 	return keys, noKeys(err)
 }
 
-// RemoveKey ends a key with its tokens, or one token, and returns it. Gateways end what is under
-// way by it within seconds. ErrNotExist: the user has no such key, perhaps since an attempt whose
-// answer was lost.
+// RemoveKey revokes a key and its tokens, or a single token, and returns it. Gateways abort its
+// requests within seconds. ErrNotExist means that the user has no such key, possibly because an
+// earlier attempt succeeded but its reply was lost.
 func (c *Client) RemoveKey(ctx context.Context, id string) (Key, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Caller: c.caller, Id: dfs.KeyText(id)})
 	return keyOf(r.GetKey()), noKeys(err)
 }
 
-// Gateways returns the addresses of the gateways that run and serve the client's user, the least
-// limited first.
+// Gateways returns the addresses of the running gateways that serve the client's user, the least
+// restricted first.
 func (c *Client) Gateways(ctx context.Context) ([]string, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: c.caller})
 	return r.GetGateways(), noKeys(err)
 }
 
-// Gateway has the calls of a program that lets others in by their keys. They give ErrNoAccess
-// unless the cluster has no certificates, or the client was admitted as a gateway (Users.Gateway).
+// Gateway is the API for a program that authenticates other programs by their keys. Its calls
+// return ErrNoAccess unless the client was admitted as a gateway (Users.Gateway), or the cluster
+// has no certificates.
 type Gateway struct{ c *Client }
 
-// Gateway returns the calls of a gateway.
+// Gateway returns the client's gateway API.
 func (c *Client) Gateway() Gateway { return Gateway{c} }
 
-// Proof is what somebody shows to a gateway.
+// Proof is the credential that a request presents to a gateway.
 type Proof struct{ ID, Secret string }
 
-// KeyProof returns the proof of an id and a secret as people have typed them.
+// KeyProof returns the Proof for an id and a secret as a person has typed them.
 func KeyProof(id, secret string) Proof { return Proof{dfs.KeyText(id), dfs.KeyText(secret)} }
 
-// TokenProof returns the proof that a token or a code is.
+// TokenProof returns the Proof for a token or a code.
 func TokenProof(token string) Proof {
 	token = dfs.KeyText(token)
 	at := min(len(token), dfs.KeyIDLen)
 	return Proof{token[:at], token[at:]}
 }
 
-// malformed says what is wrong with the form of a proof; "": nothing.
+// malformed returns what is wrong with the format of a proof, or "".
 func (p Proof) malformed() string {
 	if _, ok := dfs.KeyUser(p.ID); !ok {
 		return "this is no key or token of dfs, which begin with DFS: 'dfs key new' makes one"
@@ -181,8 +185,8 @@ func (p Proof) malformed() string {
 	return ""
 }
 
-// Check returns the key that a proof is of, or a sentence for the one who has shown it. Path and
-// ReadOnly include the limits of the gateway.
+// Check authenticates a proof and returns its key, or a refusal to show to the requester. The key's
+// Path and ReadOnly include the gateway's own limits.
 func (g Gateway) Check(ctx context.Context, p Proof) (_ Key, refusal string, _ error) {
 	if refusal := p.malformed(); refusal != "" {
 		return Key{}, refusal, nil
@@ -191,15 +195,15 @@ func (g Gateway) Check(ctx context.Context, p Proof) (_ Key, refusal string, _ e
 	return keyOf(r.GetKey()), r.GetRefusal(), noKeys(err)
 }
 
-// As returns a client that asks by a key that Check has returned, as Client.As does for a user, and
-// as whom it counts: the master holds each call to the key's limits. groups are those of the key's
-// user, the primary one first; none: the one that the key was made with.
+// As returns a client that acts under a key from Check, as Client.As does for a user, and its
+// effective identity. The leader enforces the key's limits on every call. groups are the groups of
+// the key's user, primary first. If it is empty, As uses the group with which the key was created.
 func (g Gateway) As(k Key, groups []uint32) (*Client, Caller) {
 	if len(groups) == 0 {
 		groups = []uint32{k.GID}
 	}
 	who := Caller{UID: k.UID, GID: auth.Nobody}
-	if may, err := auth.ParseUsers(k.users); err == nil { // else a newer master has limits that are not known here
+	if may, err := auth.ParseUsers(k.users); err == nil { // otherwise a newer master has set limits that this build cannot parse
 		who.GID, who.Groups = may.Among(groups[0], groups[1:])
 	}
 	who = g.c.CountsAs(who)
@@ -208,16 +212,18 @@ func (g Gateway) As(k Key, groups []uint32) (*Client, Caller) {
 	return c, who
 }
 
-// MakeToken makes a token of a key, or of a code, which is used up by that.
+// MakeToken creates a token from a key or a code. A code is consumed.
 func (g Gateway) MakeToken(ctx context.Context, of Proof, name string, life time.Duration) (_ Key, token string, _ error) {
 	if refusal := of.malformed(); refusal != "" {
 		return Key{}, "", dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
 	}
-	k, secret, err := g.c.makeKey(ctx, &dfsv1.MakeKeyRequest{Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: of.ID, Secret: of.Secret, Name: name, LifeMs: life.Milliseconds()})
+	k, secret, err := g.c.makeKey(ctx, &dfsv1.MakeKeyRequest{
+		Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: of.ID, Secret: of.Secret, Name: name, LifeMs: life.Milliseconds(),
+	})
 	return k, k.ID + secret, err
 }
 
-// RemoveToken ends a token.
+// RemoveToken revokes a token.
 func (g Gateway) RemoveToken(ctx context.Context, token Proof) error {
 	if refusal := token.malformed(); refusal != "" {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
@@ -226,8 +232,8 @@ func (g Gateway) RemoveToken(ctx context.Context, token Proof) error {
 	return noKeys(err)
 }
 
-// Keep returns which of the keys with ids count no more, and tells the master at which address
-// people reach this gateway. A gateway calls it every few seconds.
+// Keep returns those of the key ids that are no longer valid, and registers the gateway's public
+// address with the leader. A gateway calls it every few seconds.
 func (g Gateway) Keep(ctx context.Context, address string, ids []string) (ended []string, _ error) {
 	r, err := ask(ctx, g.c, dfsv1.MasterClient.KeepKeys, &dfsv1.KeepKeysRequest{Address: address, Ids: ids})
 	return r.GetEnded(), noKeys(err)

@@ -2,7 +2,8 @@ package client
 
 import "dfs/client/chunkio"
 
-// LocalReads counts what was read from logs of chunkservers on this host, past their sockets.
+// LocalReads counts the reads that went directly to replica logs on this host, bypassing the
+// network.
 type LocalReads = chunkio.LocalReads
 
 // LocalReads returns the counts since Dial.

@@ -11,7 +11,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// LockKind is which of the two systems of locks a lock belongs to. They do not see one another.
+// LockKind selects one of the two independent families of locks, which never conflict.
 type LockKind int
 
 // The kinds.
@@ -20,93 +20,94 @@ const (
 	ByteRange                 // as fcntl(2): on a range of bytes
 )
 
-// LockMode is what a lock allows others.
+// LockMode says whether a lock is shared or exclusive.
 type LockMode int
 
 // The modes.
 const (
-	SharedLock    LockMode = iota // others may have shared locks
-	ExclusiveLock                 // others may have none
+	SharedLock    LockMode = iota // other owners may hold shared locks
+	ExclusiveLock                 // other owners may hold no lock
 )
 
-// LastByte is the end of a range that goes on for ever.
+// LastByte is the end of a range that extends past any end of the file.
 const LastByte = 1<<63 - 1
 
-// LockSpec is a lock as a mount needs it, which acts for many processes: with an explicit owner.
-// Locks of one owner never conflict.
+// LockSpec describes a lock with an explicit owner, for a mount that acts for many processes. Locks
+// of one owner never conflict.
 type LockSpec struct {
 	Kind        LockKind
 	Owner       uint64 // unique within this Client for the kind
-	PID         uint32 // of the process, for those who ask what stands in their way; 0: unknown
+	PID         uint32 // of the process, as TestLock reports it; 0 if unknown
 	Mode        LockMode
-	First, Last int64 // bytes of the file, both inclusive; of a ByteRange only
+	First, Last int64 // inclusive byte range; only for ByteRange
 }
 
-// message is the lock on the wire.
+// message returns the lock in wire form.
 func (s *LockSpec) message() *dfsv1.LockSpec {
 	return &dfsv1.LockSpec{
 		Posix: s.Kind == ByteRange, Owner: s.Owner, Pid: s.PID, First: s.First, Last: s.Last, Exclusive: s.Mode == ExclusiveLock,
 	}
 }
 
-// Lock takes a lock on the whole file (flock), in place of what this File has, and waits for as
-// long as ctx lives while others have locks that exclude it. It returns the fencing token: the
-// index of the grant in the cluster's log. Of two locks that exclude one another the later has the
-// greater. Waiters are served in the order in which they came.
+// Lock takes a lock on the whole file, as flock(2) does, replacing any that this File holds. While
+// other owners hold conflicting locks, it blocks until ctx ends. Waiters are served in order. Lock
+// returns the fencing token, which is the Raft index of the grant. Of two conflicting locks, the
+// later one has the greater token.
 //
-// The lock is held by the cluster for this client's session, until Unlock, Close of this File, the
-// end of the client, or the loss of its session. After a loss another client may have the lock:
-// writing, locking and unlocking through files that were open then fail with ErrLocksLost, until
-// they are closed. These locks are advisory, unlike those of Client.Lock: a program that does not
-// ask is not stopped. What others wrote before they unlocked is read after Lock.
+// The cluster holds the lock for this client's session until Unlock, Close of this File, the end of
+// the client, or the loss of the session. After a loss another client may hold the lock, so
+// writing, locking and unlocking through files that were open fail with ErrLocksLost until they are
+// closed. Unlike those of Client.Lock, these locks are advisory: they do not stop a program that
+// takes no lock. Reads after Lock see what previous holders wrote before they unlocked.
 //
-// To make a shared lock exclusive, or the reverse, is not atomic when it has to wait: as with
-// flock(2), the old lock is given up first.
+// Converting between a shared and an exclusive lock is not atomic if it has to wait. As with
+// flock(2), the old lock is released first.
 //
-// When ctx ends while the lock is being taken it is not held afterwards, if this File had none of
-// the kind; had it one, it may have become the one asked for.
+// If ctx ends during the call and this File held no lock of this kind, it holds none afterwards. If
+// it held one, that lock may have been converted.
 //
-// Errors: ErrWouldBlock never; ErrNoLocks at a limit; ErrLocksLost; ErrClosed.
+// Lock returns ErrNoLocks at the limit of locks, ErrLocksLost or ErrClosed, but never
+// ErrWouldBlock.
 func (f *File) Lock(ctx context.Context, mode LockMode) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, true)
 }
 
-// TryLock is Lock without waiting: ErrWouldBlock when another has a lock that excludes it. What
-// this File has stays then.
+// TryLock is Lock without waiting. If another owner holds a conflicting lock, it returns
+// ErrWouldBlock, and this File keeps its current lock.
 func (f *File) TryLock(ctx context.Context, mode LockMode) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, false)
 }
 
-// Unlock gives up this File's lock on the whole file; none is success. What was written through
-// this File before is seen by who locks it next: it flushes BufferedWriters, and waits for a Write
-// or Flush of theirs that is under way.
+// Unlock releases this File's lock on the whole file, and succeeds if there is none. The next
+// holder sees all earlier writes through this File: Unlock flushes BufferedWriters, and waits for
+// any Write or Flush of theirs in progress.
 func (f *File) Unlock(ctx context.Context) error {
 	return f.ClearLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner})
 }
 
-// LockRange takes a lock on the bytes from first to last, inclusive (LastByte: for ever), as
-// fcntl(2) does: in place of what this File has there, and waiting for as long as ctx lives. A
-// shared lock needs a file that is open for reading, an exclusive one a file that is open for
-// writing: ErrBadHandle. ErrDeadlock when the owner of a lock in the way waits, directly or not,
-// for one of this File's. Else as Lock.
+// LockRange locks the bytes from first to last, inclusive, as fcntl(2) does. Use LastByte for an
+// open-ended range. It replaces this File's locks in that range, and blocks until ctx ends. A
+// shared lock requires a file open for reading, and an exclusive lock one open for writing
+// (ErrBadHandle). It returns ErrDeadlock if the owner of a conflicting lock waits, directly or
+// indirectly, for a lock of this File. Otherwise it behaves as Lock.
 func (f *File) LockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, true)
 }
 
-// TryLockRange is LockRange without waiting: ErrWouldBlock when another has a lock that excludes
-// it.
+// TryLockRange is LockRange without waiting. It returns ErrWouldBlock if another owner holds a
+// conflicting lock.
 func (f *File) TryLockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, false)
 }
 
-// UnlockRange gives up what this File has locked of the bytes from first to last, inclusive.
+// UnlockRange releases this File's locks on the bytes from first to last, inclusive.
 func (f *File) UnlockRange(ctx context.Context, first, last int64) error {
 	return f.ClearLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, First: first, Last: last})
 }
 
 // SetLock is Lock and LockRange, or without wait TryLock and TryLockRange, for an explicit owner.
 func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, error) {
-	if s.Kind == WholeFile || s.Mode == SharedLock { // it may take the place of one that keeps others out
+	if s.Kind == WholeFile || s.Mode == SharedLock { // it may replace an exclusive lock
 		if err := f.flushUnderLocks(ctx, s.Kind, s.Owner, false); err != nil {
 			return 0, pathErr("write", f.name, err)
 		}
@@ -133,18 +134,18 @@ func (f *File) setLock(ctx context.Context, s *dfsv1.LockSpec, wait bool) (dfs.I
 	return token, err
 }
 
-// ClearLock gives up what an owner has locked within a range, or of a whole file.
+// ClearLock releases an owner's locks within a range, or on the whole file.
 func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil {
 		return err
 	}
 	writeErr := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
-	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // all the same: its next holder waits for what is on its way
+	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // even after an error: the next holder waits for writes in flight
 	return cmp.Or(writeErr, err)
 }
 
-// ReleaseLocks gives up everything of one kind that an owner has locked of the file, also when the
-// session has been lost. It costs nothing when there is nothing.
+// ReleaseLocks releases all of an owner's locks of one kind on the file, even if the session has
+// been lost. It makes no RPC if there are none.
 func (f *File) ReleaseLocks(ctx context.Context, kind LockKind, owner uint64) error {
 	return pathErr("unlock", f.name, f.releaseLocks(ctx, kind, owner))
 }
@@ -157,7 +158,8 @@ func (f *file) releaseLocks(ctx context.Context, kind LockKind, owner uint64) er
 	return cmp.Or(f.flushUnderLocks(ctx, kind, owner, true), f.c.pending.Await(ctx, masters.Replicated, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
 }
 
-// unlocked gives up the locks of this File itself, after its close; the error of that comes first.
+// unlocked releases this File's own locks after its close. The close's error, err, takes
+// precedence.
 func (f *File) unlocked(err error) error {
 	for _, kind := range []LockKind{WholeFile, ByteRange} {
 		if uerr := f.releaseLocks(f.ctx, kind, f.owner); err == nil {
@@ -168,14 +170,13 @@ func (f *File) unlocked(err error) error {
 	return err
 }
 
-// LockConflict is a lock that stands in the way of another.
+// LockConflict describes a lock that conflicts with a requested one.
 type LockConflict struct {
 	LockSpec
-	Own bool // it is of this Client: Owner and PID mean something here
+	Own bool // this Client holds it, so Owner and PID are meaningful here
 }
 
-// TestLock returns the first lock of another owner that would keep a lock from being set, nil when
-// there is none.
+// TestLock returns the first lock of another owner that conflicts with s, or nil.
 func (f *File) TestLock(ctx context.Context, s LockSpec) (*LockConflict, error) {
 	if err := f.use("lock"); err != nil {
 		return nil, err
@@ -195,24 +196,24 @@ func (f *File) TestLock(ctx context.Context, s LockSpec) (*LockConflict, error) 
 	return found, nil
 }
 
-// LockHolder is a Holder that locks for others: a mount, for the programs that use it.
+// LockHolder is a Holder that takes locks for other programs, as a mount does.
 type LockHolder interface {
 	Holder
-	// SettleLocks returns once all locks on a file have been given up that nobody had any more when
-	// it was called. An error says that this is not known.
+	// SettleLocks waits until every lock on the file has been released whose owner was already gone
+	// at the time of the call. An error means that this could not be confirmed.
 	SettleLocks(ctx context.Context, inode dfs.InodeID) error
 }
 
-// MayChange returns nil when the file may be changed as far as locks go, ErrLocksLost when this
+// MayChange returns nil if the state of locks permits changing the file, and ErrLocksLost if this
 // client has lost locks on it.
 func (f *File) MayChange(ctx context.Context) error {
 	return f.UnderLocks(ctx, func(context.Context) error { return nil })
 }
 
-// UnderLocks runs a change of the file that this client makes by other calls than the File's, such
-// as Inodes.Truncate. Like a write, the change waits while the masters are down, and takes no
-// effect once this client's locks on the file have passed on. If they are lost, its context ends
-// and the error is ErrLocksLost.
+// UnderLocks runs a change of the file that does not go through the File, such as Inodes.Truncate.
+// Like a write, the change waits while the masters are down, and has no effect once this client's
+// locks on the file have passed to another client. If the locks are lost, its context ends and the
+// error is ErrLocksLost.
 func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
 	return pathErr("write", f.name, f.open.Locks.Change(ctx, change))
 }

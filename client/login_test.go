@@ -12,7 +12,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// renewer is a master that does no more than to answer, and to renew certificates.
+// renewer is a master that only answers calls and renews certificates.
 type renewer struct {
 	dfsv1.UnimplementedMasterServer
 	dfsv1.UnimplementedMembersServer
@@ -33,7 +33,7 @@ func (s renewer) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinR
 	return &dfsv1.JoinReply{Certificate: cert, Ca: s.ca.Certificate()}, err
 }
 
-// TestDialAfterALongTime: a program whose certificate has ended renews it before it is refused.
+// TestDialAfterALongTime: a program renews its expired certificate before a master can refuse it.
 func TestDialAfterALongTime(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

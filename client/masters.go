@@ -11,29 +11,29 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// MasterInfo is one of the cluster's masters, as their leader knows it.
+// MasterInfo describes one of the cluster's masters, as the leader sees it.
 type MasterInfo struct {
 	ID       string
 	Name     string // of its machine
 	Addr     string // that clients dial
 	Software string
 	Leads    bool
-	// Votes: it counts for a majority. One that does not copies what the others have.
+	// Votes says that it counts toward the quorum. A non-voter only replicates the log.
 	Votes  bool
-	Behind int64         // commands that it lacks
-	Silent time.Duration // since it was heard last; negative: not by this leader
-	// Full: its disk is nearly full. It does not lead while another can.
+	Behind int64         // log entries by which it lags
+	Silent time.Duration // time since its last message; negative if this leader has had none
+	// Full says that its disk is nearly full. It does not lead while another master can.
 	Full bool
-	// Differs: its names and settings are not those of another one.
+	// Differs says that its metadata and settings have diverged from another master's.
 	Differs bool
-	// Only are members and machines whose programs know no other master, because they are of an
-	// earlier build. They wait while another one leads.
+	// Only lists the members and machines that know no other master, because they run an older
+	// build. They wait while another master leads.
 	Only []string
 	// StateHash is the hash of its metadata at StateIndex, in hexadecimal; it is the same on every
 	// master at the same index. Masters hash their metadata every 250 changes.
 	StateIndex uint64
 	StateHash  string
-	// Last: it is the only master left of a cluster that has had several.
+	// Last says that it is the only master left of a cluster that has had several.
 	Last bool
 }
 
@@ -43,7 +43,8 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 	for _, m := range r.GetMasters() {
 		all = append(all, MasterInfo{
 			ID: dfs.ServerID(m.GetId()).String(), Name: m.GetName(), Addr: m.GetAddr(), Software: m.GetSoftware(), Leads: m.GetLeads(), Votes: m.GetVotes(),
-			Behind: int64(m.GetBehind()), Silent: time.Duration(m.GetSilentMs()) * time.Millisecond, Full: m.GetFull(), Differs: m.GetDiffers(), Only: m.GetOnly(),
+			Behind: int64(m.GetBehind()), Silent: time.Duration(m.GetSilentMs()) * time.Millisecond,
+			Full: m.GetFull(), Differs: m.GetDiffers(), Only: m.GetOnly(),
 			StateIndex: m.GetStateIndex(), StateHash: hex.EncodeToString(m.GetStateHash()),
 			Last: len(r.GetMasters()) == 1 && r.GetRemoved() > 1,
 		})
@@ -61,14 +62,14 @@ func (c *Client) ProbeMaster(ctx context.Context, addr string) (leads bool, err 
 	return err == nil, err
 }
 
-// RemoveMaster ends the membership of a master for good; it is named by name, id or address.
-// Refusal says why it stays, and what to do. Only administrators may.
+// RemoveMaster permanently removes a master, given by name, id or address. A non-empty refusal
+// explains why it stays, and what to do. Only administrators may call it.
 func (c *Client) RemoveMaster(ctx context.Context, name string) (refusal string, err error) {
 	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name})
 }
 
-// ReplaceMaster is RemoveMaster for one of three whose vote goes to a fourth. It is refused until
-// that one has joined, and is up to date.
+// ReplaceMaster is RemoveMaster for one of three masters whose vote passes to a fourth. It is
+// refused until the fourth has joined and caught up.
 func (c *Client) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
 	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name, Replace: true})
 }
@@ -78,7 +79,8 @@ func (c *Client) removeMaster(ctx context.Context, req *dfsv1.RemoveMasterReques
 	return r.GetRefusal(), err
 }
 
-// HandOver makes another master the leader, "" any; otherwise it is as RemoveMaster.
+// HandOver transfers leadership to the named master, or to any other if name is "". Names, refusals
+// and permissions are as in RemoveMaster.
 func (c *Client) HandOver(ctx context.Context, name string) (refusal string, err error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.HandOver, &dfsv1.HandOverRequest{Master: name})
 	return r.GetRefusal(), err

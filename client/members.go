@@ -16,45 +16,47 @@ import (
 // Member is a machine, a person or a program that has, or had, a certificate of the cluster.
 type Member struct {
 	Role     string // master, chunkserver, client, admin or monitor
-	Name     string // of a chunkserver its id
+	Name     string // for a chunkserver, its id
 	Since    time.Time
 	Expelled bool
-	Users    Users // on whose behalf a client may ask
-	// AdmittedBy is the member, by role and name as in "admin ann", whose token let this one in:
-	// "master" if a master has made it, as for 'dfs init', "ca-key" if somebody with the key of the
-	// cluster's authority has, and "" if that is not known, as earlier masters did not note it.
+	Users    Users // the users for which a client may act
+	// AdmittedBy is the member whose token admitted this one, by role and name, as in "admin ann".
+	// It is "master" if a master created the token, as for 'dfs init', and "ca-key" if the token
+	// was created with the certificate authority's key. It is "" if an older master did not record
+	// it.
 	AdmittedBy string
 }
 
-// Token is a token by which somebody can become a member, or could: all but its secret.
+// Token describes a join token, current or past, without its secret.
 type Token struct {
 	ID      string
 	Role    string
-	Name    string // that its bearer gets; "" for chunkservers
-	Users   Users  // on whose behalf a client may ask
+	Name    string // the name that the new member gets; "" for chunkservers
+	Users   Users  // the users for which a client may act
 	Ends    time.Time
-	Left    int      // how many can still join by it
+	Left    int      // remaining uses
 	MadeBy  string   // as Member.AdmittedBy
-	Members []string // names of those who have joined by it
+	Members []string // names of the members that have joined with it
 }
 
-// Users says on whose behalf a client may ask, and for what. Whoever is not among them counts as
-// nobody there (user and group 65534). The zero value is everybody, as is any range with root in
-// it.
+// Users says for which users a client may act, and with which restrictions. Any other user is
+// mapped to the user nobody (uid and gid 65534). The zero value allows all users, as does any range
+// that includes root.
 type Users struct {
-	First, Last uint32  // the users with these ids, and those between them
-	Only        *Caller // nil, or the one user as whom everybody counts
-	// Groups are those that count of the groups that such users are in, by their ids:
-	// "1000-1999,100". Empty: those in the range of the users.
+	First, Last uint32  // inclusive range of user ids
+	Only        *Caller // if set, all users are mapped to this one
+	// Groups lists the group ids that count for these users, as in "1000-1999,100". Empty means the
+	// same range as the users.
 	Groups   string
 	ReadOnly bool // the client may change nothing
-	// Path is the directory that the client may not leave, root neither; "": none. Paths stay those
-	// of the cluster: the client passes through the directories above, and sees only the way down.
+	// Path is the directory to which the client is confined, even as root; "" means none. Paths
+	// stay those of the cluster: the client can traverse the directories above Path, but sees only
+	// the entries that lead to it.
 	Path    string
 	Gateway bool // the client may check keys, as 'dfs gateway' does
 }
 
-// AllButRoot is what a client may do unless an administrator says otherwise.
+// AllButRoot returns the default for clients: all users except root.
 func AllButRoot() Users {
 	u := auth.AllButRoot()
 	return Users{First: u.First, Last: u.Last}
@@ -104,7 +106,7 @@ func (u Users) String() string {
 	return text
 }
 
-// usersOf reads what a master says of a member.
+// usersOf parses the leader's description of a member's users.
 func usersOf(text string) (Users, error) {
 	in, err := auth.ParseUsers(text)
 	u := Users{First: in.First, Last: in.Last, ReadOnly: in.ReadOnly, Path: in.Path, Gateway: in.Gateway}
@@ -119,15 +121,16 @@ func usersOf(text string) (Users, error) {
 	return u, err
 }
 
-// MakeToken returns a token by which newcomers become members ('dfs login', 'dfs join'): as many as
-// joins, within life. name is what they are called then, "" for chunkservers. A client may ask on
-// behalf of everybody but root (MakeClientToken). ErrUnsupported: the cluster has no certificates.
+// MakeToken returns a join token for 'dfs login' or 'dfs join'. It admits up to joins new members
+// within life. They get the given name, which is "" for chunkservers. A client admitted by it may
+// act for all users but root; see MakeClientToken for other limits. If the cluster has no
+// certificates, the error is ErrUnsupported.
 func (c *Client) MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (token string, err error) {
 	return c.makeToken(ctx, &dfsv1.MakeTokenRequest{Role: role, Name: name, LifeMs: life.Milliseconds(), Joins: uint32(max(joins, 0))})
 }
 
-// MakeClientToken returns a token by which one newcomer becomes a client that may ask on behalf of
-// users. Errors are as of MakeToken.
+// MakeClientToken returns a join token that admits one client, which may act for users. It fails as
+// MakeToken does.
 func (c *Client) MakeClientToken(ctx context.Context, name string, users Users, life time.Duration) (token string, err error) {
 	in, err := users.internal()
 	if err != nil {
@@ -135,7 +138,7 @@ func (c *Client) MakeClientToken(ctx context.Context, name string, users Users, 
 	}
 	text := in.String()
 	if text == "" {
-		text = "0-0" // said, and not left to the master
+		text = "0-0" // be explicit, so that the leader does not apply its default
 	}
 	return c.makeToken(ctx, &dfsv1.MakeTokenRequest{Role: string(auth.Client), Name: name, LifeMs: life.Milliseconds(), Joins: 1, Users: text})
 }
@@ -145,7 +148,7 @@ func (c *Client) makeToken(ctx context.Context, req *dfsv1.MakeTokenRequest) (to
 	return r.GetToken(), err
 }
 
-// Tokens returns the tokens by which somebody can still join. The first to end comes first.
+// Tokens returns the join tokens that are still usable, in order of expiry.
 func (c *Client) Tokens(ctx context.Context) (tokens []Token, err error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListTokens, &dfsv1.ListTokensRequest{})
 	for _, x := range r.GetTokens() {
@@ -156,8 +159,8 @@ func (c *Client) Tokens(ctx context.Context) (tokens []Token, err error) {
 	return tokens, err
 }
 
-// RevokeToken ends a token, which is returned. Who has joined by it stays a member. ErrNotExist: no
-// token has the id.
+// RevokeToken revokes a join token and returns it. Members that have joined with it stay. An
+// unknown id gives ErrNotExist.
 func (c *Client) RevokeToken(ctx context.Context, id string) (token Token, err error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.RevokeToken, &dfsv1.RevokeTokenRequest{Id: id})
 	if err != nil {
@@ -169,30 +172,32 @@ func (c *Client) RevokeToken(ctx context.Context, id string) (token Token, err e
 func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
 	users, err := usersOf(x.GetUsers())
 	return Token{
-		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()), Left: int(x.GetLeft()), MadeBy: displayName(x.GetMaker()), Members: x.GetJoined(),
+		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()),
+		Left: int(x.GetLeft()), MadeBy: displayName(x.GetMaker()), Members: x.GetJoined(),
 	}, err
 }
 
-// displayName turns "admin/ann", as masters keep it, into "admin ann".
+// displayName turns "admin/ann", as masters store it, into "admin ann".
 func displayName(member string) string { return strings.Replace(member, "/", " ", 1) }
 
 // Members returns all members, by role and name.
 func (c *Client) Members(ctx context.Context) (members []Member, err error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListMembers, &dfsv1.ListMembersRequest{})
 	for _, x := range r.GetMembers() {
-		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master says less
+		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master reports less
 		err = errors.Join(err, uerr)
 		members = append(members, Member{
-			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()), Expelled: x.GetExpelled(), Users: users, AdmittedBy: displayName(x.GetAdmittedBy()),
+			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()),
+			Expelled: x.GetExpelled(), Users: users, AdmittedBy: displayName(x.GetAdmittedBy()),
 		})
 	}
 	return members, err
 }
 
-// Expel makes the certificates of a member and of its users worthless at once, ends the tokens that
-// it has made and those for its name, and does so for whoever has the name when the master knows
-// nobody: a restored one has forgotten who joined after the backup. ErrInvalid: it is the last
-// administrator.
+// Expel immediately revokes the certificates of a member and of its users, the tokens that it has
+// created, and the tokens for its name. It works even for a name that the leader does not know,
+// because a restored master has forgotten the members that joined after the backup. Expelling the
+// last administrator gives ErrInvalid.
 func (c *Client) Expel(ctx context.Context, role, name string) error {
 	_, err := ask(ctx, c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})
 	return err

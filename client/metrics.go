@@ -7,46 +7,46 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The figures of a ClusterReport. Rates are per second, over the last ten seconds. None of them
-// names a file.
+// This file holds the metrics of a ClusterReport. Rates are per second, averaged over the last ten
+// seconds. No metric names a file.
 
-// Load is what a chunkserver does, or all of them together.
+// Load holds the throughput and latency of one chunkserver, or of all together.
 type Load struct {
-	// Read is in bytes per second that clients read.
+	// Read is the bytes per second that clients read.
 	Read float64
 	// Written is in bytes per second. A chunkserver counts what it writes to any of its replicas.
 	// The cluster counts what clients write: each byte once, however many replicas it has.
 	Written float64
-	// Copied is in bytes per second that arrive for repair, drain and rebalance.
+	// Copied is the bytes per second received for repair, drain and rebalance.
 	Copied float64
-	// SmallWrite is how long a write of up to 64 KiB takes, from its arrival at the primary until
-	// that acknowledges it.
+	// SmallWrite is the latency of a write of up to 64 KiB, from its arrival at the primary until
+	// the acknowledgement.
 	SmallWrite Times
 }
 
-// Times says how long something takes. All is zero when it has not happened of late.
+// Times summarizes the latency of an operation. It is zero if there were no recent operations.
 type Times struct {
-	PerSecond   float64 // how often it happens
+	PerSecond   float64 // operations per second
 	Median, P99 time.Duration
 }
 
-// ClusterLoad is what the leading master and the chunkservers do.
+// ClusterLoad holds the metrics of the leader and the chunkservers.
 type ClusterLoad struct {
 	Load
-	Looks, Changes float64      // clients' calls to the master per second that read, and that change something
+	Looks, Changes float64      // metadata reads and changes per second at the leader
 	Refused        []Refusal    // by the master and the chunkservers, the most frequent first
 	Clients        []ClientLoad // the busiest first; 20 at most
 }
 
-// Refusal counts the calls that were refused for one reason. Ordinary answers, such as that a name
-// does not exist, are no refusals.
+// Refusal counts the calls that were refused for one reason. Ordinary results, such as a name that
+// does not exist, do not count.
 type Refusal struct {
 	Reason    string  // such as "permission" or "no_space"
-	PerSecond float64 // of late
-	Total     int64   // since each server has started
+	PerSecond float64 // recent rate
+	Total     int64   // since each server's start
 }
 
-// ClientLoad is what one client asks of the cluster.
+// ClientLoad is the load that one client puts on the cluster.
 type ClientLoad struct {
 	Name          string  // of the member, such as "client/laptop"; without certificates, an address
 	Calls         float64 // to the master, per second
@@ -58,27 +58,27 @@ type DiskReport struct {
 	Dir                  string
 	Capacity, Used, Free int64 // bytes
 	Failed               bool
-	Takes                time.Duration // for a small write that is made durable; 0: not known
+	Takes                time.Duration // latency of a small synced write; 0 if unknown
 }
 
-// Moves is what is being copied between chunkservers, and what is still to be.
+// Moves describes the running and the outstanding copies between chunkservers.
 type Moves struct {
-	Copies []Copy // under way, the oldest first; 50 at most, ClusterReport.RepairsRunning counts all
-	// Bytes that are still to be copied, as of the master's last count: for chunks that lack
-	// replicas, off chunkservers that are drained, and to even out the chunkservers.
+	Copies []Copy // running copies, oldest first, at most 50; ClusterReport.RepairsRunning counts all
+	// Repair, Drain and Rebalance are the bytes still to be copied for each purpose, as of the
+	// leader's last count.
 	Repair, Drain, Rebalance int64
 }
 
-// Copy is a replica that is being made.
+// Copy describes a replica that is being copied.
 type Copy struct {
 	Chunk          dfs.ChunkID
 	Source, Target dfs.ServerID
-	Bytes          int64         // about
-	Running        time.Duration // so far
+	Bytes          int64         // approximate
+	Running        time.Duration // elapsed time
 }
 
-// TimeToCopy returns how long it takes to copy that many bytes at the rate of now. ok is false
-// while nothing is being copied.
+// TimeToCopy returns how long copying that many bytes takes at the current rate. ok is false while
+// nothing is being copied.
 func (r *ClusterReport) TimeToCopy(bytes int64) (d time.Duration, ok bool) {
 	if r.Load == nil || r.Load.Copied <= 0 {
 		return 0, false
@@ -86,17 +86,17 @@ func (r *ClusterReport) TimeToCopy(bytes int64) (d time.Duration, ok bool) {
 	return atRate(bytes, r.Load.Copied, time.Second), true
 }
 
-// DayUsed is how full the chunkservers were on one day.
+// DayUsed is the chunkservers' used space on one day.
 type DayUsed struct {
 	At   time.Time // when it was measured
 	Used int64     // bytes, of all replicas
 }
 
-// Growth is how the used bytes have changed of late, and what that leads to.
+// Growth is the recent trend of the used space, and its projection.
 type Growth struct {
-	PerDay int64         // bytes, of all replicas; negative: they shrink
-	Over   time.Duration // the time that PerDay is taken from
-	FullIn time.Duration // until nothing is free, at that rate; 0: never, or nothing is free now
+	PerDay int64         // bytes, of all replicas; negative if usage shrinks
+	Over   time.Duration // the period over which PerDay was measured
+	FullIn time.Duration // time until no space is free at that rate; 0 if never, or if none is free now
 }
 
 const (
@@ -105,9 +105,9 @@ const (
 	longest    = 100 * 365 * day
 )
 
-// Growth compares the newest entry of UsedByDay with the one that is a week older, or as near to
-// that as there is one: a whole week has its weekend in it once. ok is false until there are two
-// entries that are half a day apart.
+// Growth compares the newest entry of UsedByDay with the one closest to a week older, because a
+// whole week includes exactly one weekend. ok is false until there are two entries at least half a
+// day apart.
 func (r *ClusterReport) Growth() (g Growth, ok bool) {
 	if len(r.UsedByDay) < 2 {
 		return Growth{}, false
@@ -179,7 +179,7 @@ func disksOf(disks []*dfsv1.ServerReport_Disk) (out []DiskReport) {
 	return out
 }
 
-// timeOrZero reads nanoseconds since 1970, of which 0 stands for no time.
+// timeOrZero converts Unix nanoseconds to a time, and 0 to the zero time.
 func timeOrZero(ns int64) time.Time {
 	if ns <= 0 {
 		return time.Time{}

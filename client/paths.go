@@ -17,14 +17,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// getAttr asks for attributes, fresh.
+// getAttr gets current attributes from the leader.
 func (c *Client) getAttr(ctx context.Context, r *dfsv1.Ref) (*dfsv1.Attr, error) {
 	return c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: r})
 }
 
-// Peek is Stat, or Lstat with noFollow, for callers that can do without the exact length of a file:
-// when the chunkservers that know it do not answer within about two seconds, Attr.SizeIsBound is
-// set. Stat waits for them.
+// Peek is Stat, or Lstat with noFollow, for callers that do not need a file's exact length. If the
+// chunkservers that know the length do not answer within about two seconds, it sets
+// Attr.SizeIsBound, whereas Stat waits for them.
 func (c *Client) Peek(ctx context.Context, path string, noFollow bool) (*FileInfo, error) {
 	r, err := ref(ctx, path, noFollow)
 	if err != nil {
@@ -37,12 +37,12 @@ func (c *Client) Peek(ctx context.Context, path string, noFollow bool) (*FileInf
 	return infoOf(path, a), nil
 }
 
-// Stat describes path, following a last symbolic link.
+// Stat describes path, following a final symbolic link.
 func (c *Client) Stat(ctx context.Context, path string) (*FileInfo, error) {
 	return c.stat(ctx, "stat", path, false)
 }
 
-// Lstat describes path without following a last symbolic link.
+// Lstat describes path without following a final symbolic link.
 func (c *Client) Lstat(ctx context.Context, path string) (*FileInfo, error) {
 	return c.stat(ctx, "lstat", path, true)
 }
@@ -59,7 +59,7 @@ func (c *Client) stat(ctx context.Context, op, path string, noFollow bool) (*Fil
 	return infoOf(path, a), nil
 }
 
-// listPage is how many entries one call lists; a long listing goes on with pages of longListPage.
+// listPage is the number of entries in a listing's first page, and longListPage in later pages.
 const (
 	listPage     = 1024
 	longListPage = 4096
@@ -75,11 +75,11 @@ func (c *Client) ReadDir(ctx context.Context, path string) ([]*FileInfo, error) 
 	return all, err
 }
 
-// ReadDirFunc calls each for the entries of a directory whose names come after the given one ("":
-// all), in byte order of name, with attributes, fetching a page at a time. Entries made or removed
-// meanwhile may or may not be seen; all others are seen exactly once. Where Attr.SizeIsBound is set
-// the exact length was not to be had. fs.SkipAll from each ends it without an error, any other
-// error is returned.
+// ReadDirFunc calls each for the entries of a directory, with their attributes, in byte order of
+// name. It starts after the name after, or at the beginning for "", and fetches a page at a time.
+// Entries created or removed meanwhile may or may not be seen; all others are seen exactly once.
+// Attr.SizeIsBound is set where the exact length was unavailable. If each returns fs.SkipAll,
+// ReadDirFunc stops and returns nil. It returns any other error from each.
 func (c *Client) ReadDirFunc(ctx context.Context, path, after string, each func(*FileInfo) error) error {
 	r, err := ref(ctx, path, false)
 	if err != nil {
@@ -87,7 +87,7 @@ func (c *Client) ReadDirFunc(ctx context.Context, path, after string, each func(
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	pages := c.readPages(ctx, r, []byte(after))
-	defer func() { // the goroutine behind pages is joined
+	defer func() { // join the goroutine of readPages
 		cancel()
 		for range pages {
 		}
@@ -108,19 +108,19 @@ func (c *Client) ReadDirFunc(ctx context.Context, path, after string, each func(
 			return nil
 		}
 	}
-	return pathErr("readdir", path, ctx.Err()) // it ended before the last page
+	return pathErr("readdir", path, ctx.Err()) // ctx ended before the last page
 }
 
-// page is part of a directory.
+// page is one page of a directory listing.
 type page struct {
 	entries []*FileInfo
 	last    bool
-	index   uint64 // that it is as of
+	index   uint64 // the Raft index that the page reflects
 	err     error
 }
 
-// readPages lists a directory from after on, one page ahead of who takes the pages. The channel is
-// closed after the last page, the first error, or the end of ctx.
+// readPages lists a directory from after on, one page ahead of the receiver. The channel is closed
+// after the last page, the first error, or the end of ctx.
 func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-chan page {
 	pages := make(chan page)
 	go func() {
@@ -141,7 +141,7 @@ func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-ch
 	return pages
 }
 
-// readDirPage lists a part of a directory.
+// readDirPage fetches one page of a directory.
 func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, limit uint32) page {
 	req := &dfsv1.ReadDirRequest{Caller: c.caller, Ref: r, After: after, Limit: limit, MinIndex: c.masters.Seen()}
 	reply, err := ask(ctx, c, dfsv1.MasterClient.ReadDir, req)
@@ -152,7 +152,7 @@ func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, li
 	return page{entries, reply.GetEnd() || len(entries) == 0, reply.GetIndex(), err}
 }
 
-// createRequest asks for an inode under a name that is free, with the client's umask.
+// createRequest returns an exclusive create request, with the client's umask applied.
 func (c *Client) createRequest(parent *dfsv1.Ref, name []byte, mode uint32) *dfsv1.CreateRequest {
 	masked := mode & c.cfg.Umask & 0o777
 	if mode&namespace.TypeMask == namespace.TypeSymlink {
@@ -161,14 +161,14 @@ func (c *Client) createRequest(parent *dfsv1.Ref, name []byte, mode uint32) *dfs
 	return &dfsv1.CreateRequest{Parent: parent, Name: name, Mode: mode &^ masked, Masked: masked, Exclusive: true}
 }
 
-// create makes one name; fill completes the request.
+// create creates an inode at path; fill, if not nil, completes the request.
 func (c *Client) create(ctx context.Context, path string, mode uint32, fill func(*dfsv1.CreateRequest)) (*dfsv1.OpenReply, error) {
 	parent, name, err := parentRef(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	var reply *dfsv1.OpenReply
-	// It may cut off an existing file, to which bytes are on their way.
+	// It may truncate an existing file that has writes in flight.
 	err = c.pending.ByPath(ctx, c.caller, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		req := c.createRequest(parent, name, mode)
 		if req.Header = h; fill != nil {
@@ -183,13 +183,13 @@ func (c *Client) create(ctx context.Context, path string, mode uint32, fill func
 	return reply, nil
 }
 
-// Mkdir makes one directory with the permission bits of perm.
+// Mkdir creates one directory with the permission bits of perm.
 func (c *Client) Mkdir(ctx context.Context, path string, perm fs.FileMode) error {
 	_, err := c.NewDir(ctx, path, perm)
 	return err
 }
 
-// NewDir is Mkdir that describes what it has made.
+// NewDir is Mkdir, and also describes the new directory.
 func (c *Client) NewDir(ctx context.Context, path string, perm fs.FileMode) (*FileInfo, error) {
 	reply, err := c.create(ctx, path, namespace.TypeDir|permBits(perm), nil)
 	if err != nil {
@@ -198,7 +198,7 @@ func (c *Client) NewDir(ctx context.Context, path string, perm fs.FileMode) (*Fi
 	return infoOf(path, reply.GetAttr()), nil
 }
 
-// MkdirAll makes a directory and every missing one above it; an existing directory is success.
+// MkdirAll creates a directory and any missing parents. It succeeds if the directory exists.
 func (c *Client) MkdirAll(ctx context.Context, path string, perm fs.FileMode) error {
 	if names, err := dfs.SplitPath([]byte(path)); err == nil && len(names) == 0 && checkPath(path) == nil {
 		return nil // "/"
@@ -207,15 +207,15 @@ func (c *Client) MkdirAll(ctx context.Context, path string, perm fs.FileMode) er
 	return pathErr("mkdir", path, err)
 }
 
-// Mknod makes a special file: a named pipe, a socket or a device with number rdev; mode gives type
-// and permission.
+// Mknod creates a special file: a named pipe, a socket, or a device with number rdev. mode holds
+// the type and the permission bits.
 func (c *Client) Mknod(ctx context.Context, path string, mode fs.FileMode, rdev uint32) error {
 	_, err := c.create(ctx, path, statMode(mode), func(r *dfsv1.CreateRequest) { r.Rdev = rdev })
 	return pathErr("mknod", path, err)
 }
 
-// Symlink makes path a symbolic link to target, which may be any text of 1 to SymlinkMax bytes
-// without NUL.
+// Symlink creates path as a symbolic link to target, which may be any 1 to SymlinkMax bytes without
+// NUL.
 func (c *Client) Symlink(ctx context.Context, target, path string) error {
 	err := checkTarget(target)
 	if err == nil {
@@ -251,7 +251,7 @@ func (c *Client) Readlink(ctx context.Context, path string) (string, error) {
 	return i.Attr.Target, nil
 }
 
-// Link makes newPath another name of the inode at oldPath (a last symbolic link is not followed).
+// Link creates newPath as a hard link to oldPath. It does not follow a final symbolic link.
 func (c *Client) Link(ctx context.Context, oldPath, newPath string) error {
 	target, err := ref(ctx, oldPath, true)
 	if err != nil {
@@ -265,26 +265,26 @@ func (c *Client) Link(ctx context.Context, oldPath, newPath string) error {
 	return pathErr("link", newPath, mutate(ctx, c, dfsv1.MasterClient.Link, req, &req.Header))
 }
 
-// Remove takes away one name: a file of any type or an empty directory.
+// Remove removes a file of any type, or an empty directory.
 func (c *Client) Remove(ctx context.Context, path string) error {
 	return pathErr("remove", path, c.remove(ctx, path, dfsv1.RemoveRequest_ANY))
 }
 
-// Unlink takes away a name that is not a directory's.
+// Unlink removes a name that is not a directory.
 func (c *Client) Unlink(ctx context.Context, path string) error {
 	return pathErr("unlink", path, c.remove(ctx, path, dfsv1.RemoveRequest_FILE))
 }
 
-// Rmdir takes away an empty directory.
+// Rmdir removes an empty directory.
 func (c *Client) Rmdir(ctx context.Context, path string) error {
 	return pathErr("rmdir", path, c.remove(ctx, path, dfsv1.RemoveRequest_DIRECTORY))
 }
 
-// RemoveAll takes away path and all below it; space is reclaimed in the background. A path that
-// does not exist is success. What is below must be the caller's to remove, as for rm -r: else
-// nothing is removed, and the error is ErrPermission or ErrNotPermitted. Of a large tree that is
-// not root's to remove, the master looks at a part at a time: it goes in steps, and ends at the
-// first part that stays.
+// RemoveAll removes path and everything below it. Space is reclaimed in the background. It succeeds
+// if path does not exist. As with rm -r, the caller needs permission to remove everything in the
+// tree. Otherwise nothing is removed, and the error is ErrPermission or ErrNotPermitted. The
+// exception is a large tree removed by a caller other than root: the leader checks and removes it
+// in parts, and stops at the first part that must stay.
 func (c *Client) RemoveAll(ctx context.Context, path string) error {
 	parent, name, err := parentRef(ctx, path)
 	if err == nil {
@@ -293,18 +293,18 @@ func (c *Client) RemoveAll(ctx context.Context, path string) error {
 	return pathErr("removeall", path, err)
 }
 
-// removalsAtOnce is how many parts of a tree are removed at a time.
+// removalsAtOnce bounds the parts of a tree that are removed concurrently.
 const removalsAtOnce = 16
 
-// removal is one RemoveAll. Who has put something into slots works beside the others until he takes
-// it out.
+// removal is one call of RemoveAll. slots is the semaphore for its concurrent workers.
 type removal struct {
 	c     *Client
 	slots chan struct{}
 }
 
-// tree takes away a name and all below it, in one step if the master can tell that the caller may.
-// Else what is below goes first, found by inode, so that no link leads elsewhere.
+// tree removes a name and everything below it, in one step if the leader can check all permissions
+// at once. Otherwise it removes the contents first, by inode, so that no symbolic link can redirect
+// it.
 func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error {
 	for vanished := false; ; {
 		err := r.c.removeName(ctx, parent, name, dfsv1.RemoveRequest_TREE)
@@ -317,7 +317,7 @@ func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error
 		some, inner := r.below(ctx, parent, name)
 		switch {
 		case !vanished && (errors.Is(inner, dfserr.ErrNotExist) || errors.Is(inner, dfserr.ErrStaleInode)):
-			vanished = true // somebody else was faster
+			vanished = true // another client removed it first
 		case inner != nil:
 			return inner
 		case !some:
@@ -326,9 +326,9 @@ func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error
 	}
 }
 
-// below takes away the directories in a directory. If there are none its files: that the master
-// could not tell is due to their owners then, as the directory is sticky. It reports whether there
-// were any.
+// below removes a directory's subdirectories. If there are none, it removes the files: the
+// directory is then sticky, and the leader could not check all their owners at once. It reports
+// whether it found anything to remove.
 func (r removal) below(ctx context.Context, parent *dfsv1.Ref, name []byte) (some bool, err error) {
 	a, err := r.c.getAttr(ctx, &dfsv1.Ref{Inode: parent.GetInode(), Path: slices.Concat(parent.GetPath(), []byte("/"), name), NoFollow: true})
 	if err != nil {
@@ -344,7 +344,8 @@ func (r removal) below(ctx context.Context, parent *dfsv1.Ref, name []byte) (som
 	return some, err
 }
 
-// entries takes away all directories in a directory, or all else, up to the first error.
+// entries removes a directory's subdirectories if dirs is set, and otherwise its other entries. It
+// stops at the first error.
 func (r removal) entries(ctx context.Context, dir *dfsv1.Ref, dirs bool) (some bool, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	defer func() { err = cmp.Or(g.Wait(), err) }()
@@ -424,7 +425,7 @@ func (c *Client) rename(ctx context.Context, oldPath, newPath string, noReplace,
 	return pathErr("rename", oldPath, c.renameAs(ctx, r))
 }
 
-// renameRequest names the two paths. Its error is a *fs.PathError.
+// renameRequest builds the request for two paths. Its error is an *fs.PathError.
 func renameRequest(ctx context.Context, oldPath, newPath string) (*dfsv1.RenameRequest, error) {
 	oldParent, oldName, err := parentRef(ctx, oldPath)
 	if err != nil {
@@ -437,7 +438,7 @@ func renameRequest(ctx context.Context, oldPath, newPath string) (*dfsv1.RenameR
 	return &dfsv1.RenameRequest{OldParent: oldParent, OldName: oldName, NewParent: newParent, NewName: newName}, nil
 }
 
-// renameAs makes a request that is complete but for its header.
+// renameAs sends a rename request that lacks only its header.
 func (c *Client) renameAs(ctx context.Context, r *dfsv1.RenameRequest) error {
 	return mutate(ctx, c, dfsv1.MasterClient.Rename, r, &r.Header)
 }
@@ -459,12 +460,12 @@ func (c *Client) Chmod(ctx context.Context, path string, mode fs.FileMode) error
 	return c.setAttr(ctx, "chmod", path, false, func(r *dfsv1.SetAttrRequest) { r.Mode = &bits })
 }
 
-// Chown sets owner and group, following a last symbolic link; -1 leaves one as it is.
+// Chown sets owner and group, following a final symbolic link. An id of -1 is left unchanged.
 func (c *Client) Chown(ctx context.Context, path string, uid, gid int) error {
 	return c.chown(ctx, "chown", path, uid, gid, false)
 }
 
-// Lchown is Chown without following a last symbolic link.
+// Lchown is Chown without following a final symbolic link.
 func (c *Client) Lchown(ctx context.Context, path string, uid, gid int) error {
 	return c.chown(ctx, "lchown", path, uid, gid, true)
 }
@@ -485,13 +486,13 @@ func (c *Client) chown(ctx context.Context, op, path string, uid, gid int, noFol
 	})
 }
 
-// Chtimes sets access and modification time, following a last symbolic link; a zero time leaves one
-// as it is.
+// Chtimes sets the access and modification times, following a final symbolic link. A zero time is
+// left unchanged.
 func (c *Client) Chtimes(ctx context.Context, path string, atime, mtime time.Time) error {
 	return c.chtimes(ctx, "chtimes", path, atime, mtime, false)
 }
 
-// Lchtimes is Chtimes without following a last symbolic link.
+// Lchtimes is Chtimes without following a final symbolic link.
 func (c *Client) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
 	return c.chtimes(ctx, "lchtimes", path, atime, mtime, true)
 }
@@ -507,13 +508,13 @@ func (c *Client) chtimes(ctx context.Context, op, path string, atime, mtime time
 	})
 }
 
-// Touch sets access and modification time to the master's present.
+// Touch sets the access and modification times to the leader's current time.
 func (c *Client) Touch(ctx context.Context, path string) error {
 	return c.setAttr(ctx, "touch", path, false, func(r *dfsv1.SetAttrRequest) { r.AtimeNow, r.MtimeNow = true, true })
 }
 
-// SetReplication sets how many replicas each chunk of a file is to have, 0 to MaxReplication; the
-// cluster gets there in the background.
+// SetReplication sets the wanted number of replicas of a file's chunks, from 0 to MaxReplication.
+// The cluster adjusts the replicas in the background.
 func (c *Client) SetReplication(ctx context.Context, path string, n int) error {
 	if n < 0 || n > dfs.MaxReplication {
 		return pathErr("setrep", path, dfserr.Errorf(dfserr.ErrInvalid, "replication %d: want 0 to %d", n, dfs.MaxReplication))
@@ -522,7 +523,7 @@ func (c *Client) SetReplication(ctx context.Context, path string, n int) error {
 	return c.setAttr(ctx, "setrep", path, false, func(r *dfsv1.SetAttrRequest) { r.Replication = &want })
 }
 
-// Truncate sets a file's length; a longer one reads as zeros.
+// Truncate sets a file's length. An extension reads as zeros.
 func (c *Client) Truncate(ctx context.Context, path string, size int64) error {
 	r, err := ref(ctx, path, false)
 	if err == nil {
@@ -532,12 +533,12 @@ func (c *Client) Truncate(ctx context.Context, path string, size int64) error {
 		if err = c.files.TruncatePath(ctx, c.caller, masters.Flushed, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
 			break
 		}
-		err = ctx.Err() // the file was removed after it had been found by its name, which is another's by now, or nobody's
+		err = ctx.Err() // the file was removed after the path was resolved; resolve it again
 	}
 	return pathErr("truncate", path, err)
 }
 
-// checkLength says what is wrong with a file length.
+// checkLength validates a file length.
 func checkLength(n int64) error {
 	switch {
 	case n < 0:
@@ -548,7 +549,7 @@ func checkLength(n int64) error {
 	return nil
 }
 
-// Getxattr returns the value of an extended attribute; ErrNoAttr when there is none of that name.
+// Getxattr returns the value of an extended attribute, or ErrNoAttr if there is none of that name.
 func (c *Client) Getxattr(ctx context.Context, path, name string) ([]byte, error) {
 	r, err := ref(ctx, path, false)
 	if err == nil {
@@ -583,7 +584,7 @@ func (c *Client) Listxattr(ctx context.Context, path string) ([]string, error) {
 	return names, nil
 }
 
-// XattrMode says what Setxattr does about an attribute that exists, or does not.
+// XattrMode says whether Setxattr may create or replace an attribute.
 type XattrMode int
 
 const (
@@ -591,7 +592,7 @@ const (
 	XattrSet XattrMode = iota
 	// XattrCreate fails with ErrExist when the attribute exists.
 	XattrCreate
-	// XattrReplace fails with ErrNoAttr when it does not.
+	// XattrReplace fails with ErrNoAttr when the attribute does not exist.
 	XattrReplace
 )
 
@@ -608,7 +609,7 @@ func (c *Client) Setxattr(ctx context.Context, path, name string, value []byte, 
 	return pathErr("setxattr", path, mutate(ctx, c, dfsv1.MasterClient.SetXattr, req, &req.Header))
 }
 
-// Removexattr takes away an extended attribute.
+// Removexattr removes an extended attribute.
 func (c *Client) Removexattr(ctx context.Context, path, name string) error {
 	r, err := ref(ctx, path, false)
 	if err == nil {

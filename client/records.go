@@ -10,9 +10,9 @@ import (
 )
 
 // Records are framed in the file's bytes: a 16-byte header {magic, length, CRC-32C of the data,
-// CRC-32C of the first 12 bytes}, all little-endian, then the data. A record lies within one chunk.
-// Where the next one did not fit, zeros fill the chunk, so a header of zeros means: go on at the
-// next chunk. docs/format/records.md has the details.
+// CRC-32C of the first 12 bytes}, all little-endian, followed by the data. A record lies within one
+// chunk. If the next record does not fit, the chunk is padded with zeros, so an all-zero header
+// means that reading continues at the next chunk. docs/format/records.md has the details.
 const (
 	recordHeader = 16
 	recordMagic  = 0x72666473 // "sdfr"
@@ -20,10 +20,11 @@ const (
 	MaxRecord = dfs.FrameSize - recordHeader
 )
 
-// AppendRecord appends a record of 1 to MaxRecord bytes exactly once, in one piece, whatever fails
-// and is retried meanwhile (GFS §3.3, without its duplicates), and returns where it begins. Any
-// number of writers on any number of clients may append records to one file. After an error the
-// record is in the file once or not at all. A file written this way is read with ReadRecords.
+// AppendRecord atomically appends a record of 1 to MaxRecord bytes, and returns its offset. The
+// record is appended exactly once despite failures and retries (record append of GFS §3.3, without
+// its duplicates). Any number of writers on any number of clients may append records to one file.
+// After an error, the record is in the file once or not at all. Use ReadRecords to read such a
+// file.
 func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err error) {
 	if err := f.useFor("append", true); err != nil {
 		return 0, err
@@ -43,11 +44,11 @@ func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err er
 	return off, pathErr("append", f.name, err)
 }
 
-// ReadRecords calls each for the records from off on, which is 0 or what an earlier call returned
-// or a record's own offset, until the last complete one. It returns where the next record will
-// begin, to go on from there later. data is valid only during the call. An error of each ends it
-// and is returned with the offset of that record. ErrCorrupt names the offset of bytes that are no
-// record.
+// ReadRecords calls each for every complete record from off on. off must be 0, a record's offset,
+// or the result of an earlier call. ReadRecords returns the offset at which the next record will
+// begin, from which a later call can resume. data is valid only during the call of each. An error
+// from each stops the reading, and is returned with that record's offset. ErrCorrupt names the
+// offset of bytes that are not a valid record.
 func (f *File) ReadRecords(ctx context.Context, off int64, each func(off int64, data []byte) error) (next int64, err error) {
 	if err := f.useFor("read", false); err != nil {
 		return off, err
@@ -94,8 +95,8 @@ func (r *recordReader) window(ctx context.Context, off int64, n int) ([]byte, er
 	return (*r.buf)[from:min(from+int64(n), int64(r.n))], nil
 }
 
-// next returns the first record at or after off, where it begins, and where it ends; io.EOF with
-// the place to look again when there is none yet.
+// next returns the first record at or after off, with its start and end. If there is none yet, it
+// returns io.EOF and the offset at which to retry.
 func (r *recordReader) next(ctx context.Context, off int64) (data []byte, at, after int64, err error) {
 	for {
 		chunkEnd := (off/r.f.open.ChunkSize() + 1) * r.f.open.ChunkSize()

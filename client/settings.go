@@ -9,22 +9,23 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Setting is a setting of the cluster. Values are as the configuration file of a master has them.
+// Setting is a cluster-wide setting. Values use the syntax of a master's configuration file.
 type Setting struct {
 	Name, Value, Default string
-	Allowed              string // which values it can have
-	Usage                string // what it means
-	IsSet                bool   // false: the default holds
-	// SetBy is the member, as "admin/NAME", or the address that has set the value, or the default,
-	// by SetSettings. Empty: nobody since the master's configuration did, if that has.
+	Allowed              string // describes the allowed values
+	Usage                string // describes the setting
+	IsSet                bool   // false if the default applies
+	// SetBy is the member, as "admin/NAME", or the address that last set or reset the value with
+	// SetSettings. It is empty if that has never happened, or the master's configuration has set
+	// the value since.
 	SetBy string
-	Since time.Time // when the value was set; zero: never
-	// Configured is what the master's configuration had when it started, and ConfiguredIn the file,
-	// variable or flag. Empty: nothing.
+	Since time.Time // when the value was set; zero if never
+	// Configured is the value in the master's configuration at its start, and ConfiguredIn the
+	// file, variable or flag that held it. Both are empty if there was none.
 	Configured, ConfiguredIn string
 }
 
-// Settings returns the settings of the cluster. Only administrators may ask.
+// Settings returns the cluster's settings. Only administrators may call it.
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListSettings, &dfsv1.ListSettingsRequest{})
 	var all []Setting
@@ -41,9 +42,9 @@ func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	return all, err
 }
 
-// SetSettings changes settings of the cluster, by name; an empty value means the default. They hold
-// at once. Refusal says what is wrong with one, and what is wanted: then none is changed. Only
-// administrators may.
+// SetSettings changes the cluster's settings by name, with immediate effect. An empty value
+// restores the default. If a value is invalid, nothing changes, and refusal explains what is
+// expected. Only administrators may call it.
 func (c *Client) SetSettings(ctx context.Context, values map[string]string) (refusal string, err error) {
 	req := &dfsv1.SetSettingsRequest{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {

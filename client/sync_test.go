@@ -13,8 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A Sync returns only when everything has been synced that was acknowledged before it, also while
-// another is at that, through whatever File.
+// A Sync returns only when everything acknowledged before it is synced, even while another Sync is
+// in progress through any File.
 func TestSyncDuringSync(t *testing.T) {
 	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
 		t.Run(name, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestSyncAfterAClose(t *testing.T) {
 	})
 }
 
-// Who ends waiting for a Sync does not spoil it for others.
+// A caller that abandons a Sync does not disturb other callers.
 func TestSyncInterrupted(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")
@@ -87,8 +87,7 @@ func TestSyncInterrupted(t *testing.T) {
 	})
 }
 
-// Bytes that could not be synced are an error of every File that was open, one for reading
-// included, and it stays.
+// A failed sync is a sticky error on every File that was open, including read-only ones.
 func TestSyncErrorIsReported(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")

@@ -18,15 +18,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Update runs a function that reads and changes small files and names as one step. All that it
-// reads through tx is as of one moment, errors such as ErrNotExist and ErrPermission included. Its
-// changes are made together when it returns nil, if all that it has read is still so. Otherwise it
-// runs again, whatever it has returned, for as long as ctx lives: so it does nothing else that it
-// cannot repeat. If it returns an error, or panics, nothing changes.
+// Update runs fn as an optimistic transaction on small files and names. All reads through tx see
+// one snapshot, including errors such as ErrNotExist and ErrPermission. If fn returns nil and
+// nothing that it read has changed, its changes are committed atomically. After a conflict, Update
+// runs fn again, whatever it returned, until ctx ends, so fn must have no other effects that cannot
+// be repeated. If fn returns an error or panics, nothing changes.
 //
-// Nothing is locked: of programs that want the same files one wins each time. A read that gets no
-// answer ends the Update with its error, even if the function goes on. Other errors are as of
-// Commit.
+// Update takes no locks; of several conflicting transactions, one wins each round. A read that gets
+// no reply ends the Update with its error, even if fn continues. Other errors are those of Commit.
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	asRead, err := c.hasLevel(ctx, dfs.LevelReads)
 	if err != nil {
@@ -51,20 +50,20 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	}
 }
 
-// Tx is one run of a function that was given to Update. It reads up to MaxBatch paths, and makes as
-// many changes. What it cannot show as of one moment it refuses with ErrInvalid: the bytes of a
-// file of more than MaxSmallFile, such a file while it is being written, and whatever its own
-// changes concern, but for the bytes that it has written. It knows those changes by their paths,
-// not by where links lead. One goroutine uses it at a time.
+// Tx is one run of a function passed to Update. It can read up to MaxBatch paths, and make as many
+// changes. Reads that cannot be part of the snapshot fail with ErrInvalid: the bytes of a file
+// larger than MaxSmallFile, such a file while it is being written, and anything that the Tx itself
+// has changed, except for bytes that it has written. It recognizes its own changes by path, without
+// resolving links. A Tx is not safe for concurrent use.
 type Tx struct {
 	c      *Client
 	ctx    context.Context
-	asRead bool  // the cluster knows the condition AS_READ
+	asRead bool  // the cluster supports the condition AS_READ
 	batch  Batch // the changes
 	own    []ownChange
 	reads  []Condition // one for each path that was read
-	given  []Condition // to If
-	broken error       // why what was read cannot be relied on
+	given  []Condition // passed to If
+	broken error       // why the reads are not a valid snapshot
 
 	unchecked string // a path whose read has no condition, because the masters are too old
 }
@@ -76,10 +75,10 @@ type ownChange struct {
 	data    []byte // if written
 }
 
-// If adds conditions, such as Lock.Held. When one does not hold, Update ends with its error.
+// If adds conditions, such as Lock.Held. If one does not hold, Update returns its error.
 func (tx *Tx) If(conditions ...Condition) { tx.given = append(tx.given, conditions...) }
 
-// commit makes the changes. The reads are checked first: any other error is then one of the state
+// commit applies the changes. The reads are checked first, so any other error applies to the state
 // that the function has seen.
 func (tx *Tx) commit() error {
 	if tx.unchecked != "" {
@@ -94,8 +93,8 @@ func (tx *Tx) check(conditions []Condition) error {
 	return tx.c.Commit(tx.ctx, &Batch{conditions: conditions})
 }
 
-// outdated reports whether the run has failed because something changed that it had read. A
-// condition of If may have been chosen on such a read.
+// outdated reports whether the run failed because something that it read has changed. That includes
+// a failed condition of If, which may have been based on such a read.
 func (tx *Tx) outdated() bool {
 	if !errors.Is(tx.broken, ErrConflict) {
 		return false
@@ -131,14 +130,15 @@ func (tx *Tx) ReadFile(name string) ([]byte, error) {
 	case info.IsDir():
 		return nil, pathErr("read", name, dfserr.ErrIsDir)
 	case !info.Attr.Inline || info.Size() > MaxSmallFile:
-		return nil, pathErr("read", name, dfserr.Errorf(dfserr.ErrInvalid, "a transaction reads only files that have never had more than %d bytes", MaxSmallFile))
+		return nil, pathErr("read", name,
+			dfserr.Errorf(dfserr.ErrInvalid, "a transaction reads only files that have never had more than %d bytes", MaxSmallFile))
 	}
 	p := make([]byte, info.Size())
 	files.CopyInline(p, 0, data, info.Size())
 	return p, nil
 }
 
-// Stat describes a path, following a last symbolic link.
+// Stat describes a path, following a final symbolic link.
 func (tx *Tx) Stat(name string) (*FileInfo, error) {
 	return tx.look("stat", name, true, func(r *dfsv1.Ref) reading {
 		a, err := tx.c.getAttr(tx.ctx, r)
@@ -165,16 +165,16 @@ func (tx *Tx) ReadDirNames(dir string) (names []string, err error) {
 	return names, nil
 }
 
-// reading is the outcome of one read. It depends on nothing but where the path leads and the
-// version of that inode, or else on why the path leads nowhere.
+// reading is the outcome of one read. It depends only on the inode that the path leads to and its
+// version, or else on why the path cannot be resolved.
 type reading struct {
-	attr  *dfsv1.Attr // of the inode; nil: err is that of resolving the path
+	attr  *dfsv1.Attr // nil if err comes from resolving the path
 	err   error
-	steps bool // it took several requests
+	steps bool // the read took several requests
 }
 
-// byInode resolves a path once, and reads the inode that it has found. If that still has its
-// version afterwards, the read was of that version, wherever the path has led in between.
+// byInode resolves a path once, and then reads by inode. If the inode's version is unchanged
+// afterwards, the read saw that version, even if the path has changed in between.
 func (tx *Tx) byInode(r *dfsv1.Ref, read func(inode *dfsv1.Ref) error) reading {
 	a, err := tx.c.getAttr(tx.ctx, r)
 	if err != nil {
@@ -183,8 +183,8 @@ func (tx *Tx) byInode(r *dfsv1.Ref, read func(inode *dfsv1.Ref) error) reading {
 	return reading{attr: a, err: read(&dfsv1.Ref{Inode: a.GetInode(), Permit: a.GetPermit()}), steps: true}
 }
 
-// look reads something and makes the outcome a condition. It returns the outcome if all that was
-// read so far is still so afterwards. entries says that the names in it matter.
+// look performs a read and adds its outcome to the conditions. It returns the outcome only if all
+// reads so far are still valid. entries says that the read depends on a directory's entries.
 func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading) (*FileInfo, error) {
 	r, err := ref(tx.ctx, name, false)
 	if own := tx.concerned(name, entries); own != nil {
@@ -197,7 +197,7 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading)
 		return nil, tx.broken
 	}
 	got := read(r)
-	if got.err != nil && !namespace.IsPathError(got.err) { // it says nothing about the tree
+	if got.err != nil && !namespace.IsPathError(got.err) { // the error says nothing about the namespace
 		tx.broken = pathErr(op, name, got.err)
 		return nil, tx.broken
 	}
@@ -207,7 +207,7 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading)
 	} else if !slices.Contains(tx.reads, seen) {
 		tx.reads = append(tx.reads, seen)
 	}
-	if earlier > 0 || got.steps || got.attr != nil && !got.attr.GetInline() { // else one answer is one moment
+	if earlier > 0 || got.steps || got.attr != nil && !got.attr.GetInline() { // otherwise the single reply is a snapshot
 		if tx.broken = tx.check(slices.Concat(tx.reads, tx.given)); tx.broken != nil {
 			return nil, tx.broken
 		}
@@ -218,8 +218,8 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading)
 	return infoOf(name, got.attr), nil
 }
 
-// condition returns what holds while a read of a path has this outcome. Without asRead it uses the
-// conditions that older masters know; false: they have none for it.
+// condition returns the condition under which a read of the path has this outcome. Without asRead
+// it uses only conditions that older masters support, and returns false if none fits.
 func (r reading) condition(name string, asRead bool) (Condition, bool) {
 	c := Condition{kind: dfsv1.Condition_AS_READ, path: name, inode: dfs.InodeID(r.attr.GetInode()), version: dfs.Index(r.attr.GetVersion())}
 	switch {
@@ -236,8 +236,8 @@ func (r reading) condition(name string, asRead bool) (Condition, bool) {
 	return c, true
 }
 
-// concerned returns the latest change of a path or of a directory above it, and with entries also
-// of a name in it; nil: there is none.
+// concerned returns the Tx's latest change of a path or one of its ancestors, or nil. With entries,
+// changes of the path's entries count too.
 func (tx *Tx) concerned(name string, entries bool) *ownChange {
 	name = path.Clean(name)
 	for i, c := range slices.Backward(tx.own) {

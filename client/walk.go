@@ -7,10 +7,10 @@ import (
 	"path"
 )
 
-// Walk calls fn for root and all that is below it, as fs.WalkDir does: in byte order of names, a
-// directory before what is in it, and with fs.SkipDir and fs.SkipAll. It follows no symbolic link,
-// also none that takes the place of a directory meanwhile. Each entry is a *FileInfo, and a
-// directory of any size is read a page at a time.
+// Walk calls fn for root and everything below it, as fs.WalkDir does: in byte order of names, each
+// directory before its entries, and honouring fs.SkipDir and fs.SkipAll. It follows no symbolic
+// link, not even one that replaces a directory during the walk. Each entry is a *FileInfo.
+// Directories of any size are read a page at a time.
 func (c *Client) Walk(ctx context.Context, root string, fn fs.WalkDirFunc) error {
 	info, err := c.Lstat(ctx, root)
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// EventKind is what has happened to a name.
+// EventKind says what happened to a directory entry.
 type EventKind int
 
 // The kinds.
 const (
-	Made    EventKind = iota + 1 // it was not there
-	Changed                      // content or attributes, or it stands for another file
-	Removed                      // it is not there any more
+	Made    EventKind = iota + 1 // the name is new
+	Changed                      // its content or attributes changed, or it refers to another file
+	Removed                      // the name is gone
 )
 
 // String returns "made", "changed" or "removed".
@@ -29,25 +29,25 @@ func (k EventKind) String() string {
 	return map[EventKind]string{Made: "made", Changed: "changed", Removed: "removed"}[k]
 }
 
-// Event is what Watch tells of a name in a directory.
+// Event describes a change of one entry of a watched directory.
 type Event struct {
 	Kind EventKind
 	Name string
-	Info *FileInfo // as it is now; of one that is Removed, as it was last
+	Info *FileInfo // the current state, or the last known one for Removed
 }
 
-// MaxWatched is how many entries a directory may have that is watched.
+// MaxWatched is the maximum number of entries in a watched directory.
 const MaxWatched = dfs.WatchMax
 
-// Watch tells what happens to the names in a directory, by whatever client or mount, until ctx
-// ends. It begins with all that are there, as Made. A rename is a Removed and a Made. Bytes that go
-// to chunks show when their file is closed, and when its writing begins.
+// Watch yields the changes of a directory's entries, by any client or mount, until ctx ends. It
+// first yields all existing entries as Made. A rename is a Removed and a Made. Writes to chunks
+// show when the writing begins and when the file is closed.
 //
-// Events are the differences between one look and the next. So they are merged, and none is lost: a
-// program that is slower than the changes gets fewer, delays nobody, and always comes to know the
-// directory as it is. Of a name that came and went in between it hears nothing.
+// Events are the differences between successive listings, so they are coalesced and never dropped.
+// A slow consumer gets fewer events, delays no writer, and always converges on the directory's
+// current state. It sees nothing of a name that was created and removed between two listings.
 //
-// An error is the last that it yields: that of ctx, ErrNotExist when the directory has gone,
+// An error ends the sequence. It is the error of ctx, ErrNotExist if the directory is gone, or
 // ErrTooBig beyond MaxWatched entries.
 func (c *Client) Watch(ctx context.Context, dir string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
@@ -70,7 +70,7 @@ func (c *Client) Watch(ctx context.Context, dir string) iter.Seq2[Event, error] 
 	}
 }
 
-// entries lists a directory, as of an index or later.
+// entries lists a directory. The listing reflects at least the returned Raft index.
 func (c *Client) entries(ctx context.Context, dir string) (all map[string]*FileInfo, index uint64, err error) {
 	r, err := ref(ctx, dir, false)
 	all = map[string]*FileInfo{}
@@ -92,8 +92,8 @@ func (c *Client) entries(ctx context.Context, dir string) (all map[string]*FileI
 	return all, index, err
 }
 
-// differences returns what has become of the entries of a directory: first what is gone, each in
-// the order of names.
+// differences returns the events between two listings: first the removals and then the others, each
+// in order of name.
 func differences(before, now map[string]*FileInfo) (events []Event) {
 	for _, name := range slices.Sorted(maps.Keys(before)) {
 		if now[name] == nil {
@@ -111,13 +111,14 @@ func differences(before, now map[string]*FileInfo) (events []Event) {
 	return events
 }
 
-// awaitChange returns when a directory may be different from what it was at an index.
+// awaitChange returns when a directory may have changed since a Raft index.
 func (c *Client) awaitChange(ctx context.Context, dir string, index uint64) error {
 	r, err := ref(ctx, dir, false)
 	if err != nil {
 		return err
 	}
-	// Also when nothing has changed it is listed anew: the path may lead elsewhere by now.
+	// The caller lists it again even if nothing has changed, because the path may now lead
+	// elsewhere.
 	_, err = ask(ctx, c, dfsv1.MasterClient.Watch, &dfsv1.WatchRequest{Caller: c.caller, Ref: r, After: index})
 	if errors.Is(err, dfserr.ErrUnsupported) { // an older master
 		err = (&rpc.Backoff{First: time.Second, Last: time.Second}).Wait(ctx)
