@@ -13,9 +13,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestGreet: a chunkserver that proves its id is asked by that id. Asked as anybody else it would
-// not be heard, and a failed handshake says nothing of whether it is alive.
-func TestGreet(t *testing.T) {
+// A probe must use the chunkserver's id if the server authenticates with it. With any other id the
+// handshake fails, which says nothing about whether the server is alive.
+func TestProbe(t *testing.T) {
 	ca, err := auth.NewCA(1, time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -46,14 +46,14 @@ func TestGreet(t *testing.T) {
 		s.Stop()
 		<-done
 	}()
-	x.met(Replica{Server: id, Addr: lis.Addr().String()})
-	if err := x.greet(t.Context(), id); !errors.Is(err, dfserr.ErrUnsupported) {
+	x.recordAddr(Replica{Server: id, Addr: lis.Addr().String()})
+	if err := x.probe(t.Context(), id); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("want the server's own answer, got: %v", err)
 	}
 }
 
-// TestOrder: the own machine's chunkserver is asked first, then those of its rack, and whatever
-// does not seem to work last.
+// TestOrder: reads try the local chunkserver first, then those in its rack, and unhealthy ones
+// last.
 func TestOrder(t *testing.T) {
 	replicas := func(racks ...string) (list []Replica) {
 		for i, rack := range racks {

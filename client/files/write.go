@@ -11,48 +11,48 @@ import (
 	"dfs/internal/dfs"
 )
 
-// WriteAt writes a legal span, and returns when every replica has all of it. After an error, which
-// the handle keeps, n bytes from the beginning are known to be written.
+// WriteAt writes a range that the caller has validated, and returns when every replica has all of
+// it. Errors are sticky on the handle. After an error, the first n bytes are known to be written.
 func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
 	n, err = f.write(ctx, p, off, false)
 	return n, f.AwaitInline(ctx, err)
 }
 
-// WriteBehind is WriteAt, except that it may return when p is on its way.
-func (f *File) WriteBehind(ctx context.Context, p []byte, off int64) (int, error) {
+// WriteBack is WriteAt, except that it may return while p is still in flight.
+func (f *File) WriteBack(ctx context.Context, p []byte, off int64) (int, error) {
 	if !f.t.Caches || !f.writes {
 		return f.WriteAt(ctx, p, off)
 	}
-	f.wantsBehind.Store(true)
+	f.wantsWriteBack.Store(true)
 	return f.write(ctx, p, off, true)
 }
 
-// AwaitInline returns the error of a write, and when there is none waits until the master has what
-// was written to the inode.
+// AwaitInline returns err if it is not nil. Otherwise it waits until the file's inline writes are
+// committed.
 func (f *File) AwaitInline(ctx context.Context, err error) error {
 	if err != nil || !f.t.Caches {
 		return err
 	}
-	return f.Await(ctx, masters.Told)
+	return f.Await(ctx, masters.Committed)
 }
 
-func (f *File) write(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
+func (f *File) write(ctx context.Context, p []byte, off int64, writeBack bool) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
 	err = f.change(ctx, func(ctx context.Context) (err error) {
-		n, err = f.writeSpan(ctx, p, off, behind)
+		n, err = f.writeSpan(ctx, p, off, writeBack)
 		return err
 	})
 	return n, f.Failed(ctx, err)
 }
 
 // writeSpan writes to the inode or to chunks, wherever the bytes belong.
-func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
+func (f *File) writeSpan(ctx context.Context, p []byte, off int64, writeBack bool) (n int, err error) {
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
-	done := behind && f.writeWhole(ctx, p, off)
+	done := writeBack && f.writeWhole(ctx, p, off)
 	if !done {
 		done, err = f.writeInlineAt(ctx, p, off)
 	}
@@ -60,8 +60,8 @@ func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) 
 	case done:
 		n = len(p)
 	case err != nil:
-	case behind:
-		n, err = f.writeChunksBehind(ctx, p, off)
+	case writeBack:
+		n, err = f.writeBackChunks(ctx, p, off)
 	default:
 		n, err = f.writeChunks(ctx, p, off)
 	}
@@ -73,7 +73,7 @@ func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) 
 	return n, nil
 }
 
-// writeChunks writes a span to chunks, frames in flight together, and waits for all.
+// writeChunks writes a range to chunks with pipelined frames, and waits for all of them.
 func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error) {
 	var frames []*frame
 	var failed error
@@ -101,9 +101,9 @@ func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error
 	return int(good), failed
 }
 
-// writeChunksBehind is writeChunks, behind for as long as that is allowed.
-func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int, error) {
-	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // else finding the chunk asks for the right
+// writeBackChunks is writeChunks with write-back, for as long as that is permitted.
+func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, error) {
+	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // without a Writer, locating the chunk asks for it
 		if _, err := f.chunksToWrite(ctx, index); err != nil {
 			return 0, err
 		}
@@ -113,7 +113,7 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 		if err != nil {
 			return int(q.at), err
 		}
-		sent, awaited, err := f.sendBehind(ctx, w, q)
+		sent, awaited, err := f.sendWriteBack(ctx, w, q)
 		if awaited != nil {
 			err = awaited.Outcome(ctx)
 		}
@@ -128,10 +128,11 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 	return len(p), nil
 }
 
-// sendBehind sends a part of a write behind, if that is allowed. Nothing was sent if there is an
-// error. A write that may not be left to itself after all is awaited: it is not sent again once
-// ctx has ended, or with never the client.
-func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
+// sendWriteBack sends one part of a write, if write-back is permitted. After an error, nothing was
+// sent. If the delegation is not confirmed after the send, it returns the flight as awaited.
+// Retries of that write stop when ctx ends, or, if ctx is canceled (the variable), when the client
+// closes.
+func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
 	from := q.index*f.chunkSize + q.off
 	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
 	if fl == nil {
@@ -140,21 +141,21 @@ func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent 
 	data := f.copied(q.dst)
 	fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
 	fr.flight, fr.m.Gather = fl, true
-	data.Ref() // ours, should it have to be sent to another chunk
+	data.Ref() // kept in case the frame must be resent to another chunk
 	if err := f.send(ctx, fr, data); err != nil {
 		data.Free()
-		fl.Landed(nil) // it never took off
+		fl.Finish(nil) // it was never sent
 		return false, nil, err
 	}
 	fr.p.Guard(fl)
 	if fl.Accept() {
-		fr.waits, fr.m.Guard = context.Background(), fl // it ends by itself
+		fr.waits, fr.m.Guard = context.Background(), fl // the Writer's own timeout ends the wait
 		f.mu.Lock()
 		f.writtenLocked()
 		f.mu.Unlock()
 	} else {
 		awaited, fr.waits, fr.m.Guard = fl, ctx, locks.Guard(ctx)
-		if ctx == never {
+		if ctx == canceled {
 			fr.waits = f.t.Tasks.Life
 		}
 		fr.p.Hurry()
@@ -167,25 +168,25 @@ func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent 
 	return true, awaited, nil
 }
 
-// finish follows a frame that is behind, and ends its flight.
+// finish waits for a write-back frame, and ends its flight.
 func (f *File) finish(fr *frame, data []byte) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
 	err := f.follow(ctx, fr, data)
 	f.outdated()
-	fr.flight.Landed(err)
+	fr.flight.Finish(err)
 }
 
-// never is a context that has ended: what is called with it gives up where it would wait.
-var never = func() context.Context {
+// canceled is a context that has already ended. It makes a call fail instead of blocking.
+var canceled = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// WriteNow is WriteBehind for a write of one frame at most that waits for nobody. taken is false,
-// and nothing has been written, when it might have to wait. If outcome is not nil the write has
-// been sent and may not be left to itself after all: outcome waits until it is made.
+// WriteNow is a non-blocking WriteBack of at most one frame. If it might block, it writes nothing
+// and returns false. A non-nil outcome means that the write was sent but must be awaited after all,
+// which the caller does by calling outcome.
 func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
 	index, end := off/f.chunkSize, off+int64(len(p))
 	f.mu.Lock()
@@ -196,18 +197,18 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	}
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
-	if !f.Locks.None() { // a write under locks has to end with the session
+	if !f.Locks.None() { // a write under locks must be bound to the session
 		return false, nil
 	}
-	f.wantsBehind.Store(true)
+	f.wantsWriteBack.Store(true)
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
 	var awaited *pending.Flight
 	if inline {
-		_, taken = f.pending.WriteInline(never, f.Caller, p, off, false)
+		_, taken = f.pending.WriteInline(canceled, f.Caller, p, off, false)
 	} else {
-		taken, awaited, _ = f.sendBehind(never, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
+		taken, awaited, _ = f.sendWriteBack(canceled, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBack reports the same error
 	}
 	if awaited != nil {
 		f.t.Contents.Drop(f.id)

@@ -52,32 +52,32 @@ func (h Handle) Certain(ctx context.Context) (context.Context, error) {
 }
 
 // confirmed returns the session that holds the client's locks on the file, nil if there are none.
-// If that session may have ended, it first waits until a master has confirmed it. certain is as of
-// Session.Sure.
+// If that session may have expired, it first waits until the leader has confirmed it. certain is
+// the context of Session.Confirmed.
 func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain context.Context, _ error) {
-	if h.t.noted.Load() == 0 {
+	if h.t.tracked.Load() == 0 {
 		return nil, nil, nil
 	}
 	conn := h.t.masters
 	octx, cancel := h.t.tasks.Op(ctx)
 	defer cancel()
 	for {
-		s := conn.Session() // before the locks are looked at: one that ends in between takes them along
-		if locked, err := h.standing(); !locked {
+		s := conn.Session() // before status: a session that ends in between takes its locks with it
+		if locked, err := h.status(); !locked {
 			return nil, nil, err
 		}
-		if s == nil { // they are of one that has begun since, unless the client is closed
+		if s == nil { // the locks belong to a newer session, unless the client is closed
 			if _, err := conn.OpenSession(octx); err != nil {
 				return nil, nil, err
 			}
 			continue
 		}
-		certain, news := s.Sure()
+		certain, changed := s.Confirmed()
 		if certain != nil {
 			return s, certain, nil
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-octx.Done():
 			return nil, nil, conn.GaveUp(octx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "no master has confirmed the session that holds locks on the file"))
 		}
@@ -87,8 +87,7 @@ func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain cont
 // guardKey is the key of the Guard in the context of a Change.
 type guardKey struct{}
 
-// Guard returns that of the mutations that are made under a context, nil when they are not under
-// locks.
+// Guard returns the guard for mutations made under ctx, or nil if they are not under locks.
 func Guard(ctx context.Context) chunkio.Guard {
 	g, _ := ctx.Value(guardKey{}).(chunkio.Guard)
 	return g

@@ -11,29 +11,29 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// login is the certificate of a client. When the machine logs in anew ('dfs login'), the old one
-// ends at once: the client finds the new one and goes on, with its session.
+// login tracks the client's certificate. When the machine logs in again ('dfs login'), the old
+// certificate becomes invalid at once. The client then loads the new one and keeps its session.
 type login struct {
 	m *Conn
 
-	turn sync.Mutex // held while another certificate is looked for
-	// patient says of a certificate that has counted, and has been refused once, that the next one
-	// is waited for: 'dfs login' stores it just after the old one has ended.
-	patient bool // guarded by turn
+	mu sync.Mutex // held while looking for a new certificate
+	// waitForNext is set once the leader has accepted the certificate. After the first refusal the
+	// client then waits for a new one, which 'dfs login' stores just after revoking the old.
+	waitForNext bool // guarded by mu
 }
 
-// loginPatience is how long a client waits for the next certificate.
-const loginPatience = 5 * time.Second
+// loginTimeout is how long a client waits for the new certificate.
+const loginTimeout = 5 * time.Second
 
-// may returns on whose behalf the client may ask, and for what.
-func (l *login) may() auth.Users {
+// users returns the users for which the client may act, and its restrictions.
+func (l *login) users() auth.Users {
 	if l.m.cfg.Member == nil {
 		return auth.Users{}
 	}
 	return l.m.cfg.Member.Holder.Users()
 }
 
-// held tells the present certificate from others.
+// held returns a comparable value that identifies the current certificate.
 func (l *login) held() any {
 	if l.m.cfg.Member == nil {
 		return nil
@@ -41,60 +41,60 @@ func (l *login) held() any {
 	return l.m.cfg.Member.Holder.Held()
 }
 
-// Reach returns once a master has answered. Sessions begin with the first call that needs one,
-// unless the client caches or has to know which cluster it is.
+// Reach returns once a master has answered. It opens a session only if the client caches or must
+// verify the cluster id. Otherwise the first call that needs a session opens it.
 func (m *Conn) Reach(ctx context.Context) error {
 	var err error
 	if m.cfg.ClusterID != 0 || m.cache != nil {
 		_, err = m.OpenSession(ctx)
 	} else {
-		err = m.Ask(ctx, Told, statFS)
+		err = m.Ask(ctx, Committed, statFS)
 	}
 	if err != nil {
 		return err
 	}
-	m.login.turn.Lock()
-	defer m.login.turn.Unlock()
-	m.login.patient = true
+	m.login.mu.Lock()
+	defer m.login.mu.Unlock()
+	m.login.waitForNext = true
 	return nil
 }
 
-// statFS is a call that masters answer everybody with a certificate.
+// statFS is a call that masters answer for any valid certificate.
 func statFS(ctx context.Context, c dfsv1.MasterClient) error {
 	_, err := c.StatFs(ctx, &dfsv1.StatFsRequest{})
 	return err
 }
 
-// anew reports whether a call is to be made again that was refused, as it was made with another
-// certificate than the client has by now. err is the refusal, and held told the certificate.
-func (l *login) anew(ctx context.Context, held any, err error) bool {
+// shouldRetry reports whether to retry a call that failed with err, because the client now has a
+// different certificate. held identifies the certificate that the call used.
+func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	member, log := l.m.cfg.Member, l.m.cfg.Logger
 	if member == nil || !errors.Is(err, dfserr.ErrNoAccess) {
 		return false
 	}
-	l.turn.Lock()
-	defer l.turn.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.held() != held {
 		return true
 	}
-	if l.counts(ctx) {
-		return false // it was for what was asked
+	if l.accepted(ctx) {
+		return false // the certificate is valid; the request itself was denied
 	}
-	pause, until := NewBackoff(), time.Now().Add(loginPatience)
+	pause, until := NewBackoff(), time.Now().Add(loginTimeout)
 	for {
 		err := member.Anew(ctx, l.m.cfg.Network)
-		if l.held() != held && l.counts(ctx) {
+		if l.held() != held && l.accepted(ctx) {
 			log.Info("this machine has logged in anew; going on with the new certificate", "member", member.Holder.Identity().String())
-			l.patient = true
+			l.waitForNext = true
 			return true
 		}
-		if !l.patient || time.Now().After(until) || pause.Wait(ctx) != nil {
+		if !l.waitForNext || time.Now().After(until) || pause.Wait(ctx) != nil {
 			log.Debug("there is no other certificate", "error", err)
-			l.patient = l.patient && ctx.Err() != nil
+			l.waitForNext = l.waitForNext && ctx.Err() != nil
 			return false
 		}
 	}
 }
 
-// counts reports whether a master answers the client what it answers everybody with a certificate.
-func (l *login) counts(ctx context.Context) bool { return l.m.AtOnce().Once(ctx, statFS) == nil }
+// accepted reports whether a master accepts the current certificate.
+func (l *login) accepted(ctx context.Context) bool { return l.m.NoBarrier().Once(ctx, statFS) == nil }

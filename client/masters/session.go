@@ -12,30 +12,30 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Session is one session of a client: opened on first need, kept alive by a stream, and replaced
-// when the masters no longer know it.
+// Session is a client's session at the masters. It is opened on first use, renewed by a keep-alive
+// stream, and replaced when the masters no longer know it.
 type Session struct {
 	ID  uint64
-	TTL time.Duration // how long it lives at the masters after their last word of the client
+	TTL time.Duration // how long the masters keep it after the client's last message
 
-	m       *Conn
-	life    context.Context    // ends when it is lost or closed
-	cancel  context.CancelFunc // ends life, and so its stream
-	lost    chan struct{}      // closed when the masters no longer know it
-	numbers numbers
+	m      *Conn
+	life   context.Context    // ends when the session is lost or closed
+	cancel context.CancelFunc // ends life, and with it the stream
+	lost   chan struct{}      // closed when the masters no longer know the session
+	seqs   seqWindow
 
-	until  atomic.Pointer[boottime.Instant] // written with Conn.mu: it lives on at the masters at least until then
-	sure   context.Context                  // guarded by Conn.mu: ends when that has passed, or the session is lost
-	unsure context.CancelFunc               // guarded by Conn.mu: ends sure
-	lapse  *time.Timer                      // guarded by Conn.mu: calls unsure in time
-	news   chan struct{}                    // guarded by Conn.mu: closed when until moves, or the session is lost
+	until     atomic.Pointer[boottime.Instant] // written under Conn.mu: the earliest time at which it can expire
+	confirmed context.Context                  // guarded by Conn.mu: ends at until, or when the session is lost
+	unconfirm context.CancelFunc               // guarded by Conn.mu: ends confirmed
+	lapse     *time.Timer                      // guarded by Conn.mu: calls unconfirm at until
+	changed   chan struct{}                    // guarded by Conn.mu: closed when until advances or the session is lost
 }
 
-// Session returns the present session, nil when there is none. It takes no lock. Once it returns
-// another one, or nil, Holder.Lost has been or is about to be called for that before.
+// Session returns the current session, or nil. It takes no lock. Once it stops returning a lost
+// session, Holder.Lost has been called for that session or is about to be.
 func (m *Conn) Session() *Session { return m.session.Load() }
 
-// SessionID returns the number of the present session, 0 when there is none.
+// SessionID returns the id of the current session, or 0.
 func (m *Conn) SessionID() uint64 {
 	if s := m.Session(); s != nil {
 		return s.ID
@@ -43,7 +43,7 @@ func (m *Conn) SessionID() uint64 {
 	return 0
 }
 
-// OpenSession returns the present session, opening one if there is none.
+// OpenSession returns the current session, opening one if there is none.
 func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 	if s := m.Session(); s != nil {
 		return s, nil
@@ -70,7 +70,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	}
 	var reply *dfsv1.OpenSessionReply
 	asked := m.cfg.Boot.Now()
-	err := m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) (err error) {
+	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) (err error) {
 		reply, err = c.OpenSession(ctx, req)
 		return err
 	})
@@ -87,7 +87,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Session{
 		ID: reply.GetSession(), TTL: max(time.Second, time.Duration(reply.GetTtlMs())*time.Millisecond),
-		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), news: make(chan struct{}), numbers: newNumbers(),
+		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), changed: make(chan struct{}), seqs: newSeqWindow(),
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,7 +97,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	}
 	until := livesUntil(asked, reply.GetTtlMs())
 	s.until.Store(&until)
-	s.beSureLocked()
+	s.confirmLocked()
 	s.lapse = time.AfterFunc(m.cfg.Boot.Until(until), s.lapsed)
 	m.session.Store(s)
 	m.holder.Began(asked)
@@ -105,7 +105,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	return s, nil
 }
 
-// Lose forgets a session that the masters do not know any more.
+// Lose discards a session that the masters no longer know.
 func (m *Conn) Lose(s *Session) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -119,10 +119,10 @@ func (m *Conn) Lose(s *Session) {
 	s.cancel()
 	s.stopLocked()
 	close(s.lost)
-	close(s.news)
+	close(s.changed)
 }
 
-// End closes the session at the masters, after Stop, as well as can be done before ctx ends.
+// End closes the session at the masters, on a best-effort basis until ctx ends. It follows Stop.
 func (m *Conn) End(ctx context.Context) {
 	m.mu.Lock()
 	s := m.Session()
@@ -134,11 +134,11 @@ func (m *Conn) End(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	s.cancel() // what is written under its locks is not sent again (MaySend)
+	s.cancel() // stops retries of writes under its locks (MaySend)
 	m.mu.Lock()
 	s.stopLocked()
 	m.mu.Unlock()
-	err := m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
+	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.CloseSession(ctx, &dfsv1.CloseSessionRequest{Session: s.ID})
 		return err
 	})
@@ -147,10 +147,10 @@ func (m *Conn) End(ctx context.Context) {
 	}
 }
 
-// stopLocked ends what a session that is over keeps.
+// stopLocked stops the timer and the confirmed context of a session that has ended.
 func (s *Session) stopLocked() {
 	s.lapse.Stop()
-	s.unsure()
+	s.unconfirm()
 }
 
 // Lost is closed when the masters no longer know the session.
@@ -160,47 +160,48 @@ func (s *Session) Lost() <-chan struct{} { return s.lost }
 // another. No call under it is therefore made in a later session.
 func (s *Session) Life() context.Context { return s.life }
 
-// Sure returns a context that lives for as long as the session is sure to live on at the masters;
-// nil when it is not sure: then news is closed when there is something new to know.
-func (s *Session) Sure() (alive context.Context, news <-chan struct{}) {
+// Confirmed returns a context that lasts as long as the session cannot have expired. If it may have
+// expired already, alive is nil, and changed is closed when the session is renewed or lost.
+func (s *Session) Confirmed() (alive context.Context, changed <-chan struct{}) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
-	// The timer may be late, above all in a process that was stopped, or on a machine that was
-	// suspended.
-	if !s.lives() || s.sure.Err() != nil {
-		s.m.Wake() // so that the masters are asked now
-		return nil, s.news
+	// The timer may fire late, especially after the process was stopped or the machine suspended.
+	if !s.lives() || s.confirmed.Err() != nil {
+		s.m.Wake() // send a keep-alive message now
+		return nil, s.changed
 	}
-	return s.sure, nil
+	return s.confirmed, nil
 }
 
-// beSureLocked begins another time of being sure.
-func (s *Session) beSureLocked() { s.sure, s.unsure = context.WithCancel(context.Background()) }
+// confirmLocked starts a new period in which the session is confirmed.
+func (s *Session) confirmLocked() {
+	s.confirmed, s.unconfirm = context.WithCancel(context.Background())
+}
 
-// lives reports whether the session is sure to live on at the masters.
+// lives reports whether the session cannot have expired yet.
 func (s *Session) lives() bool { return s.m.cfg.Boot.Now().Before(*s.until.Load()) }
 
-// MaySend implements chunkio.Guard for changes under the session's locks. While the session may
-// have ended, it holds them back until a master confirms it or says that it is lost.
-func (s *Session) MaySend() (news <-chan struct{}, err error) {
+// MaySend implements chunkio.Guard for mutations under the session's locks. While the session may
+// have expired, it holds them back until the leader renews the session or reports it lost.
+func (s *Session) MaySend() (changed <-chan struct{}, err error) {
 	switch {
 	case s.life.Err() != nil:
 		return nil, dfserr.Errorf(dfserr.ErrLocksLost, "the session ended while the file was being written")
 	case s.lives():
 		return nil, nil
 	}
-	s.m.Wake() // so that the masters are asked now
+	s.m.Wake() // send a keep-alive message now
 	return nil, dfserr.Errorf(dfserr.ErrBusy, "no master has confirmed the session that holds locks on the file")
 }
 
-// livesUntil is when a session ends at the earliest that was renewed by a message sent at a time. A
-// tenth of its time is for clocks that do not run alike, and for a write to arrive.
+// livesUntil returns the earliest expiry of a session that was renewed by a message sent at the
+// given time. A tenth of the TTL is a margin for clock drift and for writes in flight.
 func livesUntil(sent boottime.Instant, ttlMS int64) boottime.Instant {
 	ttl := time.Duration(ttlMS) * time.Millisecond
 	return sent.Add(ttl - ttl/10)
 }
 
-// renewed notes until when the session lives at least.
+// renewed advances the session's earliest expiry.
 func (s *Session) renewed(until boottime.Instant) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
@@ -209,19 +210,19 @@ func (s *Session) renewed(until boottime.Instant) {
 	}
 	s.until.Store(&until)
 	s.lapse.Reset(s.m.cfg.Boot.Until(until))
-	if s.sure.Err() != nil {
-		s.beSureLocked()
+	if s.confirmed.Err() != nil {
+		s.confirmLocked()
 	}
-	close(s.news)
-	s.news = make(chan struct{})
+	close(s.changed)
+	s.changed = make(chan struct{})
 }
 
-// lapsed is called when the time has passed for which the session was sure to live, unless it was
-// renewed.
+// lapsed runs at the session's earliest expiry. It ends the confirmed context unless the session
+// was renewed meanwhile.
 func (s *Session) lapsed() {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.m.Session() == s && !s.lives() {
-		s.unsure()
+		s.unconfirm()
 	}
 }

@@ -12,41 +12,41 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// intents are changes that the client has left with the master, which makes them should the client
-// not tell them (docs/adr/0044-intents.md).
+// intents tracks the changes that the client has logged at the leader, which commits them if the
+// client does not (docs/adr/0044-intents.md).
 type intents struct {
-	left    uint64           // changes up to here are with the master, or known to it, or void
-	sent    uint64           // changes up to here may be with the master
-	leaving chan struct{}    // closed when more may have been left; nil: nobody is at it
-	refuses *masters.Session // in which the masters take none: they are older ones, or several
+	logged        uint64           // changes up to this seq are logged, committed or void
+	sent          uint64           // changes up to this seq may be logged
+	logging       chan struct{}    // closed when the logging RPC ends; nil if none is in flight
+	unsupportedIn *masters.Session // a session whose masters take no intents: they are older, or several
 }
 
-// leave is Await's wait until a change, and those before it, outlive this client: the master has
-// them, if only as intents.
-func (l *Log) leave(ctx context.Context, seq uint64) error {
+// awaitLogged waits until all changes up to seq would survive this client's death, because the
+// leader has committed them or logged them as intents.
+func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 	for {
 		l.mu.Lock()
-		kept, leaving := max(l.told, l.intents.left) >= seq, l.intents.leaving
-		if !kept && leaving == nil {
-			l.intents.leaving = make(chan struct{})
+		logged, logging := max(l.doneSeq, l.intents.logged) >= seq, l.intents.logging
+		if !logged && logging == nil {
+			l.intents.logging = make(chan struct{})
 		}
 		l.mu.Unlock()
 		switch {
-		case kept:
+		case logged:
 			return nil
-		case leaving == nil:
-			left := l.sendIntents(ctx, seq)
+		case logging == nil:
+			ok := l.sendIntents(ctx, seq)
 			l.mu.Lock()
-			close(l.intents.leaving)
-			l.intents.leaving = nil
+			close(l.intents.logging)
+			l.intents.logging = nil
 			l.mu.Unlock()
-			if !left {
-				return l.tell(ctx, seq, true)
+			if !ok {
+				return l.awaitCommit(ctx, seq, true)
 			}
 			return nil
 		}
 		select {
-		case <-leaving:
+		case <-logging:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -58,10 +58,10 @@ func (l *Log) leave(ctx context.Context, seq uint64) error {
 func (l *Log) mayBeIntent(ch *change) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ch.seq <= l.intents.left || l.intents.leaving != nil
+	return ch.seq <= l.intents.logged || l.intents.logging != nil
 }
 
-// sendIntents reports whether the master has got a change and those before it.
+// sendIntents logs the changes up to seq at the leader, and reports whether that succeeded.
 func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 	s := l.cfg.Masters.Session()
 	req, upTo := l.intentsFor(s, seq)
@@ -69,33 +69,33 @@ func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 		return false
 	}
 	req.Header = &dfsv1.MutationHeader{Session: s.ID}
-	err := l.cfg.Masters.AtOnce().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
+	err := l.cfg.Masters.NoBarrier().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		_, err := m.ChangeNames(ctx, req)
 		return err
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.intents.left = max(l.intents.left, upTo)
+		l.intents.logged = max(l.intents.logged, upTo)
 	} else if errors.Is(err, dfserr.ErrInvalid) {
-		l.intents.refuses = s
+		l.intents.unsupportedIn = s
 	}
 	return err == nil
 }
 
-// intentsFor returns what the master is to keep: all changes that it neither knows nor has, as far
-// as they go into one message, and the number of the last. nil: it takes none in this session, or
-// would not have the change seq after that.
+// intentsFor returns a request with the changes that are neither committed nor logged, as many as
+// fit, and the seq of the last. It returns nil if the leader takes no intents in this session, or
+// if the request would not reach seq.
 func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if s == nil || l.intents.refuses == s {
+	if s == nil || l.intents.unsupportedIn == s {
 		return nil, 0
 	}
 	req = &dfsv1.ChangeNamesRequest{Intents: true}
 	bytes := 0
-	for _, ch := range slices.Concat(l.telling, l.queue) {
-		if ch.seq > l.intents.left && !ch.void {
+	for _, ch := range slices.Concat(l.committing, l.queue) {
+		if ch.seq > l.intents.logged && !ch.void {
 			if bytes += proto.Size(ch.msg); full(req, len(req.GetChanges()), ch, bytes) {
 				break
 			}
@@ -103,7 +103,7 @@ func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNames
 		}
 		upTo = ch.seq
 	}
-	if max(upTo, l.told, l.intents.left) < seq {
+	if max(upTo, l.doneSeq, l.intents.logged) < seq {
 		return nil, 0
 	}
 	l.intents.sent = max(l.intents.sent, upTo)

@@ -12,16 +12,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The changes of names and attributes, by inode. Each is made behind where the client has the
-// rights and knows enough, and by the master otherwise. Requests come without a header, and are the
-// Log's from then on.
+// This file holds the changes of names and attributes by inode. Each uses write-back if the client
+// has the delegations and enough cached state, and a synchronous RPC otherwise. Callers pass
+// requests without a header, and the Log takes ownership of them.
 
 func inodeOf(r *dfsv1.Ref) dfs.InodeID { return dfs.InodeID(r.GetInode()) }
 
 // Make creates an inode of any type under a name that must be free.
 func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (metacache.Attr, error) {
 	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
-		if ch := l.makeBehind(ctx, who, r, nil); ch != nil {
+		if ch := l.makeWriteBack(ctx, who, r, nil); ch != nil {
 			return ch.attr, nil
 		}
 	}
@@ -29,21 +29,21 @@ func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateReques
 	return metacache.AttrOf(reply.GetAttr()), err
 }
 
-// Create makes and opens a regular file, or opens the existing one unless the request is exclusive.
-// Either it has made it behind: then it returns the File, opened as by Open, and its attributes. Or
-// it returns the master's answer.
+// Create creates and opens a regular file, or opens the existing one unless the request is
+// exclusive. With write-back it returns the File, opened as by Open, and its attributes. Otherwise
+// it returns the leader's reply.
 func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) (*File, metacache.Attr, *dfsv1.OpenReply, error) {
 	if !l.cfg.Masters.Handles.Full() {
-		if ch := l.makeBehind(ctx, who, r, first); ch != nil {
+		if ch := l.makeWriteBack(ctx, who, r, first); ch != nil {
 			return ch.file, ch.attr, nil, nil
 		}
 	}
-	if !r.GetExclusive() { // it may cut off what is on its way
+	if !r.GetExclusive() { // it may truncate a file with writes in flight
 		var files []dfs.InodeID
 		if inode, known := l.cfg.Tree.Target(metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}); known {
 			files = append(files, inode)
 		}
-		if err := l.Await(ctx, masters.Landed, files...); err != nil {
+		if err := l.Await(ctx, masters.Replicated, files...); err != nil {
 			return nil, metacache.Attr{}, nil, err
 		}
 	}
@@ -54,16 +54,19 @@ func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequ
 	return nil, metacache.AttrOf(reply.GetAttr()), reply, err
 }
 
-// makeBehind makes a directory, with the right on it, or a regular file, which it opens.
-func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
+// makeWriteBack creates and opens a regular file, or, if first is nil, creates a directory with a
+// delegation on it.
+func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
 	parent, dir := inodeOf(r.GetParent()), first == nil
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
-		above, numbers := e.rights[0], l.numbers
+		above, numbers := e.delegations[0], l.numbers
 		id := numbers.take()
 		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
 			return nil
 		}
-		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Masked: r.GetMasked(), Exclusive: true}); err != nil {
+		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{
+			ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Masked: r.GetMasked(), Exclusive: true,
+		}); err != nil {
 			return nil
 		}
 		l.numbers = numbers
@@ -71,18 +74,21 @@ func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Create
 		if a, _ := e.tree.Attr(parent); a.DefaultACL != "" {
 			masked = r.GetMasked()
 		}
-		l.setHomeLocked(id, home{right: above})
+		l.setHomeLocked(id, home{delegation: above})
 		e.then = func(ch *change) {
 			if dir {
-				l.addLocked(&right{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
+				l.addLocked(&delegation{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
 				return
 			}
 			ch.file = l.openLocked(id, true, first)
-			ch.file.maker, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
+			ch.file.creation, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
 		}
-		return &change{handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent}, msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
-			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
-		}}}
+		return &change{
+			handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent},
+			msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
+				Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
+			}},
+		}
 	})
 }
 
@@ -91,7 +97,7 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 		return nil, err
 	}
 	parent := inodeOf(r.GetParent())
-	used := parent // where names are likely to be changed next
+	used := parent // the directory that is likely to change next
 	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		used = 0
 	}
@@ -102,9 +108,9 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 		if used == 0 {
 			used = a.ID
 		}
-		l.grantDir(q, used, reply) // before anything else can be changed there
+		l.grantDir(q, used, reply) // before anything else can change there
 		switch {
-		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // it may be the target of a symbolic link with that name
+		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // the reply may describe the target of a symbolic link
 			return nil, after
 		case !reply.GetLeased():
 		case a.IsDir():
@@ -126,13 +132,13 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 	return reply, err
 }
 
-// Remove takes away one name: of an empty directory, or of anything else.
+// Remove removes one name: of an empty directory, or of any other inode.
 func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
-	behind, dir := l.unlinkBehind, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
+	writeBack, dir := l.unlinkWriteBack, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
 	if dir {
-		behind = l.rmdirBehind
+		writeBack = l.rmdirWriteBack
 	}
-	done, err := l.outcome(ctx, behind(ctx, who, r))
+	done, err := l.outcome(ctx, writeBack(ctx, who, r))
 	if !done {
 		err = l.removeAtMaster(ctx, who, r)
 	}
@@ -172,11 +178,11 @@ func (l *Log) removeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 	return err
 }
 
-func (l *Log) unlinkBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	parent := inodeOf(r.GetParent())
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
 		a, ok := e.file(parent, r.GetName())
-		if !ok || l.cfg.Masters.Handles.Untold(a.ID) { // the master must know of a handle before the file loses a name
+		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the leader must know all handles before the file loses a name
 			return nil
 		}
 		awaited, asks := e.othersMaySee(&a)
@@ -187,18 +193,18 @@ func (l *Log) unlinkBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Remo
 	})
 }
 
-// rmdirBehind needs the right on the directory that it removes, too.
-func (l *Log) rmdirBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+// rmdirWriteBack needs delegations on both the parent and the directory that it removes.
+func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	name := metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}
 	dir, _ := l.cfg.Tree.Target(name)
 	ch := l.change(ctx, who, []dfs.InodeID{name.Dir, dir}, func(e *edit) *change {
-		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.alone(dir) || !e.tree.Empty(dir) {
+		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.isPrivate(dir) || !e.tree.Empty(dir) {
 			return nil
 		}
 		if e.empty = dir; namespace.Remove(e, e.env(dir, name.Dir), namespace.Ref{Inode: name.Dir}, r.GetName(), namespace.Directory) != nil {
 			return nil
 		}
-		e.rights[1].state = ending // with the change, so that nothing is made there after it
+		e.delegations[1].state = ending // atomically, so that nothing is created in the removed directory
 		return &change{inodes: []dfs.InodeID{dir, name.Dir}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
 	})
 	if ch != nil {
@@ -207,21 +213,21 @@ func (l *Log) rmdirBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Remov
 	return ch
 }
 
-// outcome waits until the master knows of a change whose file others may have open: they see its
-// link count and ctime. done is false when there is no change, or the master has refused it because
-// the right had ended: then it is asked as if the client had never tried.
+// outcome waits for the commit of a change to a file that other sessions may have open, because
+// they can see its link count and ctime. done is false if ch is nil, or if the leader refused it
+// because the delegation had ended. The caller then takes the synchronous path.
 func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	if ch == nil || !ch.awaited {
 		return ch != nil, nil
 	}
-	waited := l.tell(ctx, ch.seq, true) == nil
+	waited := l.awaitCommit(ctx, ch.seq, true) == nil
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case !waited && ch.lost == nil:
 		ch.awaited = false
-		return true, nil // it is made, though the caller cannot wait until the master knows
-	case waited && ch.lost != nil && masters.Refused(ch.lost): // and its request is not in the queue any more
+		return true, nil // the change stands, although the caller cannot wait for the commit
+	case waited && ch.lost != nil && masters.Refused(ch.lost): // its request has left the queue, and can be reused
 		return false, nil
 	}
 	return true, ch.lost
@@ -233,14 +239,14 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	if to := inodeOf(r.GetNewParent()); to != dirs[0] {
 		dirs = append(dirs, to)
 	}
-	if done, err := l.outcome(ctx, l.renameBehind(ctx, who, r, dirs)); done {
+	if done, err := l.outcome(ctx, l.renameWriteBack(ctx, who, r, dirs)); done {
 		return err
 	}
 	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
 	moved, _ := e.name(l.cfg.Tree, r.GetOldParent(), r.GetOldName())
 	other, known := e.name(l.cfg.Tree, r.GetNewParent(), r.GetNewName())
-	if e.names[0] == e.names[1] || moved != 0 && moved == other { // two names of one inode both stay
-		e.attrs, e.names = nil, nil // nothing is covered: the master recalls what changes
+	if e.names[0] == e.names[1] || moved != 0 && moved == other { // both names of one inode stay
+		e.attrs, e.names = nil, nil // the request covers nothing, so the leader recalls what changes
 	}
 	var reply *dfsv1.AttrReply
 	e.outcome = func(metacache.Mark) (targets []dfs.InodeID, _ []*metacache.Attr) {
@@ -260,8 +266,8 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	})
 }
 
-// renameBehind moves the name of a file to one that is free.
-func (l *Log) renameBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
+// renameWriteBack renames a file to a name that is free.
+func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
 	from, to := namespace.Ref{Inode: dirs[0]}, namespace.Ref{Inode: dirs[len(dirs)-1]}
 	return l.change(ctx, who, dirs, func(e *edit) *change {
 		a, ok := e.file(from.Inode, r.GetOldName())
@@ -269,28 +275,34 @@ func (l *Log) renameBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Rena
 			return nil
 		}
 		awaited, asks := e.othersMaySee(&a)
-		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true}); err != nil {
+		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{
+			OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true,
+		}); err != nil {
 			return nil
 		}
 		if len(dirs) > 1 {
-			// Another client may remove the tree that a file has left for another directory,
-			// without ever looking there. So that is not left to itself.
+			// Another client may remove the source tree without ever looking at the directory to
+			// which the file has moved. The caller must therefore wait for the commit.
 			awaited = true
 			delete(l.homes, a.ID)
 		}
-		return &change{awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...), msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}}}
+		return &change{
+			awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...),
+			msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}},
+		}
 	})
 }
 
-// Link gives an inode another name: behind, if nobody else knows it and the name is in its home.
+// Link gives an inode another name. It uses write-back if the inode is private and the new name is
+// in its home.
 func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest) (metacache.Attr, error) {
 	inode, parent := inodeOf(r.GetTarget()), inodeOf(r.GetParent())
-	if err := l.Await(ctx, masters.Landed, inode); err != nil {
+	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
 		return metacache.Attr{}, err
 	}
 	both := []dfs.InodeID{inode, parent}
 	if ch := l.change(ctx, who, both[1:], func(e *edit) *change {
-		if !e.alone(inode) {
+		if !e.isPrivate(inode) {
 			return nil
 		}
 		if _, _, err := namespace.Link(e, e.env(inode, parent), namespace.Ref{Inode: inode}, namespace.Ref{Inode: parent}, r.GetName()); err != nil {
@@ -301,9 +313,12 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 		return ch.attr, nil
 	}
 	var reply *dfsv1.AttrReply
-	err := l.mutate(ctx, who, effect{attrs: both, names: []metacache.Name{{Dir: parent, Name: string(r.GetName())}}, outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
-		return both[:1], changed(both, reply.GetChanged())
-	}}, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	err := l.mutate(ctx, who, effect{
+		attrs: both, names: []metacache.Name{{Dir: parent, Name: string(r.GetName())}},
+		outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
+			return both[:1], changed(both, reply.GetChanged())
+		},
+	}, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
 		reply, err = m.Link(ctx, r)
 		return err
@@ -311,13 +326,13 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 	return metacache.AttrOf(reply.GetAttr()), err
 }
 
-// SetAttr changes mode, owner and times: behind, if nobody else knows the inode.
+// SetAttr changes mode, owner and times. It uses write-back if the inode is private.
 func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, error) {
 	inode := inodeOf(r.GetRef())
-	if err := l.Await(ctx, masters.Landed, inode); err != nil {
+	if err := l.Await(ctx, masters.Replicated, inode); err != nil {
 		return metacache.Attr{}, err
 	}
-	if a, ok, err := l.SetAttrBehind(ctx, who, r); ok || err != nil {
+	if a, ok, err := l.SetAttrWriteBack(ctx, who, r); ok || err != nil {
 		return a, err
 	}
 	return l.ByInode(ctx, who, inode, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error) {
@@ -326,15 +341,16 @@ func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRe
 	})
 }
 
-// SetAttrBehind is SetAttr without the wait for writes; false: the master has to be asked.
-func (l *Log) SetAttrBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
+// SetAttrWriteBack is the write-back path of SetAttr, and does not wait for writes in flight. It
+// returns false if the caller must ask the leader.
+func (l *Log) SetAttrWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
 	inode := inodeOf(r.GetRef())
 	if r.AtimeNs != nil || r.GetAtimeNow() {
 		if err := l.cfg.Masters.Accesses.Drop(ctx, inode); err != nil {
 			return metacache.Attr{}, false, err
 		}
 	}
-	if ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
+	if ch := l.changePrivate(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
 		return ch.attr, true, nil
 	}
 	return metacache.Attr{}, false, nil
@@ -352,11 +368,11 @@ func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 	return &change{msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_SetAttr{SetAttr: r}}}
 }
 
-// KeepLength truncates a file in its inode that nobody else knows to the length that it has: only
-// its times change. Go's build cache does so after each entry that it writes. false: the master has
-// to be asked.
+// KeepLength truncates a private inline file to its current length, which changes only its times.
+// Go's build cache does this after writing each entry. KeepLength returns false if the caller must
+// ask the leader.
 func (l *Log) KeepLength(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, length int64) (metacache.Attr, bool) {
-	ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change {
+	ch := l.changePrivate(ctx, who, inode, func(e *edit) *change {
 		if a, ok := e.tree.Attr(inode); !ok || !a.InInode() || a.Length != length {
 			return nil
 		}

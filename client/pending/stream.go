@@ -10,57 +10,58 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What streams and sessions do to the cache and to rights. When trust ends, or the stream, nothing
-// new is done behind. What is on its way to replicas is not sent again until the master has said,
-// in the first answer on a new stream, that its right still stands.
+// This file applies stream and session events to the cache and the delegations. When trust or the
+// stream ends, no new write-back starts. Writes in flight are not resent until the first reply on a
+// new stream confirms their delegation.
 
-// Begin implements masters.Cache. For now nothing counts any more that was cached before.
-func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (underWay []*dfsv1.BehindRight) {
+// Begin implements masters.Cache. At present it discards everything that is cached.
+func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight) {
 	l.cfg.Tree.Reset()
 	l.cfg.Copies.ForgetAll()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.giveBack = giveBack
 	for _, r := range l.allLocked() {
-		if r.wanted = r.pending > 0 && r.state != lost; r.wanted {
-			underWay = append(underWay, r.message())
+		if r.recalled = r.pending > 0 && r.state != lost; r.recalled {
+			inUse = append(inUse, r.message())
 		}
 		l.endLocked(r)
 	}
-	return underWay
+	return inUse
 }
 
 // Resumed implements masters.Cache.
-func (l *Log) Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindRight) {
+func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight) {
 	l.cfg.Tree.Answered(asked)
 	l.mu.Lock()
 	gen, ok := l.cfg.Tree.Trusted()
-	for _, m := range underWay {
+	for _, m := range inUse {
 		if r := l.findLocked(m); r != nil && ok {
 			r.gen = gen
 		}
 	}
 	var failed []*File
 	for _, m := range refused {
-		// The right on a directory is refused, too, as long as the master does not know the
-		// directory. Each change under it gets an answer of its own.
+		// The leader also refuses the delegation on a directory whose creation is uncommitted. Each
+		// change under a directory delegation gets its own result, so only file delegations fail
+		// here.
 		if r := l.findLocked(m); r != nil && !r.dir {
 			if r.state = lost; r.pending > 0 {
 				failed = append(failed, l.files[r.inode])
 			}
 		}
 	}
-	l.newsLocked()
+	l.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
 
-// Lose says that the session has been lost: all rights with it, and the numbers it had reserved.
+// Lose handles the loss of the session, which ends all delegations and reserved inode numbers.
 func (l *Log) Lose() {
 	l.mu.Lock()
 	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
 	for _, r := range l.allLocked() {
-		r.state, r.wanted = lost, false
+		r.state, r.recalled = lost, false
 		l.endLocked(r)
 	}
 	var failed []*File
@@ -69,45 +70,46 @@ func (l *Log) Lose() {
 			failed = append(failed, f)
 		}
 	}
-	l.newsLocked()
+	l.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
 
-// fail tells the Users of files that writes are lost which had returned. By then the client has
-// forgotten the length: it may be known to nobody else.
+// fail notifies the files' Users that write-back writes are lost. It first drops the cached length,
+// which only this client may have seen.
 func (l *Log) fail(files []*File) {
 	for _, f := range files {
-		l.cfg.Tree.Drop(f.inode) // a kernel's pages go by the lease, which is another from now on
+		l.cfg.Tree.Drop(f.inode) // this changes the lease number, which invalidates a kernel's pages
 		f.User.Lost(errLost(f.inode))
 	}
 }
 
 func errLost(inode dfs.InodeID) error { return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode) }
 
-// Trusted implements masters.Cache. Changes of names need no new stream: the master answers each.
+// Trusted implements masters.Cache. Directory changes need no new stream after a lapse, because the
+// leader answers each of them.
 func (l *Log) Trusted(asked boottime.Instant) bool {
-	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.writesBehind() {
+	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.hasFileWriteBack() {
 		return false
 	}
 	l.cfg.Tree.Answered(asked)
 	return true
 }
 
-// writesBehind reports whether there is a right on a file, or something on its way to one.
-func (l *Log) writesBehind() bool {
+// hasFileWriteBack reports whether there is a file delegation or a write in flight.
+func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *right) bool { return !r.dir })
+	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *delegation) bool { return !r.dir })
 }
 
-// End implements masters.Cache.
-func (l *Log) End(rights []*dfsv1.BehindRight) {
+// RecallDelegations implements masters.Cache.
+func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 	var files []dfs.InodeID
 	l.mu.Lock()
-	for _, m := range rights {
+	for _, m := range delegations {
 		inode := dfs.InodeID(m.GetInode())
-		for q := range l.questions {
+		for q := range l.grantRequests {
 			if q.inode == 0 || q.inode == inode || q.tree {
 				q.ended = append(q.ended, inode)
 			}
@@ -122,7 +124,7 @@ func (l *Log) End(rights []*dfsv1.BehindRight) {
 		default:
 			files = append(files, inode)
 		}
-		r.wanted = true
+		r.recalled = true
 		l.endLocked(r)
 	}
 	l.mu.Unlock()
@@ -153,7 +155,7 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 	}
 }
 
-// UsedSince implements masters.Cache. Writes on their way are a use.
+// UsedSince implements masters.Cache. Writes in flight count as use.
 func (l *Log) UsedSince(at boottime.Instant) bool {
 	return l.flights.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }

@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The number of a file's bytes stays the same while others may not have changed them and this
-// client has not, and is never told while it does.
-func TestEdition(t *testing.T) {
+// A file's data version stays the same while no client can have changed its bytes, and is 0 while
+// this client changes them.
+func TestDataVersion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration
 		tree := NewTree(boottime.New(func() time.Duration { return suspended }), 100, 2*time.Second, kind)
@@ -21,10 +21,10 @@ func TestEdition(t *testing.T) {
 		know("b")
 		seen := map[uint64]string{0: "no edition"}
 		last := uint64(0)
-		// what has happened since the last step, and whether the bytes may be others.
+		// what has happened since the last step, and whether the bytes may have changed.
 		step := func(what string, other bool) {
 			t.Helper()
-			got := tree.Edition(7)
+			got := tree.DataVersion(7)
 			if was, ok := seen[got]; other && ok || !other && got != last {
 				t.Fatalf("%s: edition %d after %d; %s", what, got, last, was)
 			}
@@ -32,7 +32,7 @@ func TestEdition(t *testing.T) {
 		}
 		none := func(what string) {
 			t.Helper()
-			if got := tree.Edition(7); got != 0 {
+			if got := tree.DataVersion(7); got != 0 {
 				t.Fatalf("%s: edition %d", what, got)
 			}
 		}

@@ -1,0 +1,162 @@
+package chunkio
+
+import (
+	"container/list"
+	"context"
+	"sync"
+
+	"dfs/internal/dfs"
+)
+
+// The cache of read plans (docs/adr/0042-kept-plans.md). A plan can be reused while the file's data
+// version stays the same, so small random reads need no RPC each.
+
+const (
+	// stretchBytes is the size of a stretch, the aligned range of a chunk that one cached plan
+	// covers.
+	stretchBytes = dfs.MaxPlan
+	// maxStretches bounds the tracked stretches, with or without a plan. It covers maxLogs chunks
+	// of the default size. With a larger working set, plans would be evicted before their reuse, so
+	// none are fetched.
+	maxStretches = maxLogs * dfs.DefaultChunkSize / stretchBytes
+	// maxPlanBytes bounds the memory of the plans. The plan of a stretch that a mount has written
+	// sequentially takes 14 KiB.
+	maxPlanBytes = 16 * dfs.MiB
+	// readsForPlan is the number of reads of a stretch, within one data version, at which its plan
+	// is fetched. A plan costs slightly more than a small read.
+	readsForPlan = 2
+)
+
+// stretchKey names a stretch of a replica.
+type stretchKey struct {
+	server  dfs.ServerID
+	chunk   dfs.ChunkID
+	version dfs.Version // as located; a new version needs a new plan
+	index   int64
+}
+
+func stretchOf(l *Location, r Replica, off int64) stretchKey {
+	return stretchKey{r.Server, l.Chunk, l.Version, off / stretchBytes}
+}
+
+// stretch is the cache entry of one stretch. planCache.mu guards it.
+type stretch struct {
+	key         stretchKey
+	dataVersion uint64 // of the file, for which p is valid
+	reads       int    // reads of that data version without a plan
+	p           *plan  // nil if not fetched
+	at          *list.Element
+}
+
+// planCache is an LRU cache of read plans by stretch.
+type planCache struct {
+	mu     sync.Mutex              // a leaf
+	m      map[stretchKey]*stretch // guarded by mu
+	recent list.List               // guarded by mu: of *stretch, most recently used first
+	bytes  int64                   // guarded by mu: of plans
+}
+
+// find returns a stretch's plan for a data version, or nil. If due is true, the caller must fetch
+// the plan and then call keep or drop.
+func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.m[key]
+	if s == nil {
+		s = &stretch{key: key, dataVersion: dataVersion}
+		s.at = t.recent.PushFront(s)
+		t.m[key] = s
+		t.shrinkLocked()
+	}
+	t.recent.MoveToFront(s.at)
+	if s.dataVersion != dataVersion {
+		t.bytes -= s.p.memory()
+		s.dataVersion, s.reads, s.p = dataVersion, 0, nil
+	}
+	if s.p != nil {
+		return s.p, false
+	}
+	s.reads++
+	return nil, s.reads == readsForPlan
+}
+
+// keep stores a plan that was requested after the caller read the data version.
+func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.m[key]; s != nil && s.dataVersion == dataVersion {
+		t.bytes += p.memory() - s.p.memory()
+		s.p = p
+		t.shrinkLocked()
+	}
+}
+
+// drop forgets a stretch.
+func (t *planCache) drop(key stretchKey) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.m[key]; s != nil {
+		t.dropLocked(s)
+	}
+}
+
+func (t *planCache) dropLocked(s *stretch) {
+	delete(t.m, s.key)
+	t.recent.Remove(s.at)
+	t.bytes -= s.p.memory()
+}
+
+// shrinkLocked evicts the least recently used stretches beyond the limits.
+func (t *planCache) shrinkLocked() {
+	for t.recent.Len() > maxStretches || t.bytes > maxPlanBytes {
+		t.dropLocked(t.recent.Back().Value.(*stretch))
+	}
+}
+
+// clear forgets everything.
+func (t *planCache) clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.m)
+	t.recent.Init()
+	t.bytes = 0
+}
+
+// memory returns a plan's approximate size in bytes.
+func (p *plan) memory() int64 {
+	const whole, perExtent = 256, 96
+	if p == nil {
+		return 0
+	}
+	return whole + 4*int64(len(p.crcs)) + perExtent*int64(len(p.extents))
+}
+
+// reaches reports whether a plan covers an offset, or shows that the chunk ends before it.
+func (p *plan) reaches(off int64) bool {
+	return off >= p.off && (off < p.off+p.len || p.off+p.len >= p.chunkLength)
+}
+
+// planFor returns a plan that covers off, and up to n bytes from there. It returns errNotLocal if a
+// plan is not worth fetching.
+func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
+	if q.dataVersion != 0 {
+		key := stretchOf(q.l, q.r, off)
+		p, due := q.x.plans.find(key, q.dataVersion)
+		if due {
+			var err error
+			from := key.index * stretchBytes
+			if p, err = q.x.planner.get(ctx, q.l, q.r, q.s, from, min(stretchBytes, q.l.ChunkSize-from)); err != nil {
+				q.x.plans.drop(key)
+				return nil, err
+			}
+			q.x.plans.keep(key, q.dataVersion, p)
+		}
+		if p != nil && p.reaches(off) {
+			return p, nil
+		}
+	}
+	if q.small {
+		return nil, errNotLocal
+	}
+	return q.x.planner.get(ctx, q.l, q.r, q.s, off, n)
+}

@@ -1,0 +1,169 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file holds what a mount needs beyond the ordinary API: recording times without a close,
+// syncing the chunks of earlier handles, and detecting other writers.
+
+// GetAttrShared returns an inode's attributes, and reports whether other sessions may have it open
+// for writing. If so, its bytes can change before its modification time does.
+func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, others bool, err error) {
+	if a, ok := t.Known(inode); ok {
+		return a, false, nil // another writer would have caused a recall
+	}
+	if err := t.c.pending.Await(ctx, masters.Replicated, inode); err != nil { // before the mark is taken
+		return Attr{}, false, err
+	}
+	session, mark := t.c.lease()
+	req := &dfsv1.GetAttrRequest{Caller: t.c.caller, Ref: inodeRef(inode), MinIndex: t.c.masters.Seen(), Lease: session != 0, Session: t.c.masters.SessionID()}
+	reply, err := masters.Ask(ctx, t.c.masters, masters.Committed, dfsv1.MasterClient.GetAttr, req, inode)
+	attr := metacache.AttrOf(reply.GetAttr())
+	if reply.GetLeased() {
+		t.c.tree.PutAttr(mark, inode, attr)
+	}
+	a, err = attrResult(attr, err)
+	return a, reply.GetOtherWriters(), err
+}
+
+// nobodyUID stands in for root without its privileges.
+const nobodyUID = 65534
+
+// DropPrivileges clears setuid and setgid, as write(2) does, for a write at the given time by a
+// caller that may not keep them. It leaves the other mode bits alone, even under a concurrent
+// chmod.
+func (t Inodes) DropPrivileges(ctx context.Context, who Caller, inode dfs.InodeID, at time.Time) error {
+	if who.UID == 0 {
+		who.UID = nobodyUID
+	}
+	_, err := t.c.pending.ByInode(ctx, callerMessage(who), inode, true,
+		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(inode), Modified: true, ModifiedNs: at.UnixNano()})
+		})
+	return err
+}
+
+// Lease returns the number of the inode's cache lease, or 0 if there is none. While it stays the
+// same, no other client has changed the inode or its bytes.
+func (t Inodes) Lease(inode dfs.InodeID) uint64 {
+	return t.c.tree.Serial(inode)
+}
+
+// MastersAway reports whether the masters have been silent for so long that the client no longer
+// trusts its cache. It never blocks.
+func (t Inodes) MastersAway() bool {
+	return t.c.masters.Silence() >= dfs.CacheTrust
+}
+
+// ReachesAll reports whether the client may name any inode by its number alone. A client that is
+// limited to some users, to one directory or to reading has to look an inode up first.
+func (t Inodes) ReachesAll() bool { return !t.c.masters.Users().Limited() }
+
+// Keep pins an inode's permit until a matching call of Drop, so that the inode can be used at any
+// time, as a kernel that knows it requires. This matters only to clients that may act for only some
+// users. They eventually evict the permits of other inodes, which must then be looked up again
+// (ErrStaleInode).
+func (t Inodes) Keep(inode dfs.InodeID) { t.c.masters.Permits.Keep(inode) }
+
+// Drop undoes one Keep.
+func (t Inodes) Drop(inode dfs.InodeID) { t.c.masters.Permits.Drop(inode) }
+
+// Now returns the cluster's time, as the timestamp for a change of a file. changed is the time of
+// the file's last change, or the zero time. The result is later than changed, unless that is more
+// than a minute ahead.
+func (t Inodes) Now(changed time.Time) time.Time {
+	return masters.Later(t.c.masters.Clock.Now(), changed)
+}
+
+// Accessed records that an inode's content was read at the given time. The client reports it about
+// a second later, and the leader ignores it unless it is newer than the stored time. Unreported
+// times are lost if the client dies.
+func (t Inodes) Accessed(inode dfs.InodeID, at time.Time) { t.c.masters.Accesses.Add(inode, at) }
+
+// AccessedAt returns the inode's unreported access time, or the zero time if there is none.
+func (t Inodes) AccessedAt(inode dfs.InodeID) time.Time { return t.c.masters.Accesses.At(inode) }
+
+// Forget drops a file's cached chunk locations, so that the next read asks the leader.
+func (t Inodes) Forget(inode dfs.InodeID) { t.c.files.Forget(inode) }
+
+// Unrecorded reports whether chunks were written through the file since its modification time was
+// last recorded.
+func (f *File) Unrecorded() bool {
+	return f.open.Unrecorded()
+}
+
+// SetAttrNow is Inodes.SetAttr for a file with Unrecorded writes, without waiting for them. If it
+// would have to wait, it changes nothing and returns false. If it sets the modification time, it
+// calls dated with that time before any Record asks for one. The caller must give that time to
+// Record until the file is written again.
+func (f *File) SetAttrNow(ctx context.Context, who Caller, change AttrChange, dated func(time.Time)) (_ Attr, ok bool) {
+	// Record treats the epoch as "now", and would also use a future mtime as the ctime.
+	if at := change.Mtime; at != nil && (dfs.UnixNano(*at) == 0 || at.After(f.c.masters.Clock.Now())) {
+		return Attr{}, false
+	}
+	var a metacache.Attr
+	f.open.BeforeRecord(func() {
+		a, ok, _ = f.c.pending.SetAttrWriteBack(ctx, callerMessage(who), change.request(f.open.ID())) // SetAttr reports the same error
+		if ok && (change.Mtime != nil || change.MtimeNow) {
+			dated(time.Unix(0, a.Mtime))
+		}
+	})
+	return attrOf(a), ok
+}
+
+// Leave does the same as Record.
+//
+// Deprecated: Use Record.
+func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
+	return f.Record(ctx, modifiedAt)
+}
+
+// Record sends the file's length and modification time to the leader, if they have changed, and
+// returns the error of any earlier write, as Close does. It calls modifiedAt once no write is left
+// to wait for. The File stays open.
+func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
+	if err := f.use("close"); err != nil {
+		return err
+	}
+	return pathErr("close", f.name, f.open.Record(ctx, modifiedAt))
+}
+
+// Unsynced returns the chunks, by index in the file, that this client has written and not synced
+// since.
+//
+// Deprecated: Sync covers them, through any File.
+func (f *File) Unsynced() []int64 {
+	return f.open.Unsynced()
+}
+
+// SyncOwn is Sync for this client's writes only. It does not ask the leader about other writers.
+func (f *File) SyncOwn(ctx context.Context) error {
+	return f.sync(ctx, false)
+}
+
+// SyncChunks makes chunks durable that were written through other Files, as Sync does for those of
+// this one. It skips indexes that have no chunk.
+//
+// Deprecated: Sync covers them.
+func (f *File) SyncChunks(ctx context.Context, indexes []int64) error {
+	for _, index := range indexes {
+		if err := f.open.SyncChunk(ctx, index); err != nil {
+			return pathErr("sync", f.name, err)
+		}
+	}
+	return nil
+}
+
+// HasHoles reports whether a chunk written since the modification time was last recorded has holes.
+func (f *File) HasHoles() bool { return f.open.HasHoles() }
+
+// Changes returns a counter that grows whenever this client changes the file's bytes.
+func (f *File) Changes() uint64 { return f.open.Changes() }

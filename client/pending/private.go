@@ -1,0 +1,133 @@
+package pending
+
+import (
+	"context"
+
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A file that was created under a delegation on its directory, its home, is private: no other
+// session can know it while the delegation is active. Its attributes and inline bytes can therefore
+// use write-back too. Older files in the directory may be open in other sessions. The leader
+// reports which of them are unused, and the client can unlink those, or rename them within the
+// directory, without waiting for the commit.
+
+const (
+	// homesMax bounds the private and unused files that the client remembers.
+	homesMax = 1 << 16
+	// firstAsked is how many files of a directory the client first asks about, to find unused ones.
+	// The number grows with each request, as long as the leader finds some.
+	firstAsked = 32
+)
+
+// home is the delegation on the directory of a file that no other session uses, or can start to use
+// while the delegation is active.
+type home struct {
+	*delegation
+	// older is set if the file predates the delegation. Another client may have been opening it
+	// just when the leader was asked. That client can tolerate learning of an unlink a moment late.
+	older bool
+}
+
+func (l *Log) setHomeLocked(inode dfs.InodeID, h home) {
+	if len(l.homes) >= homesMax {
+		clear(l.homes)
+	}
+	l.homes[inode] = h
+}
+
+// homeLocked returns the delegation that keeps an inode private, or nil if it is not private.
+func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
+	if h := l.homes[inode]; h.delegation != nil && h.state == active && !h.older {
+		return h.delegation
+	}
+	return nil
+}
+
+// Private reports whether no other session has ever known the file.
+func (f *File) Private() bool {
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	return f.l.homeLocked(f.inode) != nil
+}
+
+// expose records that files stop being private, because an upcoming request may reveal them to
+// other sessions. With no arguments, it applies to all files.
+func (l *Log) expose(inodes ...dfs.InodeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, inode := range inodes {
+		delete(l.homes, inode)
+	}
+	if len(inodes) == 0 {
+		clear(l.homes)
+	}
+}
+
+// changePrivate is change for a private inode, under the delegation on its home.
+func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
+	l.mu.Lock()
+	r := l.homeLocked(inode)
+	l.mu.Unlock()
+	if r == nil {
+		return nil
+	}
+	return l.change(ctx, who, []dfs.InodeID{r.inode}, func(e *edit) (ch *change) {
+		if e.isPrivate(inode) {
+			ch = fn(e)
+		}
+		if ch != nil {
+			ch.inodes, ch.msg.Home = []dfs.InodeID{inode}, uint64(r.inode)
+		}
+		return ch
+	})
+}
+
+// isPrivate reports whether the delegation on the first directory keeps an inode private.
+func (e *edit) isPrivate(inode dfs.InodeID) bool {
+	return e.l.homes[inode] == home{delegation: e.delegations[0]}
+}
+
+// othersMaySee reports whether other sessions may observe the link count and ctime of a file in the
+// first directory. If so, asks lists files of that directory to ask the leader about.
+func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
+	r := e.delegations[0]
+	if h := e.l.homes[a.ID]; h.delegation == r && (!h.older || a.Nlink == 1) {
+		return false, nil
+	}
+	r.asks = min(max(4*r.asks, firstAsked), dfs.FilesAsked)
+	if asks = e.l.filesOfOthersLocked(e.tree, r.inode, r.asks); len(asks) == 0 {
+		r.asks = 0
+	}
+	return true, asks
+}
+
+// filesOfOthersLocked returns up to limit files in a directory that other sessions may be using.
+func (l *Log) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.InodeID, limit int) []dfs.InodeID {
+	return tree.Some(dir, limit, func(inode dfs.InodeID, a metacache.Attr) bool {
+		h := l.homes[inode]
+		return a.Nlink == 1 && !a.IsDir() && (h.delegation == nil || h.state != active)
+	})
+}
+
+// filesToAskFor returns the files to ask about in a request for a delegation on their directory.
+func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cfg.Tree.Edit(q.gen, func(tree metacache.Edit[metacache.Attr]) {
+		for _, inode := range l.filesOfOthersLocked(tree, q.inode, firstAsked) {
+			files = append(files, uint64(inode))
+		}
+	})
+	return files
+}
+
+// unusedLocked records that the leader found an older file unused, under delegation r on its
+// directory.
+func (l *Log) unusedLocked(inode dfs.InodeID, r *delegation) {
+	if r != nil && r.state == active {
+		l.setHomeLocked(inode, home{r, true})
+	}
+}
