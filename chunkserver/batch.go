@@ -61,9 +61,9 @@ func (w *work) split() ([]*work, error) {
 	if len(frames) == 0 {
 		return []*work{w}, nil
 	}
-	if len(frames) > dfs.MaxTogether {
+	if len(frames) > dfs.MaxBatchedMutations {
 		w.release()
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a frame with %d mutations, at most %d are taken", len(frames), dfs.MaxTogether)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a frame with %d mutations, at most %d are taken", len(frames), dfs.MaxBatchedMutations)
 	}
 	pieces, err := w.frame.Divide(lengths)
 	if err != nil {
@@ -115,13 +115,13 @@ func (s *Server) dispatch(frames []*work, admit func(w *work) (dfs.ChunkID, erro
 // batchLen returns how many frames at the head of a queue fit into one batch; at least one.
 func batchLen(queue []*work) int {
 	bytes := 0
-	for i, w := range queue[:min(len(queue), dfs.MaxTogether)] {
+	for i, w := range queue[:min(len(queue), dfs.MaxBatchedMutations)] {
 		n := w.frame.Len()
-		if bytes += n; w.link.GetKind() != dfsv1.MutationKind_WRITE || n > dfs.SmallTogether || bytes > maxBatchBytes {
+		if bytes += n; w.link.GetKind() != dfsv1.MutationKind_WRITE || n > dfs.MaxBatchedPayload || bytes > maxBatchBytes {
 			return max(1, i)
 		}
 	}
-	return min(len(queue), dfs.MaxTogether)
+	return min(len(queue), dfs.MaxBatchedMutations)
 }
 
 // mergeFrames combines frames into one batched frame.

@@ -43,7 +43,7 @@ func TestBatchedFrame(t *testing.T) {
 			w.master.configure(testChunk+c, nil, w.nodes...)
 		}
 		wr := w.writer(w.nodes[0])
-		if !rpc.TakesTogether(wr.stream) {
+		if !rpc.AcceptsBatching(wr.stream) {
 			t.Fatal("a chunkserver does not say that it takes frames that carry several")
 		}
 		version := w.master.config(testChunk).GetVersion()
@@ -130,7 +130,7 @@ func TestBatchedFrameQueue(t *testing.T) {
 		{[]*work{large, small}, 1},
 		{[]*work{small, sync, small}, 1},
 		{[]*work{sync, small}, 1},
-		{slices.Repeat([]*work{small}, 100), dfs.MaxTogether},
+		{slices.Repeat([]*work{small}, 100), dfs.MaxBatchedMutations},
 	} {
 		if got := batchLen(tc.queue); got != tc.want {
 			t.Errorf("of %d frames %d go together, want %d", len(tc.queue), got, tc.want)
@@ -335,7 +335,7 @@ func TestBatchedFrameCharge(t *testing.T) {
 		}
 		data := text(1, dfs.FrameSize)
 		headers := []*dfsv1.WriteHeader{writeHeader(testChunk, 100, 0, data, 1, 1)}
-		for range dfs.MaxTogether - 1 {
+		for range dfs.MaxBatchedMutations - 1 {
 			headers = append(headers, &dfsv1.WriteHeader{Chunk: 0xdead})
 		}
 		answers := w.writer(w.nodes[0]).sendEach(headers, data)

@@ -241,7 +241,7 @@ func (d *downstream) run(ctx context.Context, client dfsv1.ChunkClient) {
 
 // receive processes acknowledgements until the stream fails.
 func (d *downstream) receive(stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck]) {
-	d.batching.Store(rpc.TakesTogether(stream))
+	d.batching.Store(rpc.AcceptsBatching(stream))
 	ack := new(dfsv1.ForwardAck)
 	for {
 		if err := stream.RecvMsg(ack); err != nil {

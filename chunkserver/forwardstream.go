@@ -42,7 +42,7 @@ type forwardStream struct {
 // Forward receives mutations from a predecessor, for any number of chunks.
 func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, dfsv1.ForwardAck]) error {
 	s := h.srv
-	if err := rpc.OfferTogether(stream); err != nil {
+	if err := rpc.OfferBatching(stream); err != nil {
 		return err
 	}
 	f := &forwardStream{srv: s, from: callingServer(stream.Context()), stream: stream, window: s.memory.window(0, s.cfg.StreamWindow)}

@@ -111,7 +111,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 // explain returns err, or advice for the operator if the master at addr is of another cluster.
 func (s *Server) explain(ctx context.Context, addr string, err error) error {
 	member := join.Membership{Holder: s.cfg.Identity}
-	if s.cfg.Identity == nil || !errors.Is(err, dfserr.ErrNoAccess) || !member.IsStranger(ctx, s.cfg.Network, addr) {
+	if s.cfg.Identity == nil || !errors.Is(err, dfserr.ErrNoAccess) || !member.IsForeignServer(ctx, s.cfg.Network, addr) {
 		return err
 	}
 	return dfserr.Errorf(dfserr.ErrNoAccess,

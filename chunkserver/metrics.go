@@ -103,7 +103,7 @@ func (s *Server) countAcks(who meter.Who, acks []clientAck) {
 func (s *Server) addMetrics(req *dfsv1.HeartbeatRequest) {
 	now := time.Now()
 	s.meter.Sample(now)
-	req.Load = s.meter.Load(now, meter.Told)
+	req.Load = s.meter.Load(now, meter.MaxReportedClients)
 	if who := s.cfg.Identity; who != nil {
 		req.CertificateEndsNs = who.Ends().UnixNano()
 	}

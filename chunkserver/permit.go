@@ -17,7 +17,7 @@ import (
 // authorizeClient returns an error if the calling client may not read, or write, a chunk. Only a
 // client that is limited to certain users needs a permit.
 func (s *Server) authorizeClient(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
-	v, _ := rpc.Caller(ctx).(*auth.Visitor)
+	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	if !v.Limited() {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (s *Server) keys(ctx context.Context) (*permitKeys, error) {
 
 // callingServer returns the id of the calling chunkserver, or 0 for other or unrestricted callers.
 func callingServer(ctx context.Context) dfs.ServerID {
-	v, _ := rpc.Caller(ctx).(*auth.Visitor)
+	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	if v == nil || v.Plain || v.Identity.Role != auth.Chunkserver {
 		return 0
 	}
@@ -117,7 +117,7 @@ func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byt
 // authorizeStat checks a Stat request. Any caller may send one without a chunk, as a ping. A
 // limited client may not request the expensive options, which are meant for masters.
 func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
-	if v, _ := rpc.Caller(ctx).(*auth.Visitor); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
+	if v, _ := rpc.Caller(ctx).(*auth.Peer); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s has a replica verified, or appends held back", v.Member)
 	}
 	if req.GetChunk() == 0 {

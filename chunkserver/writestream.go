@@ -52,7 +52,7 @@ type writeStream struct {
 // Write receives mutations from a client, for any number of chunks.
 func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]) error {
 	s := h.srv
-	if err := rpc.OfferTogether(stream); err != nil {
+	if err := rpc.OfferBatching(stream); err != nil {
 		return err
 	}
 	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1)}

@@ -100,7 +100,7 @@ func (l *accessLog) run(ctx context.Context) {
 			l.file.Write(batch, count)
 		case now := <-tick.C:
 			l.file.Lost(l.dropped.Swap(0))
-			l.file.Calm(now)
+			l.file.LogRecovery(now)
 		case <-ctx.Done():
 		}
 	}

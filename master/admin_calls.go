@@ -33,7 +33,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	if err != nil {
 		return nil, err
 	}
-	st := l.replicas.Standing()
+	st := l.replicas.RepairStatus()
 	reply := &dfsv1.ClusterReportReply{
 		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
 		PendingDeletion: stats.Garbage, SafeMode: l.replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(l.cluster),
@@ -46,7 +46,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	if b := l.replicas.Balance(); b.Begun {
 		reply.Rebalance = &dfsv1.RebalanceReport{Running: b.Running, Moved: b.Moved, Left: b.Left}
 	}
-	for _, p := range l.replicas.Apart() {
+	for _, p := range l.replicas.Partitions() {
 		reply.Apart = append(reply.Apart, &dfsv1.Apart{Server: uint64(p[0]), Other: uint64(p[1])})
 	}
 	if reply.AnyGroup, err = anyGroup(v); err != nil {
@@ -74,7 +74,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 		}
 		var slow []*dfsv1.SlowDisk
 		for _, d := range s.SlowDisks {
-			slow = append(slow, &dfsv1.SlowDisk{Dir: d.Dir, TakesUs: d.Takes.Microseconds()})
+			slow = append(slow, &dfsv1.SlowDisk{Dir: d.Dir, TakesUs: d.SyncLatency.Microseconds()})
 		}
 		reply.Servers = append(reply.Servers, &dfsv1.ServerReport{
 			Server: uint64(s.ID), Addr: s.Addr, Rack: s.Rack, State: state, CapacityBytes: s.Capacity, UsedBytes: s.Used, FreeBytes: s.Free,

@@ -57,7 +57,7 @@ func (t *limiter) acquire(ctx context.Context, method string) (over func(), err 
 // needsSlot reports whether a call is subject to admission control. Exempt are peers without an
 // identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of an
 // idle gateway, which would otherwise keep any member from getting burstSlots.
-func needsSlot(v *auth.Visitor, method string) bool {
+func needsSlot(v *auth.Peer, method string) bool {
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
 		return false
 	}

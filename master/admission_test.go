@@ -90,9 +90,9 @@ func TestLimiter(t *testing.T) {
 // TestIdleGatewayTakesNoSlot: an idle gateway used to cost a cluster's only client a third of its
 // mkdir throughput.
 func TestIdleGatewayTakesNoSlot(t *testing.T) {
-	gateway, other := &auth.Visitor{Users: auth.Users{Gateway: true}}, &auth.Visitor{}
+	gateway, other := &auth.Peer{Users: auth.Users{Gateway: true}}, &auth.Peer{}
 	for _, c := range []struct {
-		who    *auth.Visitor
+		who    *auth.Peer
 		method string
 		want   bool
 	}{

@@ -126,7 +126,7 @@ func (l *leader) returnLeadership(ctx context.Context, id string) error {
 	for _, m := range l.node.Members() {
 		if m.ID == id && m.Voter && l.keepsUp(m) {
 			l.log.Info("the lead goes to the master that programs of earlier builds know", "master", id)
-			return l.node.HandOver(ctx, id)
+			return l.node.TransferLeadership(ctx, id)
 		}
 	}
 	return nil

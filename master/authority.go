@@ -176,7 +176,7 @@ type admissions struct {
 }
 
 func (a *admissions) add(role, name string, m *dfsv1.MemberRecord) {
-	if from := fsm.LeastAdmission(m); from > 1 {
+	if from := fsm.MinAdmission(m); from > 1 {
 		a.list = append(a.list, &dfsv1.Admission{Role: role, Name: name, Least: from})
 		a.least[auth.Admission{Role: auth.Role(role), Name: name}] = from
 	}

@@ -20,8 +20,8 @@ import (
 // neither. Package namespace checks the POSIX permissions of the resulting user.
 
 // peerOf returns the sender of a call, or nil in a cluster without certificates.
-func peerOf(ctx context.Context) *auth.Visitor {
-	v, _ := rpc.Caller(ctx).(*auth.Visitor)
+func peerOf(ctx context.Context) *auth.Peer {
+	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	return v
 }
 
@@ -106,7 +106,7 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 
 // checkPermit returns an error unless the reporter of a failed replica has a permit for the chunk
 // at that server.
-func (l *leader) checkPermit(v *auth.Visitor, r *dfsv1.ReportFailureRequest, write bool) error {
+func (l *leader) checkPermit(v *auth.Peer, r *dfsv1.ReportFailureRequest, write bool) error {
 	keys := l.authority.permits.ChunkKeys(dfs.ServerID(r.GetServer()), l.clock.now())
 	return auth.CheckChunk(keys, r.GetPermit(), v.Member, dfs.ChunkID(r.GetChunk()), write)
 }
@@ -155,7 +155,7 @@ func refuseChange(who string, req any) error {
 
 // inodePermitChecker returns a function that fails unless the member has a permit for each inode
 // that a request names. The function clears the permits, to keep them out of the log.
-func (l *leader) inodePermitChecker(v *auth.Visitor, session dfs.SessionID) func(req any) error {
+func (l *leader) inodePermitChecker(v *auth.Peer, session dfs.SessionID) func(req any) error {
 	permits := l.authority.permits.Inodes(v.Holder())
 	before := sync.OnceValue(func() auth.InodePermits { return l.authority.permits.InodesOfAdmission(v.Holder()) })
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return l.reserved(session) })
@@ -236,7 +236,7 @@ func (l *leader) authorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest
 // the data of an open file names only the inode. In that case one of the member's users must be
 // allowed that access, or must have been when the file was opened. It does not matter which user,
 // because the member could name any of them.
-func (l *leader) authorizeCaller(v *auth.Visitor, session dfs.SessionID, req any, who *dfsv1.Caller) error {
+func (l *leader) authorizeCaller(v *auth.Peer, session dfs.SessionID, req any, who *dfsv1.Caller) error {
 	limitCapabilities(v.Users, who)
 	if id, want := openedFor(req); id != 0 {
 		n, err := l.inode(id)
@@ -347,7 +347,7 @@ func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) boo
 }
 
 // peerMay is anyUserMay for a peer and an inode number.
-func (l *leader) peerMay(v *auth.Visitor, id dfs.InodeID, want namespace.Access) bool {
+func (l *leader) peerMay(v *auth.Peer, id dfs.InodeID, want namespace.Access) bool {
 	n, err := l.inode(id)
 	return err == nil && anyUserMay(v.Users, &n, want)
 }

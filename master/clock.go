@@ -21,7 +21,7 @@ func (c *clock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.host().Round(0) // wall-clock time only, because file times are compared across machines
-	if ahead := c.last.Sub(now); ahead <= 0 || ahead >= dfs.ClocksApart {
+	if ahead := c.last.Sub(now); ahead <= 0 || ahead >= dfs.MaxClockSkew {
 		c.last = now
 	}
 	return c.last

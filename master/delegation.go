@@ -22,7 +22,7 @@ import (
 //   - The holder is unresponsive and can no longer trust its cache. The leader fences the file, so
 //     that nothing the holder has sent or will send takes effect (revokeDelegation).
 //
-// The grant is committed to the inode (BehindBy, BehindAt) before the holder learns of it, so the
+// The grant is committed to the inode (DelegatedTo, DelegationIndex) before the holder learns of it, so the
 // next leader knows of it too. In the first message of a keep-alive stream, a holder lists the
 // delegations under which it has writes in flight (resume). A holder that does not reconnect counts
 // as unresponsive.
@@ -52,9 +52,9 @@ func (l *leader) awaitWriteRecall(ctx context.Context, id dfs.InodeID, n *namesp
 
 // awaitDelegationEnd waits until a recalled delegation has ended. It revokes the delegation if the
 // holder is unresponsive for too long.
-func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Right) error {
-	return awaitOver(ctx, r.Over(), func(now time.Time) time.Duration {
-		again, silent := l.rights.Press(r, now)
+func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Delegation) error {
+	return awaitOver(ctx, r.Done(), func(now time.Time) time.Duration {
+		again, silent := l.rights.CheckHolder(r, now)
 		if silent {
 			l.background(func(ctx context.Context) { l.revokeDelegation(ctx, r) })
 		}
@@ -73,23 +73,23 @@ func (l *leader) recallAllWrites(ctx context.Context, id dfs.InodeID, n *namespa
 
 // beginWriteRecall is recallWrite without the wait. It returns the delegation that is being
 // recalled, or nil.
-func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Right {
+func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Delegation {
 	d := depsOf(ctx)
-	var r *rights.Right
+	var r *rights.Delegation
 	if d == nil {
-		r = l.rights.Stop(id)
+		r = l.rights.RecallDelegation(id)
 	} else {
-		r = l.rights.Ask(id, d.session, time.Now())
+		r = l.rights.RecallForRequest(id, d.session, time.Now())
 	}
-	if r != nil || n == nil || n.BehindBy == 0 || n.BehindBy == d.caller() || l.rights.HeardOf(n.BehindBy) {
+	if r != nil || n == nil || n.DelegatedTo == 0 || n.DelegatedTo == d.caller() || l.rights.HasSession(n.DelegatedTo) {
 		return r
 	}
-	return l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
+	return l.rights.Inherit(rights.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
 }
 
 // revokeDelegation fences an unresponsive holder's unfinished changes and ends its delegation. It
 // retries until it succeeds or ctx ends.
-func (l *leader) revokeDelegation(ctx context.Context, r *rights.Right) {
+func (l *leader) revokeDelegation(ctx context.Context, r *rights.Delegation) {
 	l.log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
 	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
@@ -105,7 +105,7 @@ func (l *leader) revokeDelegation(ctx context.Context, r *rights.Right) {
 	}
 }
 
-func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Right) error {
+func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Delegation) error {
 	n, err := l.inode(delegation.Inode)
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		return err
@@ -135,8 +135,8 @@ type writeGrant struct {
 	l          *leader
 	id         dfs.InodeID
 	session    dfs.SessionID
-	delegation *rights.Right // the new delegation; nil if there is none, or the session has one already
-	number     dfs.Index     // of the one that it has already
+	delegation *rights.Delegation // the new delegation; nil if there is none, or the session has one already
+	number     dfs.Index          // of the one that it has already
 }
 
 // beginWriteGrant starts to grant a write delegation to a session that has asked for one and is the
@@ -144,13 +144,13 @@ type writeGrant struct {
 // asked. The caller must call end on the result.
 func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream uint64) writeGrant {
 	g := writeGrant{l: l, id: id, session: session}
-	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.Roomy(writeBackMinFree) {
+	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.HasFreeSpace(writeBackMinFree) {
 		return g
 	}
-	g.delegation, g.number = l.rights.Offer(id, session, time.Now())
+	g.delegation, g.number = l.rights.BeginGrant(id, session, time.Now())
 	// Check after the offer: a session that opens the file from now on finds the delegation.
 	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.rights.OnStream(session, stream, time.Now())) {
-		l.rights.Granted(g.delegation, 0, time.Now())
+		l.rights.FinishGrant(g.delegation, 0, time.Now())
 		g.delegation = nil
 	}
 	return g
@@ -165,13 +165,13 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 	number := dfs.Index(0)
 	if ok && (g.delegation != nil || g.number != 0) {
 		// Grant only what is in the state, or the next leader would not know of it.
-		if n, err := g.l.inode(g.id); err == nil && n.BehindBy == g.session {
-			number = n.BehindAt
+		if n, err := g.l.inode(g.id); err == nil && n.DelegatedTo == g.session {
+			number = n.DelegationIndex
 		}
 	}
 	if g.delegation == nil && number != g.number {
 		if ok { // the holder has emptied the file; it gets a new delegation once this one has ended
-			g.l.rights.EndUntold(rights.ID{Inode: g.id, Number: g.number}, g.session)
+			g.l.rights.RecallStale(rights.ID{Inode: g.id, Number: g.number}, g.session)
 		}
 		return 0
 	}
@@ -180,7 +180,7 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 	}
 	r := g.delegation
 	g.delegation = nil
-	if !g.l.rights.Granted(r, number, time.Now()) {
+	if !g.l.rights.FinishGrant(r, number, time.Now()) {
 		return 0
 	}
 	return number
@@ -191,8 +191,8 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 func (l *leader) resume(
 	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
 ) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
-	if len(dirty) > rights.MaxRights {
-		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxRights)
+	if len(dirty) > rights.MaxDelegations {
+		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxDelegations)
 	}
 	if len(dirty) > 0 {
 		// Confirm the leadership, so that the state is current.
@@ -227,7 +227,7 @@ func (l *leader) validDelegations(id dfs.SessionID, list []rights.ID) (valid, go
 		switch {
 		case err != nil && !errors.Is(err, dfserr.ErrStaleInode):
 			return nil, nil, err
-		case err == nil && n.BehindBy == id && n.BehindAt == r.Number:
+		case err == nil && n.DelegatedTo == id && n.DelegationIndex == r.Number:
 			valid = append(valid, r)
 		default:
 			gone = append(gone, r)
@@ -259,7 +259,7 @@ func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool,
 	for write {
 		// The session keeps the delegation if it reopens the file meanwhile and is granted it
 		// again.
-		told := l.rights.Told(id, session)
+		told := l.rights.GrantCount(id, session)
 		if told == 0 || l.sessions.writes(session, id) || l.rights.Closed(id, session, told, time.Now()) {
 			return
 		}

@@ -73,7 +73,7 @@ func (w *delegationWorld) giveBack() {
 // heard records a keep-alive message from the holder.
 func (w *delegationWorld) heard() {
 	w.t.Helper()
-	if _, err := w.l.rights.Heard(w.holder, 1, 0, true, time.Now()); err != nil {
+	if _, err := w.l.rights.KeepAlive(w.holder, 1, 0, true, time.Now()); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -126,9 +126,9 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 	l.sessions.mustOpen(t, session, ino, true)
 	now := time.Now()
 	for range 50_000 {
-		l.rights = rights.New(rights.Former{}, now)
-		r, _ := l.rights.Offer(ino, session, now)
-		l.rights.Granted(r, 1, now)
+		l.rights = rights.New(rights.PriorTerm{}, now)
+		r, _ := l.rights.BeginGrant(ino, session, now)
+		l.rights.FinishGrant(r, 1, now)
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
@@ -136,9 +136,9 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 		}()
 		runtime.Gosched()
 		l.sessions.mustOpen(t, session, ino, true)
-		_, told := l.rights.Offer(ino, session, now)
+		_, told := l.rights.BeginGrant(ino, session, now)
 		<-closed
-		if _, still := l.rights.Offer(ino, session, now); told != 0 && still != told {
+		if _, still := l.rights.BeginGrant(ino, session, now); told != 0 && still != told {
 			t.Fatal("a session has been told of its right to write a file behind, and nobody else would wait for it")
 		}
 	}
@@ -242,7 +242,7 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		ends := w.l.rights.Take(w.holder, 1).Ends
+		ends := w.l.rights.TakeNotifications(w.holder, 1).Ends
 		if n, err := w.l.inode(dfs.InodeID(w.ino)); err != nil || len(ends) != 1 || n.Chunks != 1 {
 			t.Fatalf("the file has been emptied before the right to write it behind has ended: %v", ends)
 		}

@@ -66,7 +66,7 @@ func (d *deps) view(v *fsm.View, track bool) {
 	if track {
 		v.Track()
 	}
-	v.Guard(d.session)
+	v.CheckDelegationsFor(d.session)
 	d.mu.Lock()
 	d.views = append(d.views, v)
 	d.mu.Unlock()
@@ -87,7 +87,7 @@ func (d *deps) conflicts() []*dfsv1.BehindRight {
 	defer d.mu.Unlock()
 	rights := d.refused
 	for _, v := range d.views {
-		rights = append(rights, v.Held()...)
+		rights = append(rights, v.Conflicts()...)
 	}
 	return rights
 }
@@ -115,7 +115,7 @@ func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 	if err := l.awaitOldLeases(ctx, d); err != nil {
 		return err
 	}
-	if l.rights.Quiet() {
+	if l.rights.NoneBlocked() {
 		return nil
 	}
 	return l.awaitRecalls(ctx, d.commands(), d.inodesRead())
@@ -124,7 +124,7 @@ func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 // awaitRecalls waits for the recalls and truncations that concern the given commands and inodes.
 func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes []dfs.InodeID) error {
 	for _, w := range l.rights.Waits(commands, inodes) {
-		if err := awaitOver(ctx, w.Over(), l.rights.Expire); err != nil {
+		if err := awaitOver(ctx, w.Done(), l.rights.Expire); err != nil {
 			return err
 		}
 	}
@@ -179,6 +179,6 @@ func (l *leader) changed(c fsm.Change) {
 // waitOutOldLeases waits until the cache leases of earlier terms have expired.
 func (l *leader) waitOutOldLeases(ctx context.Context) {
 	if over, err := waitFor(ctx, l.rights.Ready(), dfs.CacheWait); !over && err == nil {
-		l.rights.Outlasted()
+		l.rights.EndGracePeriod()
 	}
 }

@@ -45,7 +45,7 @@ func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader
 
 // onlyUser reports whether no other session uses or wants a directory.
 func (l *leader) onlyUser(id dfs.SessionID, dir dfs.InodeID, now time.Time) bool {
-	return !l.rights.OthersKnow(dir, id, now) && !l.rights.OthersWant(dir, id, now)
+	return !l.rights.CachedByOthers(dir, id, now) && !l.rights.WantedByOthers(dir, id, now)
 }
 
 // checkFiles bounds the list of files whose use by other sessions a session asks about.
@@ -76,7 +76,7 @@ func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 // recallDirDelegations recalls the delegations that a call ran into, and waits until they have
 // ended.
 func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
-	ending := map[dfs.InodeID]*rights.Right{}
+	ending := map[dfs.InodeID]*rights.Delegation{}
 	var over []*dfsv1.BehindRight
 	for _, b := range d.conflicts() {
 		id := dfs.InodeID(b.GetInode())
@@ -84,12 +84,12 @@ func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
 			continue
 		}
 		n, err := l.inode(id)
-		if err != nil || uint64(n.BehindAt) != b.GetNumber() {
+		if err != nil || uint64(n.DelegationIndex) != b.GetNumber() {
 			continue // it has ended
 		}
-		r := l.rights.Ask(id, d.session, time.Now())
+		r := l.rights.RecallForRequest(id, d.session, time.Now())
 		if r == nil {
-			r = l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
+			r = l.rights.Inherit(rights.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
 		}
 		ending[id] = r
 		over = append(over, b)
@@ -180,7 +180,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		return nil, err
 	}
 	if n := len(r.GetChanges()); n > 0 {
-		l.intents.Told(session, r.GetChanges()[n-1].GetNumber())
+		l.intents.DropRequests(session, r.GetChanges()[n-1].GetNumber())
 	}
 	index := dfs.Index(res.GetIndex())
 	reply := &dfsv1.ChangeNamesReply{
@@ -194,11 +194,11 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 			continue
 		}
 		if commit := c.GetCommit(); commit != nil {
-			l.intents.Landed(session, dfs.InodeID(commit.GetInode()))
+			l.intents.DropContent(session, dfs.InodeID(commit.GetInode()))
 		}
 		if commit := c.GetCommit(); commit.GetClosing() {
 			if n, err := l.inode(dfs.InodeID(commit.GetInode())); err == nil {
-				l.rights.Untold(dfs.InodeID(commit.GetInode()), session, n.BehindAt, time.Now())
+				l.rights.DropStale(dfs.InodeID(commit.GetInode()), session, n.DelegationIndex, time.Now())
 			}
 		}
 		if c.GetCreate() == nil {
@@ -217,7 +217,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		if !l.lease(session, id, index) {
 			reply.Unleased = append(reply.Unleased, c.GetInode())
 			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will reveal that the session caches its name
-				l.rights.Keeps(session, id, time.Now())
+				l.rights.AddKernelName(session, id, time.Now())
 			}
 		}
 	}
@@ -235,7 +235,7 @@ func (l *leader) placeCreated(c *dfsv1.NameChange) {
 	}
 	if placed, err := l.replicas.Place(dfs.DefaultReplication, r.GetNearServer(), dfs.DefaultChunkSize); err == nil {
 		c.Placement = placed
-		c.Behind = c.GetBehind() && l.replicas.Roomy(writeBackMinFree)
+		c.Behind = c.GetBehind() && l.replicas.HasFreeSpace(writeBackMinFree)
 	}
 }
 
@@ -245,7 +245,7 @@ func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs
 	made := &dfsv1.MadeChunk{Chunk: config}
 	if delegate && l.sessions.soleWriter(id) == session {
 		grant := writeGrant{l: l, id: id, session: session}
-		grant.delegation, grant.number = l.rights.Offer(id, session, time.Now())
+		grant.delegation, grant.number = l.rights.BeginGrant(id, session, time.Now())
 		made.Behind = uint64(grant.end(true))
 	}
 	l.letWrite(ctx, session, id)

@@ -72,7 +72,7 @@ func (l *leader) retireFenced(ctx context.Context, id dfs.InodeID) error {
 	if n, err := l.inode(id); errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
 		return nil
 	}
-	if err := l.replicas.OutlastFormer(ctx); err != nil { // until then the chunks in use are not known
+	if err := l.replicas.AwaitFormerLeases(ctx); err != nil { // until then the chunks in use are not known
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)

@@ -50,7 +50,7 @@ func masterCommand(id uint64, record *dfsv1.MasterRecord) *dfsv1.Command {
 // in it until it learns which one the others use.
 func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	name, _ := os.Hostname() // without a name, its address identifies it
-	summed, sum := m.fsm.Sum()
+	summed, sum := m.fsm.LatestHash()
 	own := m.ownAddress(known)
 	r := &dfsv1.MasterRecord{
 		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own),
@@ -389,15 +389,15 @@ func (l *leader) adjustVoters(ctx context.Context, seen upToDate) error {
 			return err
 		}
 		for _, id := range ready[:2] {
-			if err := l.node.GiveVote(ctx, id); err != nil {
+			if err := l.node.Promote(ctx, id); err != nil {
 				return err
 			}
 		}
 		l.log.Info("there are three masters now, and any one may fail")
 	case len(voters) == 1 && len(ready) > 0:
-		return l.node.GiveVote(ctx, ready[0])
+		return l.node.Promote(ctx, ready[0])
 	case len(voters) == 1:
-		return l.node.TakeVote(ctx, voters[0])
+		return l.node.Demote(ctx, voters[0])
 	}
 	return nil
 }

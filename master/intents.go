@@ -88,7 +88,7 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 			if b.GetUntold() && errors.Is(err, dfserr.ErrStaleInode) && own(dfs.InodeID(b.GetInode())) {
 				continue // it will exist by then, because the delegation on its parent is valid
 			}
-			if err != nil || n.BehindBy != session || uint64(n.BehindAt) != b.GetNumber() {
+			if err != nil || n.DelegatedTo != session || uint64(n.DelegationIndex) != b.GetNumber() {
 				return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
 			}
 		}
@@ -111,14 +111,14 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 // commitIntents commits the pending changes and file data of a session that is about to end or lose
 // a delegation. The session can log no more intents until the caller calls reopen.
 func (l *leader) commitIntents(ctx context.Context, session dfs.SessionID) (reopen func(), err error) {
-	list, reopen := l.intents.Close(session)
+	list, reopen := l.intents.Freeze(session)
 	err = l.commitChanges(ctx, list)
 	for _, in := range list { // now that the files exist
 		if in.Inode == 0 || err != nil {
 			continue
 		}
 		if err = l.commitContent(ctx, in); err == nil {
-			l.intents.Landed(session, in.Inode)
+			l.intents.DropContent(session, in.Inode)
 		}
 	}
 	if err != nil {
@@ -137,7 +137,7 @@ func (l *leader) commitChanges(ctx context.Context, list []intents.Intent) error
 		if err := l.commitIntent(ctx, in); err != nil {
 			return err
 		}
-		l.intents.Told(in.Session, in.Number)
+		l.intents.DropRequests(in.Session, in.Number)
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func (l *leader) intentsLoop(ctx context.Context) {
 			return
 		}
 		for _, session := range l.intents.Older(time.Now().Add(-intentsTimeout)) {
-			list, reopen := l.intents.Close(session)
+			list, reopen := l.intents.Freeze(session)
 			if err := l.commitChanges(ctx, list); err != nil && ctx.Err() == nil {
 				l.log.Warn("changes that a client has made and not told are not made yet", "session", uint64(session), "error", err)
 			}
@@ -264,7 +264,7 @@ func (l *leader) intentsLoop(ctx context.Context) {
 					ok, err = false, l.commitContent(ctx, in)
 				}
 				if err == nil && !ok {
-					l.intents.Landed(session, in.Inode)
+					l.intents.DropContent(session, in.Inode)
 				}
 			}
 		}

@@ -43,7 +43,7 @@ func (l *leader) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv
 		if err != nil {
 			return nil, err
 		}
-		dirs, err = v.Unnames(cmd)
+		dirs, err = v.UnlinkedDirs(cmd)
 		if v.Close(); err != nil {
 			return nil, err
 		}
@@ -91,7 +91,7 @@ func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.Se
 		return nil
 	}
 	asked := time.Now()
-	for _, gone := range l.rights.AskNames(dirs, but, asked) {
+	for _, gone := range l.rights.InvalidateKernelNames(dirs, but, asked) {
 		if _, err := waitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
 			return err
 		}

@@ -99,7 +99,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	members, caching := map[dfs.SessionID]string{}, []dfs.SessionID(nil)
 	err = v.Sessions(func(id dfs.SessionID, s *dfsv1.SessionRecord) bool {
 		members[id] = s.GetMember()
-		l.intents.Told(id, s.GetTold())
+		l.intents.DropRequests(id, s.GetTold())
 		if s.GetCaches() {
 			caching = append(caching, id)
 		}
@@ -130,7 +130,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.rights = rights.New(rights.Former{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
+	l.rights = rights.New(rights.PriorTerm{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
 	err = v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
 		l.rights.Changed(rights.Change{Index: index, Cut: inode}, time.Now())
 		l.truncations = append(l.truncations, index)
@@ -169,8 +169,8 @@ func (l *leader) run() {
 // waitOutOldTruncations ends the truncations that the previous leader left unfinished. Once that
 // leader's serving leases have expired, each chunkserver asks before it serves truncated bytes.
 func (l *leader) waitOutOldTruncations(ctx context.Context) {
-	if l.replicas.OutlastFormer(ctx) == nil {
-		l.rights.CutsOver(l.truncations, false)
+	if l.replicas.AwaitFormerLeases(ctx) == nil {
+		l.rights.EndTruncations(l.truncations, false)
 	}
 }
 
@@ -234,8 +234,8 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
-		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load,
-		Masters: l.masterAddrs, Permits: permits, Speaks: checkServerIdentity, Superseded: m.superseded, Mistaken: m.mistaken,
+		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), MinFreeBytes: m.space.RequiredFree(), Admissions: l.admissions.Load,
+		Masters: l.masterAddrs, Permits: permits, CheckCaller: checkServerIdentity, Superseded: m.superseded, WrongCluster: m.mistaken,
 		Repaired: &m.counters.repaired,
 	}
 }
@@ -256,7 +256,7 @@ func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 		v.Close()
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master at %s is at index %d, the client has seen %d (was it rolled back?)", l.addr, at, minIndex)
 	}
-	depsOf(ctx).view(v, !l.rights.Quiet() || !l.ready())
+	depsOf(ctx).view(v, !l.rights.NoneBlocked() || !l.ready())
 	return v, nil
 }
 
@@ -270,7 +270,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 	if err := l.fitLevel(cmd); err != nil {
 		return nil, err
 	}
-	cmd.TimeNs, cmd.TruncationsOver = l.clock.now().UnixNano(), l.rights.TakeCutsDone()
+	cmd.TimeNs, cmd.TruncationsOver = l.clock.now().UnixNano(), l.rights.TakeFinishedTruncations()
 	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return nil, err
@@ -370,7 +370,7 @@ func (l *leader) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, e
 // forgetSession drops what the leader remembers of a session whose end is committed.
 func (l *leader) forgetSession(id dfs.SessionID) {
 	l.sessions.end(id)
-	l.rights.End(id)
+	l.rights.EndSession(id)
 	l.locks.endSession(id)
 }
 

@@ -118,7 +118,7 @@ func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.S
 		}
 		for _, d := range s.Disks {
 			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
-				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.Takes.Microseconds(),
+				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.SyncLatency.Microseconds(),
 			})
 		}
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {

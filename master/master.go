@@ -204,13 +204,13 @@ func (m *Master) start(ctx context.Context) error {
 		m.wg.Go(m.renewCertificateLoop)
 	}
 	m.wg.Go(func() {
-		m.db.Tidy(m.ctx, func(ctx context.Context) {
+		m.db.RenewLoop(m.ctx, func(ctx context.Context) {
 			if err := m.node.Snapshot(ctx); err != nil && ctx.Err() == nil {
 				m.log.Debug("the state is renewed together with that of the last snapshot", "error", err)
 			}
 		})
 	})
-	m.wg.Go(func() { m.db.Watch(m.ctx) })
+	m.wg.Go(func() { m.db.Scrub(m.ctx) })
 	m.wg.Go(func() {
 		select {
 		case <-m.node.Failed():
@@ -252,7 +252,7 @@ func (m *Master) openState(ctx context.Context) error {
 	// Damage that is found before the state is in use can be repaired, so it does not fail the
 	// process.
 	var inUse atomic.Bool
-	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, Room: m.space.Room, Logger: m.log.Named("kv"), OnFail: func(err error) {
+	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, Room: m.space.CheckTemporary, Logger: m.log.Named("kv"), OnFail: func(err error) {
 		if inUse.Load() {
 			m.fail(err)
 		}
@@ -343,7 +343,7 @@ func (m *Master) openLog(ctx context.Context) error {
 		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(),
 		Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, Had: m.recordedIndex,
 		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
-		Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
+		Room: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
@@ -548,7 +548,7 @@ func (m *Master) handOver() {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, handOverTimeout)
 	defer cancel()
-	if err := m.node.HandOver(ctx, ""); err != nil {
+	if err := m.node.TransferLeadership(ctx, ""); err != nil {
 		m.log.Warn("no other master has taken the lead over", "error", err)
 	}
 }
@@ -594,7 +594,7 @@ func (m *Master) shut() error {
 	}
 	m.wg.Wait()
 	if m.intents != nil {
-		errs = append(errs, m.intents.End())
+		errs = append(errs, m.intents.Shutdown())
 	}
 	if m.pool != nil {
 		m.pool.Close()

@@ -142,7 +142,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 	ctx, release := l.termContext(ctx)
 	defer release()
 	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
-		err = l.node.GiveVote(ctx, spare)
+		err = l.node.Promote(ctx, spare)
 	}
 	return &dfsv1.RemoveMasterReply{}, err
 }
@@ -171,7 +171,7 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 		}
 	}
 	l.legacy.setHandedOver(true)
-	err = l.node.HandOver(ctx, id)
+	err = l.node.TransferLeadership(ctx, id)
 	l.legacy.setHandedOver(err == nil || !l.node.IsLeader())
 	if errors.Is(err, dfserr.ErrBusy) {
 		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
@@ -203,5 +203,5 @@ func (l *leader) prepareSuccessor(ctx context.Context, id string) (refusal strin
 	if err := l.endIntents(ctx); err != nil {
 		return "", err
 	}
-	return "", l.node.GiveVote(ctx, id)
+	return "", l.node.Promote(ctx, id)
 }

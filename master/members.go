@@ -75,14 +75,14 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 			return nil, err
 		}
 	}
-	var old *replicas.Succession
+	var old *replicas.Replacement
 	taken := false
 	if replaces {
 		var refusal string
 		if old, refusal, err = l.replaceServer(ctx, r.GetReplace(), secret[:], key[:]); err != nil || refusal != "" {
 			return &dfsv1.JoinReply{Refusal: refusal}, err
 		}
-		defer func() { old.Over(taken) }()
+		defer func() { old.End(taken) }()
 		var release func()
 		ctx, release = l.termContext(ctx) // the outcome decides whether the old server may return
 		defer release()
@@ -126,7 +126,7 @@ func (l *leader) checkJoin(ctx context.Context, r *dfsv1.JoinCommand) error {
 
 // replaceServer frees the id of a dead chunkserver for the bearer of a token. A peer without a
 // valid token learns only that its token is invalid.
-func (l *leader) replaceServer(ctx context.Context, node string, secret, key []byte) (*replicas.Succession, string, error) {
+func (l *leader) replaceServer(ctx context.Context, node string, secret, key []byte) (*replicas.Replacement, string, error) {
 	v, err := l.view()
 	if err != nil {
 		return nil, "", err
@@ -139,7 +139,7 @@ func (l *leader) replaceServer(ctx context.Context, node string, secret, key []b
 	if !admits {
 		return nil, "this token is not known here, has ended, or was used. An administrator makes another by 'dfs admin token chunkserver'", nil
 	}
-	return l.replicas.Succeed(ctx, node)
+	return l.replicas.BeginReplacement(ctx, node)
 }
 
 // issue issues a member's certificate.

@@ -91,7 +91,7 @@ func (m *Master) Figures() (Figures, error) {
 	if err != nil {
 		return Figures{}, err
 	}
-	space, standing := l.replicas.Totals(), l.replicas.Standing()
+	space, standing := l.replicas.Totals(), l.replicas.RepairStatus()
 	f := Figures{
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,

@@ -105,7 +105,7 @@ func (l *leader) awaitCaller(ctx context.Context, id dfs.SessionID) error {
 	if l.ready() {
 		return nil
 	}
-	came := l.rights.Came(id)
+	came := l.rights.Reconnected(id)
 	if came == nil {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 	if l.ready() {
 		return nil
 	}
-	look, wait := l.rights.Former(d.commands(), d.inodesRead())
+	look, wait := l.rights.DependsOnPriorTerm(d.commands(), d.inodesRead())
 	if !wait {
 		v, err := l.view()
 		if err != nil {

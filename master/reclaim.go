@@ -206,7 +206,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 		return false, err
 	}
 	if res.GetMore() {
-		r.pace(r.fsm.ReclaimTook())         // the command has used its full limit
+		r.pace(r.fsm.LastReclaimDuration()) // the command has used its full limit
 		r.todo = append(r.todo, orphans...) // the next step skips those that are gone
 		return soon, nil
 	}

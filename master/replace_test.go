@@ -25,7 +25,7 @@ func TestReplace(t *testing.T) {
 		}
 		refused := func(node, want string) {
 			t.Helper()
-			s, refusal, err := w.m.leader.Load().replicas.Succeed(w.ctx(), node)
+			s, refusal, err := w.m.leader.Load().replicas.BeginReplacement(w.ctx(), node)
 			if s != nil || err != nil || !strings.Contains(refusal, want) {
 				t.Fatalf("replace %s: %v, %q, %v; want %q", node, s, refusal, err, want)
 			}
@@ -56,7 +56,7 @@ func TestReplace(t *testing.T) {
 		third.back()
 		w.eventually("the others", 10*time.Second, func() bool { return other.serving() && third.serving() })
 
-		s, refusal, err := w.m.leader.Load().replicas.Succeed(w.ctx(), "1")
+		s, refusal, err := w.m.leader.Load().replicas.BeginReplacement(w.ctx(), "1")
 		if err != nil || refusal != "" || uint64(s.ID) != old.id {
 			t.Fatalf("replace: %v, %q, %v", s, refusal, err)
 		}
@@ -72,7 +72,7 @@ func TestReplace(t *testing.T) {
 			t.Fatal("the old chunkserver has registered while its place is being taken")
 		}
 		old.kill()
-		s.Over(true)
+		s.End(true)
 		empty := w.addServer(1)
 		w.servers = w.servers[1:] // the newcomer has its id
 		w.eventually("copies on the new machine", time.Minute, func() bool { return empty.count() == 4 && len(ids(w.config(inodes[3], 0))) == 3 })

@@ -63,7 +63,7 @@ func (l *leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 		return nil
 	}
 	l.log.Warn("this master's disk is nearly full: another one is to lead", "dir", l.cfg.Dir, "to", now.successor)
-	return l.node.HandOver(ctx, now.successor)
+	return l.node.TransferLeadership(ctx, now.successor)
 }
 
 // checkOwnDisk stops a follower before its disk is full. A follower must write whatever the leader

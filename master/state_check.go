@@ -24,7 +24,7 @@ func (m *Master) differing() (others []string) {
 		return nil // the next record will report it
 	}
 	for id, r := range all {
-		if id != m.dir.ident.Node && m.fsm.Differs(dfs.Index(r.GetSummed()), r.GetSum()) {
+		if id != m.dir.ident.Node && m.fsm.HashDiffers(dfs.Index(r.GetSummed()), r.GetSum()) {
 			others = append(others, masterID(id))
 		}
 	}
@@ -76,11 +76,11 @@ func (l *leader) checkStates(ctx context.Context, records map[string]*dfsv1.Mast
 	}
 	if odd == l.node.ID() {
 		l.log.Error("the state of this master differs from that of the two others: another one is to lead")
-		return odd, l.node.HandOver(ctx, "")
+		return odd, l.node.TransferLeadership(ctx, "")
 	}
 	if slices.ContainsFunc(all, func(m raftlog.Member) bool { return m.ID == odd && m.Voter }) {
 		l.log.Error("the state of one master differs from that of the two others: it is to copy theirs", "master", odd, "addr", records[odd].GetAddr())
-		return odd, l.node.TakeVote(ctx, odd)
+		return odd, l.node.Demote(ctx, odd)
 	}
 	return odd, nil
 }

@@ -21,7 +21,7 @@ import (
 //
 // A confined caller gets no directory delegation. Write-back changes are acknowledged before a
 // master sees them, and by then another client may have moved their directory out of the subtree.
-func (l *leader) confine(v *auth.Visitor, req any) (err error) {
+func (l *leader) confine(v *auth.Peer, req any) (err error) {
 	limit := v.Path()
 	if limit != "" {
 		if _, ok := req.(*dfsv1.ChangeNamesRequest); ok {
@@ -78,7 +78,7 @@ func (l *leader) checkWithin(limit string, id dfs.InodeID, passing bool) error {
 
 // checkLock returns an error if a request concerns locks on a directory outside the sender's
 // subtree. Unlocking and leaving a queue are always allowed.
-func (l *leader) checkLock(v *auth.Visitor, req any) error {
+func (l *leader) checkLock(v *auth.Peer, req any) error {
 	switch r := req.(type) {
 	case *dfsv1.LockRequest:
 		if !r.GetUnlock() {
@@ -96,7 +96,7 @@ func (l *leader) checkLock(v *auth.Visitor, req any) error {
 
 // mayAccess reports whether a limited member may update an inode's access time. Clients of earlier
 // releases send no permit for that, and are never confined to a subtree.
-func (l *leader) mayAccess(v *auth.Visitor, a *dfsv1.Access) bool {
+func (l *leader) mayAccess(v *auth.Peer, a *dfsv1.Access) bool {
 	id := dfs.InodeID(a.GetInode())
 	if v.Path() != "" && (a.GetPermit() != l.authority.permits.Inodes(v.Holder()).Of(id) || l.checkWithin(v.Path(), id, false) != nil) {
 		return false

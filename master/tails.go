@@ -225,7 +225,7 @@ func (l *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
 		err = dfserr.Errorf(dfserr.ErrStaleInode, "inode %d", id)
 	}
 	if err == nil {
-		err = namespace.CheckWhole(v, id, &n)
+		err = namespace.CheckNotReclaiming(v, id, &n)
 	}
 	return n, err
 }
@@ -396,7 +396,7 @@ func (l *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTa
 		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
 	}
 	if err == nil {
-		err = l.replicas.OutlastFormer(ctx) // until then primaries may use the previous leader's leases
+		err = l.replicas.AwaitFormerLeases(ctx) // until then primaries may use the previous leader's leases
 	}
 	if err != nil {
 		return nil, err

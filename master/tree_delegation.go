@@ -81,8 +81,8 @@ func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
 	if err != nil || namespace.Check(w.caller, dir, &n, namespace.Read|namespace.Write|namespace.Exec) != nil {
 		return
 	}
-	if n.BehindBy != w.session {
-		if n.BehindBy != 0 && w.l.sessions.alive(n.BehindBy) {
+	if n.DelegatedTo != w.session {
+		if n.DelegatedTo != 0 && w.l.sessions.alive(n.DelegatedTo) {
 			return
 		}
 		w.dirs, w.left = append(w.dirs, dir), w.left-n.Entries

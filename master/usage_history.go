@@ -56,7 +56,7 @@ func (l *leader) recordUsed(ctx context.Context) error {
 			return nil
 		}
 	}
-	st, now := l.replicas.Standing(), l.clock.now()
+	st, now := l.replicas.RepairStatus(), l.clock.now()
 	lacking := dead && !st.Exact || st.Under > 0 && (dead || st.Running > 0)
 	if lacking && fsm.DayOf(now.Add(time.Hour).UnixNano()) == fsm.DayOf(now.UnixNano()) {
 		return nil

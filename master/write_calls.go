@@ -170,7 +170,7 @@ func (l *leader) recallWriteByName(ctx context.Context, cmd *dfsv1.Command) (fou
 	if err != nil {
 		return false, nil // the command reports the error
 	}
-	cmd.BehindEnded = uint64(n.BehindAt)
+	cmd.BehindEnded = uint64(n.DelegationIndex)
 	return true, l.recallAllWrites(ctx, id, &n)
 }
 
@@ -356,7 +356,7 @@ func (l *leader) removeXattr(ctx context.Context, r *dfsv1.RemoveXattrRequest) (
 // truncate sets a file's length. When it returns, the truncated bytes are gone permanently: no
 // replica of a dropped chunk accepts writes or answers reads, and the last chunk has been
 // shortened. Appends go only to the new end. Until then no client learns the new length
-// (rights.Table.CutsOver).
+// (rights.Table.EndTruncations).
 func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1.AttrReply, error) {
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetRef()}); err != nil {
 		return nil, err
@@ -466,7 +466,7 @@ func (l *leader) applyTruncation(ctx context.Context, id dfs.InodeID, length int
 	if err != nil || !ok {
 		return err
 	}
-	if err := l.replicas.MakeCut(ctx, chunk); err != nil && !isGone(err) {
+	if err := l.replicas.ApplyTruncation(ctx, chunk); err != nil && !isGone(err) {
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be cut now (%v)", id, chunk, err)
 	}
 	return nil

@@ -143,7 +143,7 @@ func TestDirWriteBackCases(t *testing.T) {
 		"directories in one another": func(w *homeCluster) {
 			up, begun := w.home, time.Now()
 			var made []dfs.InodeID
-			for range dfs.BehindDepth {
+			for range dfs.WriteBackDepth {
 				_, err := w.a.Make(w.ctx, nobody, up, []byte("sticky"), client.NewNode{Mode: 0o041711})
 				w.must(err)
 				up = w.mkdir(w.a, up, "dir")

@@ -196,7 +196,7 @@ func TestFileDataInIntentsOfEarlierReleases(t *testing.T) {
 		log, err := intents.Open(disk, "intents")
 		w.must(err)
 		w.must(log.Add(nil, intents.Intent{Session: dfs.SessionID(session), Inode: f.Inode(), Data: want}))
-		w.must(log.End())
+		w.must(log.Shutdown())
 		w.must(w.cl.StartMaster(w.ctx))
 		w.wantFile("f", want)
 	})

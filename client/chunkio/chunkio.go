@@ -141,7 +141,7 @@ type IO struct {
 	planner  planner
 	plans    planCache
 	local    localCounts
-	detector *rpc.Vigil // watches the chunkservers with outstanding requests
+	detector *rpc.FailureDetector // watches the chunkservers with outstanding requests
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -182,7 +182,7 @@ func New(cfg Config) *IO {
 	x.logs = logs{x: x, m: map[logKey]*openLog{}}
 	x.planner = planner{x: x, m: map[planKey]*planning{}}
 	x.plans.m = map[stretchKey]*stretch{}
-	x.detector = rpc.NewVigil(x.probe)
+	x.detector = rpc.NewFailureDetector(x.probe)
 	return x
 }
 

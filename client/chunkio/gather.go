@@ -9,7 +9,7 @@ import (
 
 // Small write-back mutations are batched, because a batch costs the chain little more than a single
 // mutation. The first one after a pause is sent at once. Those that follow are held back until
-// gatherFor has passed, dfs.MaxTogether are queued, or a caller waits for one of them.
+// gatherFor has passed, dfs.MaxBatchedMutations are queued, or a caller waits for one of them.
 
 const gatherFor = 10 * time.Millisecond
 
@@ -18,7 +18,7 @@ func (st *stream) gatherLocked(s *sending) {
 	since := time.Since(st.drainedAt)
 	switch {
 	case st.sendNow:
-	case !s.gather, s.data.Len() > dfs.SmallTogether, since >= gatherFor, len(st.queue) >= dfs.MaxTogether:
+	case !s.gather, s.data.Len() > dfs.MaxBatchedPayload, since >= gatherFor, len(st.queue) >= dfs.MaxBatchedMutations:
 		st.sendNow = true
 	case len(st.queue) == 1:
 		time.AfterFunc(gatherFor-since, st.hurry)
@@ -28,8 +28,8 @@ func (st *stream) gatherLocked(s *sending) {
 // batchLenLocked returns how many queued mutations go into the next frame, at least one.
 func (st *stream) batchLenLocked() int {
 	n := 0
-	for st.batching && n < min(len(st.queue), dfs.MaxTogether) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE &&
-		st.queue[n].data.Len() <= dfs.SmallTogether {
+	for st.batching && n < min(len(st.queue), dfs.MaxBatchedMutations) && st.queue[n].header.GetKind() == dfsv1.MutationKind_WRITE &&
+		st.queue[n].data.Len() <= dfs.MaxBatchedPayload {
 		n++
 	}
 	return max(1, n)

@@ -161,7 +161,7 @@ func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 	s.mu.Lock()
 	addr := s.addr
 	s.mu.Unlock()
-	cc, err := x.pool.GetApart(addr, id)
+	cc, err := x.pool.GetDedicated(addr, id)
 	if err != nil {
 		return err
 	}

@@ -302,7 +302,7 @@ func (st *stream) serve() error {
 
 // receive hands acknowledgements to their Writers.
 func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
-	if rpc.TakesTogether(call) {
+	if rpc.AcceptsBatching(call) {
 		st.mu.Lock()
 		st.batching = true
 		st.mu.Unlock()

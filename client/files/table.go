@@ -52,7 +52,7 @@ type Config struct {
 }
 
 const (
-	// MaxLocationTTL is well below the age that the leader allows for (rights.LocationsKnown).
+	// MaxLocationTTL is well below the age that the leader allows for (rights.MaxLocationAge).
 	MaxLocationTTL = 2 * time.Second
 	// ChunksPage is how many chunks one call locates.
 	ChunksPage = 256

@@ -49,7 +49,7 @@ func (c *Clock) Now() time.Time {
 // and uses the wall clock until the next reply.
 func (c *Clock) estimateLocked(now time.Time) time.Time {
 	passed := now.Sub(c.at)
-	if wall := now.Round(0).Sub(c.at.Round(0)); wall-passed >= dfs.ClocksApart {
+	if wall := now.Round(0).Sub(c.at.Round(0)); wall-passed >= dfs.MaxClockSkew {
 		passed = wall
 	}
 	return c.time.Add(passed)
@@ -76,7 +76,7 @@ func (c *Clock) learn(answered time.Time, took time.Duration) {
 // Later returns now, or the first instant after last if last is slightly ahead. This keeps
 // timestamps in causal order despite small clock skew.
 func Later(now, last time.Time) time.Time {
-	if ahead := last.Sub(now); ahead >= 0 && ahead < dfs.ClocksApart {
+	if ahead := last.Sub(now); ahead >= 0 && ahead < dfs.MaxClockSkew {
 		return last.Add(1)
 	}
 	return now

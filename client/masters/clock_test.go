@@ -23,7 +23,7 @@ func TestClock(t *testing.T) {
 		best := slowest
 		for step := range 100 {
 			if rnd.IntN(20) == 0 { // a suspension, or a clock step without a monotonic reading: the time may be wrong until the next reply
-				by := 2*dfs.ClocksApart + upTo(5*time.Hour)
+				by := 2*dfs.MaxClockSkew + upTo(5*time.Hour)
 				if rnd.IntN(2) == 0 {
 					by = -by
 				}

@@ -82,7 +82,7 @@ func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	}
 	pause, until := NewBackoff(), time.Now().Add(loginTimeout)
 	for {
-		err := member.Anew(ctx, l.m.cfg.Network)
+		err := member.Refresh(ctx, l.m.cfg.Network)
 		if l.held() != held && l.accepted(ctx) {
 			log.Info("this machine has logged in anew; going on with the new certificate", "member", member.Holder.Identity().String())
 			l.waitForNext = true

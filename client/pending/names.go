@@ -61,7 +61,7 @@ func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Cre
 	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
 		above, numbers := e.delegations[0], l.numbers
 		id := numbers.take()
-		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
+		if id == 0 || dir && (!l.dirs || above.below == dfs.WriteBackDepth) {
 			return nil
 		}
 		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{

@@ -212,7 +212,7 @@ func (env *environ) dropCurrent(ctx context.Context, masters []string) {
 	for i == 0 && len(rest) > 0 && !env.loggedIn(rest[0]) && !listening(ctx, rest[0]) {
 		rest = rest[1:]
 	}
-	if env.loggedIn(this) && join.StartedOpen(env.loginDir(), masters) { // it shared its address with a cluster that has a login
+	if env.loggedIn(this) && join.IsMarkedUnencrypted(env.loginDir(), masters) { // it shared its address with a cluster that has a login
 		rest = append(rest, this)
 	}
 	if i == 0 {

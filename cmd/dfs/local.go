@@ -440,7 +440,7 @@ func (c *localCluster) launch(n *localNode) error {
 	cmd.Env = append(append(os.Environ(), c.processors(n)...), c.extra...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if n.Role == roleMaster && !c.Encrypted {
-		if open, err := join.NoteOpen(c.env.loginDir(), n.Address); err != nil {
+		if open, err := join.MarkUnencrypted(c.env.loginDir(), n.Address); err != nil {
 			c.env.debugf("noting that %s does not encrypt: %v", n.Address, err)
 		} else {
 			defer open.Close()

@@ -73,7 +73,7 @@ func (p localEntry) at() int {
 
 func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
 	var fd int
-	err := vfs.Again(func() (err error) {
+	err := vfs.RetryInterrupted(func() (err error) {
 		fd, err = unix.Openat(p.at(), p.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
 		return err
 	})
@@ -120,7 +120,7 @@ func (p localEntry) openDir() (*localDir, error) {
 // path from the command line, is removed if replace is set and is an error otherwise.
 func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
-	err := vfs.Again(mkdir)
+	err := vfs.RetryInterrupted(mkdir)
 	if errors.Is(err, fs.ErrExist) {
 		info, statErr := p.stat()
 		switch {
@@ -133,7 +133,7 @@ func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 			if err := p.remove(); err != nil {
 				return nil, err
 			}
-			if err := vfs.Again(mkdir); err != nil {
+			if err := vfs.RetryInterrupted(mkdir); err != nil {
 				return nil, err
 			}
 		}
@@ -163,11 +163,11 @@ func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 
 // remove unlinks an entry that is not a directory.
 func (p localEntry) remove() error {
-	return vfs.Again(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
+	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
 }
 
 func (p localEntry) symlink(target string) error {
-	return vfs.Again(func() error { return unix.Symlinkat(target, p.at(), p.name) })
+	return vfs.RetryInterrupted(func() error { return unix.Symlinkat(target, p.at(), p.name) })
 }
 
 // tempSibling returns an entry with a temporary name in the same directory.
@@ -180,7 +180,7 @@ func (p localEntry) tempSibling() localEntry {
 // meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
 func (p localEntry) rename(to localEntry, replace bool) error {
 	move := func(flags uint) error {
-		return vfs.Again(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
+		return vfs.RetryInterrupted(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
 	}
 	if !replace {
 		err := move(unix.RENAME_NOREPLACE)
@@ -196,7 +196,7 @@ func (p localEntry) rename(to localEntry, replace bool) error {
 
 // chown changes the owner without following a symbolic link.
 func (p localEntry) chown(uid, gid int) error {
-	return vfs.Again(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
+	return vfs.RetryInterrupted(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
 // setTimes sets the times without following a symbolic link.
@@ -208,5 +208,5 @@ func (p localEntry) setTimes(atime, mtime time.Time) error {
 			return err
 		}
 	}
-	return vfs.Again(func() error { return unix.UtimesNanoAt(p.at(), p.name, times, unix.AT_SYMLINK_NOFOLLOW) })
+	return vfs.RetryInterrupted(func() error { return unix.UtimesNanoAt(p.at(), p.name, times, unix.AT_SYMLINK_NOFOLLOW) })
 }

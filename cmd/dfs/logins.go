@@ -107,7 +107,7 @@ Mounts and programs that run go on until they end. To end the access itself, als
 					return err
 				}
 				who, at := m.Holder.Identity(), strings.Join(m.Masters, ",")
-				if !env.loggedIn(at) && !join.StartedOpen(env.loginDir(), m.Masters) {
+				if !env.loggedIn(at) && !join.IsMarkedUnencrypted(env.loginDir(), m.Masters) {
 					env.dropCurrent(cmd.Context(), m.Masters)
 					_ = os.Remove(env.endedFile()) // the last line of output names the new current cluster
 				}
@@ -174,7 +174,7 @@ func runCurrent(ctx context.Context, sh *shell, args []string) error {
 			m, mounted = given, true
 		}
 	}
-	open := join.StartedOpen(env.loginDir(), at.masters)
+	open := join.IsMarkedUnencrypted(env.loginDir(), at.masters)
 	why := at.source + " names it"
 	switch {
 	case at.loginDir != "":

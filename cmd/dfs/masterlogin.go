@@ -96,7 +96,7 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 // for it.
 func (m *machineMaster) appliesTo(ctx context.Context, env *environ, t *target) bool {
 	login, err := join.Find(ctx, nil, env.loginDir(), t.masters)
-	if err != nil || join.StartedOpen(env.loginDir(), t.masters) {
+	if err != nil || join.IsMarkedUnencrypted(env.loginDir(), t.masters) {
 		return false
 	}
 	if login == nil {

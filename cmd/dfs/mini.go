@@ -73,7 +73,7 @@ type mini struct {
 	servers     []server
 	gateway     *gatewayServer
 	activeMount *activeMount
-	open        *os.File // marks the master's address as unencrypted; see join.NoteOpen
+	open        *os.File // marks the master's address as unencrypted; see join.MarkUnencrypted
 }
 
 func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
@@ -244,7 +244,7 @@ func (m *mini) start(ctx context.Context) error {
 	if err := checkNoOrphanedData(settings.Dir, settings.BackupDir, chunkDirs); err != nil {
 		return err
 	}
-	if m.open, err = join.NoteOpen(m.env.loginDir(), settings.Listen); err != nil {
+	if m.open, err = join.MarkUnencrypted(m.env.loginDir(), settings.Listen); err != nil {
 		m.env.debugf("noting that %s does not encrypt: %v", settings.Listen, err)
 	}
 	if m.master, err = newMaster(m.env, settings, m.log.Named("master")); err != nil {

@@ -578,7 +578,7 @@ func (m *mountArgs) begin(ctx context.Context, a *activeMount, c *client.Client,
 	// Other users share root's mount, so issue certificates to them.
 	failed := func(err error) { m.opts.Logger.Warn("a user of this machine has got no certificate", "error", err) }
 	var err error
-	if a.close, err = join.LetUsersIn(ctx, nil, where.runDir, filepath.Join(join.ConfigDir(), "login"), where.masters, failed); err != nil {
+	if a.close, err = join.ServeLogins(ctx, nil, where.runDir, filepath.Join(join.ConfigDir(), "login"), where.masters, failed); err != nil {
 		m.opts.Logger.Warn("users of this machine have to log in themselves to use the shell", "error", err)
 	}
 }

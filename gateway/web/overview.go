@@ -105,7 +105,7 @@ func consequences(s *snapshot) string {
 	case s.Stale():
 		return "What this page shows is " + span(s.Age()) + " old."
 	}
-	more := v.Figures() + "."
+	more := v.Summary() + "."
 	switch {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
 	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):

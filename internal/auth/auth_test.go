@@ -212,7 +212,7 @@ func TestHandshakes(t *testing.T) {
 				}
 				return
 			}
-			v := NewGuard(master, false).Greet(&state, nil).(*Visitor)
+			v := NewGuard(master, false).Greet(&state, nil).(*Peer)
 			peer, err := v.Identity, v.known(now)
 			if peer != c.peer || (err != nil) != (c.says != "") ||
 				err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {

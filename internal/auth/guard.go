@@ -16,8 +16,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Visitor describes the peer at the other end of a connection.
-type Visitor struct {
+// Peer describes the peer at the other end of a connection.
+type Peer struct {
 	Identity    Identity  // zero: unknown
 	Member      string    // the identity as text
 	Users       Users     // the users for which the peer may act, and its limits
@@ -30,12 +30,12 @@ type Visitor struct {
 }
 
 // Limited reports whether the peer is restricted to some users, to reading, or to a subtree. Such a
-// peer needs a permit to name an inode or chunk by number. A nil Visitor, as in a cluster without
+// peer needs a permit to name an inode or chunk by number. A nil Peer, as in a cluster without
 // certificates, is not limited.
-func (v *Visitor) Limited() bool { return v != nil && v.Users.Limited() }
+func (v *Peer) Limited() bool { return v != nil && v.Users.Limited() }
 
 // Path returns the subtree to which the peer is confined (Users.Path).
-func (v *Visitor) Path() string {
+func (v *Peer) Path() string {
 	if v == nil {
 		return ""
 	}
@@ -44,7 +44,7 @@ func (v *Visitor) Path() string {
 
 // Holder returns the owner name of the peer's sessions and inode permits: Member, followed by the
 // peer's subtree. Sessions and permits are therefore not valid under a different subtree limit.
-func (v *Visitor) Holder() string {
+func (v *Peer) Holder() string {
 	if v.Users.Path == "" {
 		return v.Member
 	}
@@ -61,7 +61,7 @@ type Guard struct {
 	least atomic.Pointer[map[Admission]uint64]
 
 	mu    sync.Mutex
-	conns map[*Visitor]func() // guarded by mu: peers admitted when they connected, with their close functions
+	conns map[*Peer]func() // guarded by mu: peers admitted when they connected, with their close functions
 }
 
 // Admission names a member. The same name can be admitted repeatedly (Identity.Admission).
@@ -73,7 +73,7 @@ type Admission struct {
 // NewGuard returns the Guard for a holder's server. With plain, unencrypted connections may call
 // every method.
 func NewGuard(h *Holder, plain bool) *Guard {
-	return &Guard{holder: h, plain: plain, conns: map[*Visitor]func(){}}
+	return &Guard{holder: h, plain: plain, conns: map[*Peer]func(){}}
 }
 
 // Expel rejects from now on each certificate whose admission number is lower than its member's
@@ -90,7 +90,7 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 	}
 }
 
-// Greet identifies the peer of a new connection. It returns a *Visitor.
+// Greet identifies the peer of a new connection. It returns a *Peer.
 func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
 	v := g.identify(state)
 	g.mu.Lock()
@@ -101,15 +101,15 @@ func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
 	return v
 }
 
-// Left forgets the connection of a Visitor.
+// Left forgets the connection of a Peer.
 func (g *Guard) Left(who any) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.conns, who.(*Visitor))
+	delete(g.conns, who.(*Peer))
 }
 
-func (g *Guard) identify(state *tls.ConnectionState) *Visitor {
-	v := &Visitor{}
+func (g *Guard) identify(state *tls.ConnectionState) *Peer {
+	v := &Peer{}
 	switch {
 	case state == nil:
 		v.Plain = true
@@ -150,7 +150,7 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 // Admit returns nil if the peer may call a method ("/package.Service/Method") now. Errors wrap
 // ErrNoAccess and say what to do.
 func (g *Guard) Admit(who any, method string) error {
-	v, _ := who.(*Visitor)
+	v, _ := who.(*Peer)
 	if v == nil {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "nobody is known to call %s", method)
 	}
@@ -176,7 +176,7 @@ func (g *Guard) Admit(who any, method string) error {
 
 // Knows reports whether the peer is a member now, or may call every method without being one.
 func (g *Guard) Knows(who any) bool {
-	v := who.(*Visitor)
+	v := who.(*Peer)
 	return v.Plain && g.plain || v.known(time.Now()) == nil && g.admitted(v) == nil
 }
 
@@ -187,7 +187,7 @@ func (g *Guard) Open(method string) bool {
 }
 
 // admitted returns an error if the certificate's admission was revoked or superseded.
-func (g *Guard) admitted(v *Visitor) error {
+func (g *Guard) admitted(v *Peer) error {
 	if least := g.least.Load(); least != nil && v.Identity.Admission < (*least)[v.Admitted] {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined anew with another certificate: %s",
 			v.Admitted.Role, v.Admitted.Name, v.Admitted.newToken())
@@ -205,7 +205,7 @@ func (a Admission) newToken() string {
 }
 
 // known returns an error unless the peer has shown a certificate that is valid at now.
-func (v *Visitor) known(now time.Time) error {
+func (v *Peer) known(now time.Time) error {
 	switch i := v.Identity; {
 	case v.refusal != nil:
 		return v.refusal
@@ -245,7 +245,7 @@ const renewalGrace = 90 * 24 * time.Hour
 // works for a while after expiry, and for a certificate that is not yet valid because a clock was
 // wrong. A machine's user cannot renew and must ask the machine.
 func (g *Guard) Renews(who any) (Identity, error) {
-	v, _ := who.(*Visitor)
+	v, _ := who.(*Peer)
 	switch now := time.Now(); {
 	case v == nil || v.Plain:
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a certificate is renewed for who has one")

@@ -30,7 +30,7 @@ type (
 )
 
 func (master) StatFs(ctx context.Context, _ *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
-	v := rpc.Caller(ctx).(*auth.Visitor)
+	v := rpc.Caller(ctx).(*auth.Peer)
 	return nil, dfserr.Errorf(dfserr.ErrExist, "%v %v", v.Identity, v.Plain)
 }
 

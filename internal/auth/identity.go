@@ -50,7 +50,7 @@ type Identity struct {
 
 // SamePerson reports whether two identity strings name the same machine, or the same user of one
 // machine, regardless of admission. Logging in again, or a change of a user's groups, makes no
-// difference. Strings from Visitor.Holder must also have the same subtree.
+// difference. Strings from Peer.Holder must also have the same subtree.
 func SamePerson(a, b string) bool { return a == b || person(a) == person(b) }
 
 // person returns the part of an identity string that stays the same across admissions.

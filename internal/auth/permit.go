@@ -15,7 +15,7 @@ import (
 )
 
 // Inode and chunk numbers can be guessed, so a number alone gives a limited member
-// (Visitor.Limited) no access. The master attaches a permit to each inode and chunk that it
+// (Peer.Limited) no access. The master attaches a permit to each inode and chunk that it
 // returns, and only that member can use it. An inode permit has 8 bytes and goes back to the
 // master. A chunk permit has 16 bytes and is valid at one chunkserver.
 
@@ -48,7 +48,7 @@ func (p *Permits) derive(purpose string, about ...uint64) []byte {
 // InodePermits are one member's permits for inodes. Safe for concurrent use.
 type InodePermits struct{ block cipher.Block }
 
-// Inodes returns the inode permits of a member (Visitor.Holder). They stay valid across admissions
+// Inodes returns the inode permits of a member (Peer.Holder). They stay valid across admissions
 // (SamePerson).
 func (p *Permits) Inodes(member string) InodePermits { return p.InodesOfAdmission(person(member)) }
 

@@ -103,9 +103,9 @@ const (
 	// InodeSpan is how many inode numbers a session reserves at a time, for files that it creates
 	// in write-back mode.
 	InodeSpan = 4096
-	// BehindDepth is how deeply a session may nest write-back directories that the master does not
+	// WriteBackDepth is how deeply a session may nest write-back directories that the master does not
 	// know yet.
-	BehindDepth = 16
+	WriteBackDepth = 16
 	// MaxOpen is how many handles a session may have.
 	MaxOpen = 1 << 19
 	// FilesAsked is the most files for which a session may ask in one call whether other sessions
@@ -154,10 +154,10 @@ const (
 	// ReplyWindow is how many mutations one session may have outstanding: the master remembers that
 	// many replies per session, so a request id may only be reused after ReplyWindow later ones.
 	ReplyWindow = 1024
-	// MaxTogether is how many mutations one batched frame may carry. SmallTogether is the largest
+	// MaxBatchedMutations is how many mutations one batched frame may carry. MaxBatchedPayload is the largest
 	// payload of a mutation that is batched.
-	MaxTogether   = 64
-	SmallTogether = 16 * KiB
+	MaxBatchedMutations = 64
+	MaxBatchedPayload   = 16 * KiB
 	// WriterWindow is how many writes one writer may have outstanding on one chunk: replicas
 	// remember that many request ids per writer to recognise duplicates.
 	WriterWindow = 256

@@ -196,8 +196,8 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", token})
 }
 
-// Figures returns a short description of the cluster's state.
-func (v Verdict) Figures() string {
+// Summary returns a short description of the cluster's state.
+func (v Verdict) Summary() string {
 	short := wording.Count(v.Short, "chunk") + " short"
 	if v.Uncounted {
 		short = "replicas not counted yet"
@@ -221,6 +221,6 @@ func (v Verdict) String() string {
 	if v.Uncounted && v.Short+v.Missing == 0 {
 		counts = "short=U missing=U" // unknown, in the format of monitoring plugins
 	}
-	fmt.Fprintf(&b, "%s | chunkservers=%d %s full=%d%%;%d;%d", v.Figures(), v.Live, counts, v.Full, FullWarning, FullCritical)
+	fmt.Fprintf(&b, "%s | chunkservers=%d %s full=%d%%;%d;%d", v.Summary(), v.Live, counts, v.Full, FullWarning, FullCritical)
 	return b.String()
 }

@@ -2,5 +2,5 @@
 // with a token, stores the certificate in a file, and renews it before it expires. Package auth
 // implements the certificates themselves.
 //
-// Only LetUsersIn leaves goroutines running, and its stop function waits for them.
+// Only ServeLogins leaves goroutines running, and its stop function waits for them.
 package join

@@ -32,7 +32,7 @@ import (
 // one that a mount on this machine issues. It returns nil if there is none, and connections are
 // then not encrypted.
 func For(ctx context.Context, network rpc.Network, loginDir, machineDir string, masters []string) (*Membership, error) {
-	if StartedOpen(loginDir, masters) {
+	if IsMarkedUnencrypted(loginDir, masters) {
 		return nil, nil
 	}
 	m, err := find(ctx, network, loginDir, masters)
@@ -72,9 +72,9 @@ func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDi
 // Find returns the membership in dir for the cluster that answers at one of the masters' addresses,
 // whether or not the membership lists that address. If no cluster answers, it returns the newest
 // membership that lists one of the addresses. It returns nil if there is no such membership, or if
-// the user has started an unencrypted cluster there (NoteOpen).
+// the user has started an unencrypted cluster there (MarkUnencrypted).
 func Find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
-	if StartedOpen(dir, masters) {
+	if IsMarkedUnencrypted(dir, masters) {
 		return nil, nil
 	}
 	return find(ctx, network, dir, masters)
@@ -221,9 +221,9 @@ func probe(ctx context.Context, network rpc.Network, address string, authority a
 	return tls.Client(conn, config).HandshakeContext(ctx)
 }
 
-// IsStranger reports whether a TLS server answers at the address that is not a master of the
+// IsForeignServer reports whether a TLS server answers at the address that is not a master of the
 // membership's cluster.
-func (m *Membership) IsStranger(ctx context.Context, network rpc.Network, address string) bool {
+func (m *Membership) IsForeignServer(ctx context.Context, network rpc.Network, address string) bool {
 	return errors.Is(m.probe(ctx, network, address), dfserr.ErrNoAccess)
 }
 
@@ -267,11 +267,11 @@ func openFile(dir, address string) string {
 	return filepath.Join(dir, fmt.Sprintf("%s.%x%s", address, here[:4], openSuffix))
 }
 
-// NoteOpen records that this user is starting an unencrypted cluster at the address. The user's
+// MarkUnencrypted records that this user is starting an unencrypted cluster at the address. The user's
 // programs then connect there without encryption, even if the user has logged in to another cluster
 // that had the address. The record is valid while any process has the returned file open, including
 // by inheritance.
-func NoteOpen(dir, address string) (*os.File, error) {
+func MarkUnencrypted(dir, address string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -285,8 +285,8 @@ func NoteOpen(dir, address string) (*os.File, error) {
 	return f, nil
 }
 
-// StartedOpen reports whether a NoteOpen record is valid for one of the masters.
-func StartedOpen(dir string, masters []string) bool {
+// IsMarkedUnencrypted reports whether a MarkUnencrypted record is valid for one of the masters.
+func IsMarkedUnencrypted(dir string, masters []string) bool {
 	return slices.ContainsFunc(masters, func(address string) bool {
 		f, err := os.Open(openFile(dir, address))
 		if err != nil {

@@ -112,7 +112,7 @@ func TestNeverOpenUnasked(t *testing.T) {
 	if err := m.Explain(t.Context(), nil, m.Masters, dfserr.ErrUnavailable); !errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), "dfs logout "+address) {
 		t.Errorf("it does not say what to do: %v", err)
 	}
-	note, err := join.NoteOpen(dir, address)
+	note, err := join.MarkUnencrypted(dir, address)
 	if err != nil {
 		t.Fatal(err)
 	}

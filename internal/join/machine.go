@@ -58,10 +58,10 @@ type (
 	}
 )
 
-// LetUsersIn serves logins to this machine's users until the returned function is called. loginDir
-// holds the machine's membership. LetUsersIn serves nothing if there is no membership or dir cannot
+// ServeLogins serves logins to this machine's users until the returned function is called. loginDir
+// holds the machine's membership. ServeLogins serves nothing if there is no membership or dir cannot
 // be created.
-func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
+func ServeLogins(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
 	m, err := Find(ctx, network, loginDir, masters)
 	if m == nil || err != nil {
 		return func() {}, err

@@ -59,7 +59,7 @@ func TestUsersOfAMachine(t *testing.T) {
 	if err := member.Save(join.FileIn(login, member)); err != nil {
 		t.Fatal(err)
 	}
-	stop, err := join.LetUsersIn(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
+	stop, err := join.ServeLogins(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestOversizedRequest(t *testing.T) {
 	if err := member.Save(join.FileIn(login, member)); err != nil {
 		t.Fatal(err)
 	}
-	stop, err := join.LetUsersIn(t.Context(), nil, run, login, masters, func(error) {})
+	stop, err := join.ServeLogins(t.Context(), nil, run, login, masters, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestStrictUmask(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer syscall.Umask(syscall.Umask(0o077))
-	stop, err := join.LetUsersIn(t.Context(), nil, run, login, masters, func(error) {})
+	stop, err := join.ServeLogins(t.Context(), nil, run, login, masters, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestUserAfterNewLogin(t *testing.T) {
 		}
 	}
 	enter(1)
-	stop, err := join.LetUsersIn(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
+	stop, err := join.ServeLogins(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestOldLoginWhereTheMachineHasMounted(t *testing.T) {
 		}
 	}
 	want(9)
-	stop, err := join.LetUsersIn(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
+	stop, err := join.ServeLogins(t.Context(), nil, run, login, masters, func(err error) { t.Error(err) })
 	if err != nil {
 		t.Fatal(err)
 	}

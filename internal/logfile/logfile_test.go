@@ -120,11 +120,11 @@ func TestFullDisk(t *testing.T) {
 	if there, missing := count(t, name); there != 2 || missing != 17 {
 		t.Errorf("%d lines, %d missing", there, missing)
 	}
-	if o.Calm(time.Now()); said.Len() > 0 {
+	if o.LogRecovery(time.Now()); said.Len() > 0 {
 		t.Errorf("said to be over at once: %q", said.String())
 	}
 	for range 2 {
-		o.Calm(time.Now().Add(recoveredAfter))
+		o.LogRecovery(time.Now().Add(recoveredAfter))
 	}
 	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "written again") {
 		t.Errorf("not said once that it is over: %q", got)

@@ -119,7 +119,7 @@ func (m *Meter) calls() (all []Calls) {
 // Caller identifies the client of the call that a handler's context belongs to. The users of a
 // machine count as that machine. ok is false for other servers and for unauthenticated peers.
 func Caller(ctx context.Context) (who Who, ok bool) {
-	v, _ := rpc.Caller(ctx).(*auth.Visitor)
+	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	if v == nil || v.Plain {
 		who.IP, who.Name = rpc.CallerIP(ctx)
 		return who, true

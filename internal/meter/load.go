@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// Told is how many of its busiest clients a chunkserver reports to the master.
-	Told = 32
+	// MaxReportedClients is how many of its busiest clients a chunkserver reports to the master.
+	MaxReportedClients = 32
 	// callBytes is the weight of one call, in bytes, when clients are ranked by load.
 	callBytes = 64 << 10
 	// Limits on a load that another server reports.
@@ -129,10 +129,10 @@ func Sum(loads []*dfsv1.Load, limit int) *dfsv1.Load {
 	return finish(sum, limit)
 }
 
-// Sound reports whether a load from another server is present and valid, so that it is safe to
+// Valid reports whether a load from another server is present and valid, so that it is safe to
 // store, sum and display.
-func Sound(l *dfsv1.Load) bool {
-	if l == nil || len(l.SmallWriteBuckets) > buckets || len(l.Refused) > maxRefusals || len(l.Clients) > Told {
+func Valid(l *dfsv1.Load) bool {
+	if l == nil || len(l.SmallWriteBuckets) > buckets || len(l.Refused) > maxRefusals || len(l.Clients) > MaxReportedClients {
 		return false
 	}
 	ok := areRates(l.Read, l.Written, l.Stored, l.Copied, l.Looks, l.Changes, l.SmallWrites, float64(l.SmallWriteMedianNs), float64(l.SmallWriteP99Ns)) &&

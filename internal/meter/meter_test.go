@@ -76,7 +76,7 @@ func TestQuantilesOfSeveral(t *testing.T) {
 			slow.SmallWrites.Observe(45 * time.Millisecond)
 		}
 	}
-	a, b := fast.Load(second(10), Told), slow.Load(second(10), Told)
+	a, b := fast.Load(second(10), MaxReportedClients), slow.Load(second(10), MaxReportedClients)
 	sum := Sum([]*dfsv1.Load{a, nil, b}, 20)
 	for _, c := range []struct {
 		got  int64
@@ -163,9 +163,9 @@ func TestSound(t *testing.T) {
 		"escape":       {Clients: []*dfsv1.Load_Client{{Name: "\x1b[2J"}}},
 		"long reason":  {Refused: []*dfsv1.Load_Refusal{{Reason: strings.Repeat("x", maxName+1)}}},
 		"buckets":      {SmallWriteBuckets: make([]float64, buckets+1)},
-		"clients":      {Clients: make([]*dfsv1.Load_Client, Told+1)},
+		"clients":      {Clients: make([]*dfsv1.Load_Client, MaxReportedClients+1)},
 	} {
-		if Sound(l) {
+		if Valid(l) {
 			t.Errorf("%s: taken for sound", name)
 		}
 	}
@@ -204,7 +204,7 @@ func BenchmarkSum(b *testing.B) {
 			m.Count(Who{Role: "client", Name: fmt.Sprint(c)}, Use{Read: int64(1 + (s+c)%100)})
 			m.SmallWrites.Observe(time.Duration(c) * time.Millisecond)
 		}
-		loads = append(loads, m.Load(second(10), Told))
+		loads = append(loads, m.Load(second(10), MaxReportedClients))
 	}
 	for b.Loop() {
 		Sum(loads, 20)

@@ -36,9 +36,9 @@ type Created struct {
 	ID      dfs.InodeID
 	Inode   Inode
 	Created bool // false if the name already existed
-	// Cut tells the caller to truncate the existing file and its chunks to length 0, and then to
+	// Truncate tells the caller to truncate the existing file and its chunks to length 0, and then to
 	// store Data. The inode's times are already updated.
-	Cut bool
+	Truncate bool
 }
 
 // Create makes an inode and its dentry. Without Exclusive it returns an existing regular file,
@@ -236,7 +236,7 @@ func existing(tx Txn, env Env, w *walker, a CreateArgs, p Place) (Created, error
 	}
 	c := Created{ID: p.Child, Inode: p.Inode}
 	if a.Truncate && p.Inode.IsRegular() {
-		c.Cut = true
+		c.Truncate = true
 		if err := Modified(tx, env, c.ID, &c.Inode); err != nil {
 			return Created{}, err
 		}

@@ -137,7 +137,7 @@ func (w *world) do(s step) error {
 		create := func(mode uint32, args CreateArgs) error {
 			args.Parent, args.Name, args.Mode = dir, name, mode
 			c, err := Create(tx, env, args)
-			if err == nil && c.Cut {
+			if err == nil && c.Truncate {
 				old := c.Inode
 				c.Inode.Length = 0
 				err = SetFile(tx, env, c.ID, old, c.Inode)

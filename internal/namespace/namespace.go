@@ -154,9 +154,9 @@ type Inode struct {
 	Chunks        int64  // index of the last chunk + 1; 0 means that the file is inline
 	Holes         int64  // for a file with chunks: bytes below Length that are known to be holes
 
-	BehindBy dfs.SessionID // the session last granted a write-back delegation on the directory or, while TailOpen, the file; 0 if none
-	BehindAt dfs.Index     // that delegation's number: the index of the granting command; a directory created by write-back has its parent's
-	FencedAt dfs.Index     // a chunk with a lower version needs a new one before any write, because a vanished writer may know the old
+	DelegatedTo     dfs.SessionID // the session last granted a write-back delegation on the directory or, while TailOpen, the file; 0 if none
+	DelegationIndex dfs.Index     // that delegation's number: the index of the granting command; a directory created by write-back has its parent's
+	FencedAt        dfs.Index     // a chunk with a lower version needs a new one before any write, because a vanished writer may know the old
 
 	Awaits  bool // the file was created by write-back, and no write to it is known yet
 	Guarded bool // the file may have a guarded lock (package locks)
@@ -201,7 +201,7 @@ type Orphan struct {
 	UnlinkedAt int64
 	Subtree    bool          // a directory that was detached with its contents
 	NamesGone  string        // for a directory: entries up to this name have been reclaimed
-	ChunksGone int64         // for a file: chunks below this index have been reclaimed; above 0 the file is unusable (CheckWhole)
+	ChunksGone int64         // for a file: chunks below this index have been reclaimed; above 0 the file is unusable (CheckNotReclaiming)
 	Linkable   dfs.SessionID // for a file created without a name: the session that may link it
 }
 
@@ -290,12 +290,12 @@ func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	if err := checkRegular(id, &n); err != nil {
 		return Inode{}, err
 	}
-	return n, CheckWhole(r, id, &n)
+	return n, CheckNotReclaiming(r, id, &n)
 }
 
-// CheckWhole returns ErrStaleInode for a file whose chunks are partly reclaimed, so that the
+// CheckNotReclaiming returns ErrStaleInode for a file whose chunks are partly reclaimed, so that the
 // remainder is never mistaken for the file.
-func CheckWhole(r Reader, id dfs.InodeID, n *Inode) error {
+func CheckNotReclaiming(r Reader, id dfs.InodeID, n *Inode) error {
 	if n.Nlink > 0 || !n.IsRegular() {
 		return nil
 	}

@@ -156,13 +156,13 @@ func (w *world) operation(tx Txn, env Env, f []string) (string, error) {
 			}
 		}
 		c, err := Create(tx, env, a)
-		if err == nil && c.Cut {
+		if err == nil && c.Truncate {
 			err = SetFile(tx, env, c.ID, c.Inode, c.Inode)
 		}
 		if err != nil {
 			return "", err
 		}
-		return fmt.Sprintf("  inode %d created %v cut %v\n", c.ID, c.Created, c.Cut), nil
+		return fmt.Sprintf("  inode %d created %v cut %v\n", c.ID, c.Created, c.Truncate), nil
 	}
 	switch f[0] {
 	case "as":

@@ -36,9 +36,9 @@ func (p *Pool) GetCalls(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id})
 }
 
-// GetApart is like GetCalls, but uses a dedicated connection, so that small calls do not queue
+// GetDedicated is like GetCalls, but uses a dedicated connection, so that small calls do not queue
 // behind file data.
-func (p *Pool) GetApart(addr string, id dfs.ServerID) (*CallConn, error) {
+func (p *Pool) GetDedicated(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id, dedicated: true})
 }
 

@@ -13,7 +13,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Vigil is a failure detector that distinguishes stopped chunkservers from slow ones. On the
+// FailureDetector is a failure detector that distinguishes stopped chunkservers from slow ones. On the
 // network a frozen process looks like a busy one, because its kernel accepts connections and
 // acknowledges packets. So while a caller waits for a server, the detector pings it on a dedicated
 // connection, with a request that needs neither disk nor locks. Any message from the server, there
@@ -25,7 +25,7 @@ import (
 // The detector is safe for concurrent use, and holds mu only briefly. It does nothing while no
 // caller waits. It runs one goroutine per watched server and one per ping, and Close waits for
 // them.
-type Vigil struct {
+type FailureDetector struct {
 	ping   func(ctx context.Context, id dfs.ServerID) error
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -37,7 +37,7 @@ type Vigil struct {
 	peers  map[dfs.ServerID]*watched // guarded by mu
 }
 
-// watched is a server that a caller waits for, or recently did. Vigil.mu guards it.
+// watched is a server that a caller waits for, or recently did. FailureDetector.mu guards it.
 type watched struct {
 	wantedAt time.Time
 	silence  time.Duration // how long it has been silent since a ping
@@ -50,7 +50,7 @@ type watched struct {
 type watchedCall struct {
 	timeout time.Duration
 	end     context.CancelCauseFunc
-	done    bool // guarded by Vigil.mu
+	done    bool // guarded by FailureDetector.mu
 }
 
 const (
@@ -70,16 +70,16 @@ const (
 	maxSilence    = 5 * time.Second
 )
 
-// NewVigil returns a failure detector that pings servers with ping. Answers decides from ping's
+// NewFailureDetector returns a failure detector that pings servers with ping. Answers decides from ping's
 // error whether the server replied.
-func NewVigil(ping func(ctx context.Context, id dfs.ServerID) error) *Vigil {
-	v := &Vigil{ping: ping, peers: map[dfs.ServerID]*watched{}}
+func NewFailureDetector(ping func(ctx context.Context, id dfs.ServerID) error) *FailureDetector {
+	v := &FailureDetector{ping: ping, peers: map[dfs.ServerID]*watched{}}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	return v
 }
 
 // Close stops all watching. Stopped and Late return false from then on.
-func (v *Vigil) Close() {
+func (v *FailureDetector) Close() {
 	v.mu.Lock()
 	v.closed = true
 	v.mu.Unlock()
@@ -90,12 +90,12 @@ func (v *Vigil) Close() {
 // Stopped reports whether a server has ignored pings for so long that it counts as stopped. It is
 // for callers that have no alternative to this server. The first call starts the pings, and they
 // continue as long as calls do.
-func (v *Vigil) Stopped(id dfs.ServerID) bool { return v.timedOut(id, dfs.SilentAfter) }
+func (v *FailureDetector) Stopped(id dfs.ServerID) bool { return v.timedOut(id, dfs.SilentAfter) }
 
 // Late is like Stopped with a shorter timeout, for callers that can also try another server.
-func (v *Vigil) Late(id dfs.ServerID) bool { return v.timedOut(id, dfs.ReadLateAfter) }
+func (v *FailureDetector) Late(id dfs.ServerID) bool { return v.timedOut(id, dfs.ReadLateAfter) }
 
-func (v *Vigil) timedOut(id dfs.ServerID, timeout time.Duration) bool {
+func (v *FailureDetector) timedOut(id dfs.ServerID, timeout time.Duration) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.watchLocked(id)
@@ -104,7 +104,7 @@ func (v *Vigil) timedOut(id dfs.ServerID, timeout time.Duration) bool {
 
 // Avoid reports whether a server was late when a caller last waited for it, and has been silent
 // since. It starts no pings.
-func (v *Vigil) Avoid(id dfs.ServerID) bool {
+func (v *FailureDetector) Avoid(id dfs.ServerID) bool {
 	if v.busy.Load() == 0 {
 		return false
 	}
@@ -115,7 +115,7 @@ func (v *Vigil) Avoid(id dfs.ServerID) bool {
 }
 
 // Heard records that a message has arrived from the server.
-func (v *Vigil) Heard(id dfs.ServerID) {
+func (v *FailureDetector) Heard(id dfs.ServerID) {
 	if v.busy.Load() == 0 {
 		return
 	}
@@ -128,13 +128,13 @@ func (v *Vigil) Heard(id dfs.ServerID) {
 
 // Over wraps a connection so that its unary calls fail with ErrUnavailable when the server has
 // stopped.
-func (v *Vigil) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
+func (v *FailureDetector) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
 	return watchedConn{cc, v, id}
 }
 
 type watchedConn struct {
 	grpc.ClientConnInterface
-	detector *Vigil
+	detector *FailureDetector
 	id       dfs.ServerID
 }
 
@@ -146,11 +146,11 @@ func (c watchedConn) Invoke(ctx context.Context, method string, args, reply any,
 
 // Try makes a call for which the caller has a fallback. If the server is late, Try cancels the call
 // and returns an error for which IsSilent is true.
-func (v *Vigil) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
+func (v *FailureDetector) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
 	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{timeout: dfs.ReadLateAfter}, call)
 }
 
-func (v *Vigil) call(ctx context.Context, id dfs.ServerID, askAfter time.Duration, c *watchedCall, call func(context.Context) error) error {
+func (v *FailureDetector) call(ctx context.Context, id dfs.ServerID, askAfter time.Duration, c *watchedCall, call func(context.Context) error) error {
 	ctx, c.end = context.WithCancelCause(ctx)
 	defer c.end(nil)
 	timer := time.AfterFunc(askAfter, func() {
@@ -181,7 +181,7 @@ var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "no sign of life")
 func IsSilent(err error) bool { return errors.Is(err, errSilent) }
 
 // watchLocked starts or extends the watch on a server. It returns nil after Close.
-func (v *Vigil) watchLocked(id dfs.ServerID) *watched {
+func (v *FailureDetector) watchLocked(id dfs.ServerID) *watched {
 	if v.closed {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (w *watched) timedOut(timeout time.Duration) bool {
 }
 
 // watch pings a server repeatedly until no caller waits for it.
-func (v *Vigil) watch(id dfs.ServerID, w *watched) {
+func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
 	ctx, cancel := context.WithCancel(v.ctx)
 	defer cancel()
 	timer := time.NewTimer(0)
@@ -261,7 +261,7 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 }
 
 // pingUntilAnswered sends a ping, and resends it until the server answers or ctx ends.
-func (v *Vigil) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
+func (v *FailureDetector) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
 	for ctx.Err() == nil {
 		begun := time.Now()
 		limited, cancel := context.WithTimeout(ctx, pingTimeout)

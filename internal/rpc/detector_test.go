@@ -31,7 +31,7 @@ func (a *pingedServer) greet(ctx context.Context, _ dfs.ServerID) error {
 }
 
 // stoppedAfter returns how long it takes until the server counts as stopped, waiting at most limit.
-func stoppedAfter(v *Vigil, limit time.Duration) time.Duration {
+func stoppedAfter(v *FailureDetector, limit time.Duration) time.Duration {
 	begun := time.Now()
 	for time.Since(begun) < limit && !v.Stopped(1) {
 		time.Sleep(10 * time.Millisecond)
@@ -54,7 +54,7 @@ func TestFailureDetector(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				a := &pingedServer{}
-				v := NewVigil(a.greet)
+				v := NewFailureDetector(a.greet)
 				defer v.Close()
 				a.takes.Store(int64(x.before))
 				if took := stoppedAfter(v, 10*time.Second); took < 10*time.Second {
@@ -77,7 +77,7 @@ func TestFailureDetector(t *testing.T) {
 func TestFailureDetectorHears(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := &pingedServer{}
-		v := NewVigil(a.greet)
+		v := NewFailureDetector(a.greet)
 		defer v.Close()
 		a.takes.Store(-1)
 		for range 100 {
@@ -129,7 +129,7 @@ func (c slowConn) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.Call
 func TestFailureDetectorCalls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := &pingedServer{}
-		v := NewVigil(a.greet)
+		v := NewFailureDetector(a.greet)
 		defer v.Close()
 		call := func(ctx context.Context, takes time.Duration) error {
 			return v.Over(slowConn{takes: takes}, 1).Invoke(ctx, "method", nil, nil)

@@ -12,15 +12,15 @@ import (
 // mutations (docs/adr/0046-together.md).
 const batchingKey = "dfs-together"
 
-// OfferTogether tells a stream's client that it may send batched frames. The handler must call it
+// OfferBatching tells a stream's client that it may send batched frames. The handler must call it
 // before it sends the first message.
-func OfferTogether(stream grpc.ServerStream) error {
+func OfferBatching(stream grpc.ServerStream) error {
 	return stream.SendHeader(metadata.Pairs(batchingKey, "1"))
 }
 
-// TakesTogether reports whether the server has called OfferTogether. It waits for the stream's
+// AcceptsBatching reports whether the server has called OfferBatching. It waits for the stream's
 // header, which an older server sends only with its first message.
-func TakesTogether(stream grpc.ClientStream) bool {
+func AcceptsBatching(stream grpc.ClientStream) bool {
 	header, err := stream.Header()
 	return err == nil && len(header.Get(batchingKey)) > 0
 }

@@ -1,6 +1,6 @@
 // Package rpc is the transport between processes. It dials and serves gRPC with one set of limits,
 // deadlines and error rules, carries file data without copying it (Frame), detects stopped
-// chunkservers (Vigil), and provides an in-memory network for tests (Mem). It knows no dfs service
+// chunkservers (FailureDetector), and provides an in-memory network for tests (Mem). It knows no dfs service
 // and has no global state.
 //
 // # Errors

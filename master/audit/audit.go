@@ -128,7 +128,7 @@ func (l *Log) write(b batch) {
 		l.paths.forgetAll() // the lost events may include a rename
 	}
 	l.out.Lost(b.lost)
-	l.out.Calm(now)
+	l.out.LogRecovery(now)
 }
 
 func (l *Log) flush() {

@@ -76,17 +76,17 @@ type Record struct {
 	// Joining lists the members of Replicas that may lack writes acknowledged before they were
 	// added, because no configuration with them is known to have been activated. At least one
 	// replica is not joining. The slice is never modified in place.
-	Joining       []dfs.ServerID
-	Unsettled     bool   // Version is not the chunk's first, and is not known to have been activated
-	Replication   uint32 // wanted number of replicas
-	ChunkSizeLog2 uint32
-	Birth         dfs.Index // index of the command that created the chunk
-	Born          bool      // replicas are known to exist
-	Seed          []byte    // bytes the primary stores at offset 0 before any other mutation
-	CutLength     int64     // the length of the pending truncation, if CutVersion (the version that ordered it) is not 0
-	CutVersion    dfs.Version
-	Holes         int64    // the chunk's part of File.Holes
-	Counted       Mutation // the mutation after which Holes was counted
+	Joining         []dfs.ServerID
+	NeedsActivation bool   // Version is not the chunk's first, and is not known to have been activated
+	Replication     uint32 // wanted number of replicas
+	ChunkSizeLog2   uint32
+	Birth           dfs.Index // index of the command that created the chunk
+	Born            bool      // replicas are known to exist
+	Seed            []byte    // bytes the primary stores at offset 0 before any other mutation
+	TruncateLength  int64     // the length of the pending truncation, if CutVersion (the version that ordered it) is not 0
+	TruncateVersion dfs.Version
+	Holes           int64    // the chunk's part of File.Holes
+	Counted         Mutation // the mutation after which Holes was counted
 }
 
 // Mutation identifies one change of a chunk's bytes. Mutations are ordered by version, then by seq.
@@ -326,30 +326,30 @@ func Reconfigure(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, replicas [
 	if len(joining) == len(replicas) {
 		return Record{}, dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: none of the servers wanted is known to have all of its data", id)
 	}
-	r.Version, r.Replicas, r.Joining, r.Unsettled = dfs.Version(env.Index), replicas, joining, true
+	r.Version, r.Replicas, r.Joining, r.NeedsActivation = dfs.Version(env.Index), replicas, joining, true
 	tx.SetChunk(id, r)
 	return r, nil
 }
 
 // Done lists what a primary is known to have done. Zero fields change nothing.
 type Done struct {
-	CutVersion dfs.Version // it applied the truncation ordered at this version
-	SeedStored bool
-	Born       bool        // it created all replicas
-	InStep     dfs.Version // it activated the configuration with this version
+	TruncateVersion dfs.Version // it applied the truncation ordered at this version
+	SeedStored      bool
+	Born            bool        // it created all replicas
+	Activated       dfs.Version // it activated the configuration with this version
 }
 
-// CutDone records a primary's progress: a truncation ("cut"), a stored seed or an activation. It
-// ignores a truncation that is not pending, and an InStep other than the current version. Errors:
+// RecordDone records a primary's progress: a truncation ("cut"), a stored seed or an activation. It
+// ignores a truncation that is not pending, and an Activated other than the current version. Errors:
 // ErrNotExist.
-func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
+func RecordDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {
 		return Record{}, err
 	}
 	changed := false
-	if d.CutVersion != 0 && r.CutVersion == d.CutVersion {
-		r.CutVersion, r.CutLength, changed = 0, 0, true
+	if d.TruncateVersion != 0 && r.TruncateVersion == d.TruncateVersion {
+		r.TruncateVersion, r.TruncateLength, changed = 0, 0, true
 	}
 	if d.SeedStored && len(r.Seed) > 0 {
 		r.Seed, r.Born, changed = nil, true, true
@@ -357,8 +357,8 @@ func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	if d.Born && !r.Born && len(r.Seed) == 0 {
 		r.Born, changed = true, true
 	}
-	if d.InStep == r.Version && r.Unsettled {
-		r.Joining, r.Unsettled, changed = nil, false, true
+	if d.Activated == r.Version && r.NeedsActivation {
+		r.Joining, r.NeedsActivation, changed = nil, false, true
 	}
 	if changed {
 		tx.SetChunk(id, r)

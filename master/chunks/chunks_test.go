@@ -84,7 +84,7 @@ func (m *memTxn) check(files ...*File) error {
 			if !ok || seen[id] || r.Inode != f.Inode || r.Index != i || len(r.Replicas) == 0 {
 				return fmt.Errorf("chunk %s at %d of inode %d: %+v", id, i, f.Inode, r)
 			}
-			if r.CutVersion > r.Version || (len(r.Seed) > 0 && r.Born) || id >= m.totals.NextChunk {
+			if r.TruncateVersion > r.Version || (len(r.Seed) > 0 && r.Born) || id >= m.totals.NextChunk {
 				return fmt.Errorf("chunk %s: %+v", id, r)
 			}
 			seen[id] = true
@@ -293,7 +293,7 @@ func TestSettleTail(t *testing.T) {
 	a := x.add(0, 0)
 	settle := func(length int64, id dfs.ChunkID, v dfs.Version) bool {
 		t.Helper()
-		done, err := SettleTail(x.m, &x.f, length, id, v)
+		done, err := FinalizeTail(x.m, &x.f, length, id, v)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -333,7 +333,7 @@ func TestTruncateInsideChunk(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := x.record(2)
-	if r.CutLength != 5 || r.CutVersion != r.Version || r.Version != dfs.Version(x.env.Index) ||
+	if r.TruncateLength != 5 || r.TruncateVersion != r.Version || r.Version != dfs.Version(x.env.Index) ||
 		x.f.Length != 2*chunkSize+5 || x.f.Chunks != 3 || !x.f.TailOpen || x.m.totals.Garbage != 1 {
 		t.Errorf("%+v %+v", r, x.f)
 	}
@@ -341,17 +341,17 @@ func TestTruncateInsideChunk(t *testing.T) {
 	// A second truncation of the chunk waits for the first; one in another chunk does not.
 	wantErr(t, x.truncate(2*chunkSize+3, 0), dfserr.ErrBusy)
 	id := x.m.files[7][2]
-	if _, err := CutDone(x.m, id, Done{CutVersion: r.CutVersion - 1}); err != nil || x.record(2).CutVersion == 0 {
+	if _, err := RecordDone(x.m, id, Done{TruncateVersion: r.TruncateVersion - 1}); err != nil || x.record(2).TruncateVersion == 0 {
 		t.Error("a cut that is not pending was done", err)
 	}
-	if _, err := CutDone(x.m, id, Done{CutVersion: r.CutVersion, Born: true}); err != nil || x.record(2).CutVersion != 0 || !x.record(2).Born {
+	if _, err := RecordDone(x.m, id, Done{TruncateVersion: r.TruncateVersion, Born: true}); err != nil || x.record(2).TruncateVersion != 0 || !x.record(2).Born {
 		t.Error(err)
 	}
-	if err := x.truncate(2*chunkSize+3, 0); err != nil || x.record(2).CutLength != 3 {
+	if err := x.truncate(2*chunkSize+3, 0); err != nil || x.record(2).TruncateLength != 3 {
 		t.Error(err)
 	}
 	// At a chunk boundary no truncation is ordered, and extending changes only the length.
-	if err := x.truncate(2*chunkSize, 0); err != nil || x.f.Chunks != 2 || x.record(1).CutVersion != 0 {
+	if err := x.truncate(2*chunkSize, 0); err != nil || x.f.Chunks != 2 || x.record(1).TruncateVersion != 0 {
 		t.Error(err)
 	}
 	if err := x.truncate(9*chunkSize, 0); err != nil || x.f.Chunks != 2 || x.f.Length != 9*chunkSize {
@@ -365,7 +365,7 @@ func TestTruncateInsideChunk(t *testing.T) {
 	if err := x.truncate(0, 0); err != nil || x.f.Chunks != 0 || x.f.TailOpen || x.m.totals.Chunks != 0 {
 		t.Errorf("%v %+v", err, x.f)
 	}
-	if _, err := CutDone(x.m, id, Done{CutVersion: 1}); !errors.Is(err, dfserr.ErrNotExist) {
+	if _, err := RecordDone(x.m, id, Done{TruncateVersion: 1}); !errors.Is(err, dfserr.ErrNotExist) {
 		t.Error(err)
 	}
 }
@@ -396,7 +396,7 @@ func TestTruncateInParts(t *testing.T) {
 			break
 		}
 	}
-	if rounds != 3 || x.f.Length != 10 || x.f.Chunks != 1 || x.record(0).CutLength != 10 {
+	if rounds != 3 || x.f.Length != 10 || x.f.Chunks != 1 || x.record(0).TruncateLength != 10 {
 		t.Errorf("%d rounds, %+v", rounds, x.f)
 	}
 }
@@ -572,7 +572,7 @@ func TestHoles(t *testing.T) {
 				length = to
 				maps.DeleteFunc(written, func(b int64, _ bool) bool { return b*block >= to })
 				if id, r, ok, _ := at(m, f.Inode, to/chunkSize); cut && ok {
-					if _, err := CutDone(m, id, Done{CutVersion: r.CutVersion}); err != nil {
+					if _, err := RecordDone(m, id, Done{TruncateVersion: r.TruncateVersion}); err != nil {
 						fail("%v", err)
 					}
 					if err := Counted(m, &f, []Count{count(to / chunkSize)}); err != nil {
@@ -654,7 +654,7 @@ func TestRandom(t *testing.T) {
 				Version: version - dfs.Version(r.IntN(2)), Modified: true, Closing: r.IntN(2) == 0,
 			})
 		case 4:
-			_, err = SettleTail(x.m, &f, tail, id, version)
+			_, err = FinalizeTail(x.m, &f, tail, id, version)
 		case 5:
 			_, err = WriteInline(&f, r.Int64N(5000), r.IntN(2) == 0, make([]byte, r.IntN(2000)))
 		case 6:
@@ -663,9 +663,9 @@ func TestRandom(t *testing.T) {
 			}
 		case 7:
 			if id != 0 {
-				_, err = CutDone(x.m, id, Done{
-					CutVersion: x.m.chunks[id].CutVersion,
-					SeedStored: r.IntN(2) == 0, Born: r.IntN(2) == 0, InStep: x.m.chunks[id].Version,
+				_, err = RecordDone(x.m, id, Done{
+					TruncateVersion: x.m.chunks[id].TruncateVersion,
+					SeedStored:      r.IntN(2) == 0, Born: r.IntN(2) == 0, Activated: x.m.chunks[id].Version,
 				})
 			}
 		case 8:

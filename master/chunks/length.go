@@ -186,10 +186,10 @@ func chunkToTruncate(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, o
 // truncation.
 func checkNoPendingTruncation(tx Txn, f *File, length int64) error {
 	id, r, ok, err := chunkToTruncate(tx, f, length)
-	if err != nil || !ok || r.CutVersion == 0 {
+	if err != nil || !ok || r.TruncateVersion == 0 {
 		return err
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.CutLength)
+	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.TruncateLength)
 }
 
 // orderTruncation records a pending truncation in the chunk that contains the new end of a file
@@ -199,8 +199,8 @@ func orderTruncation(tx Txn, env Env, f *File, length, current int64) error {
 	if err != nil || !ok {
 		return err
 	}
-	r.Version, r.Unsettled = dfs.Version(env.Index), true
-	r.CutLength, r.CutVersion = length&(f.ChunkSize()-1), r.Version
+	r.Version, r.NeedsActivation = dfs.Version(env.Index), true
+	r.TruncateLength, r.TruncateVersion = length&(f.ChunkSize()-1), r.Version
 	truncateHoles(env, f, &r, length, current)
 	tx.SetChunk(id, r)
 	return nil
@@ -295,10 +295,10 @@ func current(tx Txn, f *File, id dfs.ChunkID, version dfs.Version) (*Record, err
 // chunks has no tail.
 func OpenTail(f *File) { f.TailOpen = f.Chunks > 0 }
 
-// SettleTail finalizes an open tail with the file length (not the chunk length) that the last
+// FinalizeTail finalizes an open tail with the file length (not the chunk length) that the last
 // chunk's primary reported. It does nothing and returns false unless the chunk is still the last
 // one and has that version.
-func SettleTail(tx Txn, f *File, length int64, id dfs.ChunkID, version dfs.Version) (bool, error) {
+func FinalizeTail(tx Txn, f *File, length int64, id dfs.ChunkID, version dfs.Version) (bool, error) {
 	if !f.TailOpen {
 		return false, nil
 	}

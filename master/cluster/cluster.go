@@ -94,12 +94,12 @@ func (c Config) withDefaults() Config {
 
 // Disk is one disk of a chunkserver. Sizes are bytes.
 type Disk struct {
-	Dir      string
-	Capacity int64
-	Free     int64 // excluding the reserve
-	Used     int64 // by replicas
-	Failed   bool
-	Takes    time.Duration // latency of a small synced write; 0 if unknown
+	Dir         string
+	Capacity    int64
+	Free        int64 // excluding the reserve
+	Used        int64 // by replicas
+	Failed      bool
+	SyncLatency time.Duration // latency of a small synced write; 0 if unknown
 }
 
 // Hello is a chunkserver's registration.
@@ -392,8 +392,8 @@ func (s *State) measureTypicalLatency() time.Duration {
 	for _, sv := range s.streams {
 		for _, d := range sv.beat.Disks {
 			if !d.Failed {
-				all = append(all, d.Takes)
-				slow = slow || d.Takes >= dfs.SlowDiskLeast
+				all = append(all, d.SyncLatency)
+				slow = slow || d.SyncLatency >= dfs.SlowDiskLeast
 			}
 		}
 	}

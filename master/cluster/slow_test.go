@@ -29,7 +29,7 @@ func TestSlowDisks(t *testing.T) {
 		for i, disks := range c.disks {
 			var b Beat
 			for _, takes := range disks {
-				b.Disks = append(b.Disks, Disk{Takes: takes, Failed: takes < 0})
+				b.Disks = append(b.Disks, Disk{SyncLatency: takes, Failed: takes < 0})
 			}
 			if _, err := s.Register(hello(dfs.ServerID(i+1), 1), b, epoch()); err != nil {
 				t.Fatal(err)

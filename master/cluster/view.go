@@ -115,7 +115,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 		v.Capacity += d.Capacity
 		v.Free += d.Free
 		v.Used += d.Used
-		if dfs.SlowDisk(d.Takes, s.typicalLatency) {
+		if dfs.SlowDisk(d.SyncLatency, s.typicalLatency) {
 			v.SlowDisks = append(v.SlowDisks, d)
 		}
 	}

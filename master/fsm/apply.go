@@ -395,13 +395,13 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // like open(2), an open ignores O_TRUNC on special files
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%q is not a regular file", r.GetName())
 	}
-	if n.IsRegular() && (c.Cut || c.Created && r.GetWantChunk()) {
+	if n.IsRegular() && (c.Truncate || c.Created && r.GetWantChunk()) {
 		f := fileOf(c.ID, &n)
-		if c.Cut {
+		if c.Truncate {
 			if err := o.t.MayWrite(o.env.Session, c.ID, &n); err != nil {
 				return nil, err
 			}
-			if n.BehindBy != 0 && uint64(n.BehindAt) != o.cmd.GetBehindEnded() {
+			if n.DelegatedTo != 0 && uint64(n.DelegationIndex) != o.cmd.GetBehindEnded() {
 				return nil, dfserr.Errorf(dfserr.ErrBusy, "create %q: inode %d has got the name, and may be written behind", r.GetName(), c.ID)
 			}
 			if res.More, res.Dropped, err = o.truncateFile(&f, 0); err != nil {
@@ -480,7 +480,7 @@ func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace
 	}
 	n.Length, n.Inline, n.TailOpen, n.Chunks, n.Holes = f.Length, f.Inline, f.TailOpen, f.Chunks, f.Holes
 	if !n.TailOpen {
-		n.BehindBy, n.BehindAt = 0, 0
+		n.DelegatedTo, n.DelegationIndex = 0, 0
 	}
 	n.Version = o.env.Index
 	return n, namespace.SetFile(o.t, o.env, id, old, n)

@@ -106,7 +106,7 @@ func (o op) addChunk(r *dfsv1.AddChunkRequest) (*dfsv1.Result, error) {
 	if added.New {
 		o.t.newChunks = append(o.t.newChunks, added.Chunk)
 		if r.GetBehind() != 0 {
-			n.BehindBy, n.BehindAt = dfs.SessionID(o.cmd.GetHeader().GetSession()), o.env.Index
+			n.DelegatedTo, n.DelegationIndex = dfs.SessionID(o.cmd.GetHeader().GetSession()), o.env.Index
 		}
 		if n, err = o.putFile(id, n, f); err != nil {
 			return nil, err
@@ -175,7 +175,7 @@ func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 	chunks.OpenTail(&f)
 	if r.GetBehind() != 0 || f.TailOpen != n.TailOpen {
 		if r.GetBehind() != 0 {
-			n.BehindBy, n.BehindAt = dfs.SessionID(r.GetBehind()), o.env.Index
+			n.DelegatedTo, n.DelegationIndex = dfs.SessionID(r.GetBehind()), o.env.Index
 		}
 		// Do this before the first write: the master learns of writes only when the client reports
 		// them.
@@ -197,8 +197,8 @@ func (o op) endFileDelegation(r *dfsv1.EndBehindCommand) (*dfsv1.Result, error) 
 	if err != nil {
 		return nil, err
 	}
-	if ok && uint64(n.BehindAt) == r.GetNumber() {
-		n.BehindBy, n.BehindAt = 0, 0
+	if ok && uint64(n.DelegationIndex) == r.GetNumber() {
+		n.DelegatedTo, n.DelegationIndex = 0, 0
 		o.t.SetInode(id, n)
 	}
 	return &dfsv1.Result{}, nil
@@ -224,7 +224,7 @@ func (o op) finalizeTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	f := fileOf(id, &n)
-	done, err := chunks.SettleTail(o.t, &f, r.GetLength(), dfs.ChunkID(r.GetChunk()), dfs.Version(r.GetVersion()))
+	done, err := chunks.FinalizeTail(o.t, &f, r.GetLength(), dfs.ChunkID(r.GetChunk()), dfs.Version(r.GetVersion()))
 	if err != nil {
 		return nil, err
 	}
@@ -269,8 +269,8 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 
 func (o op) truncationDone(r *dfsv1.CutDoneCommand) (*dfsv1.Result, error) {
 	id := dfs.ChunkID(r.GetChunk())
-	rec, err := chunks.CutDone(o.t, id, chunks.Done{
-		CutVersion: dfs.Version(r.GetCutVersion()), SeedStored: r.GetSeedStored(), Born: r.GetBorn(), InStep: dfs.Version(r.GetInStepVersion()),
+	rec, err := chunks.RecordDone(o.t, id, chunks.Done{
+		TruncateVersion: dfs.Version(r.GetCutVersion()), SeedStored: r.GetSeedStored(), Born: r.GetBorn(), Activated: dfs.Version(r.GetInStepVersion()),
 	})
 	if err != nil {
 		return nil, err

@@ -61,7 +61,7 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 	}
 	if role, name, ok := strings.Cut(k.GetMaker(), "/"); ok {
 		maker, err := r.Member(role, name)
-		if err != nil || k.GetMakerAdmission() < LeastAdmission(maker) {
+		if err != nil || k.GetMakerAdmission() < MinAdmission(maker) {
 			return "it was made on " + role + " " + name + ", which was expelled or has logged in anew", err
 		}
 	}

@@ -38,7 +38,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.GetToken().GetMakerAdmission() < LeastAdmission(maker) {
+	if r.GetToken().GetMakerAdmission() < MinAdmission(maker) {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s was expelled, or has joined anew", r.GetToken().GetMaker())
 	}
 	var old [][]byte
@@ -219,8 +219,8 @@ func (v *View) Tokens(fn func(secretHash []byte, t *dfsv1.TokenRecord) bool) err
 	return v.scan(keyTokens, nil, func(suffix []byte, value any) bool { return fn(suffix, value.(*dfsv1.TokenRecord)) })
 }
 
-// LeastAdmission returns the lowest admission number for which a member's certificates are valid.
-func LeastAdmission(m *dfsv1.MemberRecord) uint64 {
+// MinAdmission returns the lowest admission number for which a member's certificates are valid.
+func MinAdmission(m *dfsv1.MemberRecord) uint64 {
 	if m.GetExpelled() {
 		return m.GetAdmission() + 1
 	}

@@ -110,7 +110,7 @@ func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bo
 		}
 		orphan.ChunksGone = max(orphan.ChunksGone, n.Chunks, 1)
 		s.t.SetOrphan(id, orphan)
-		n.Chunks, n.Holes, n.TailOpen, n.BehindBy, n.BehindAt = 0, 0, false, 0, 0
+		n.Chunks, n.Holes, n.TailOpen, n.DelegatedTo, n.DelegationIndex = 0, 0, false, 0, 0
 		s.t.SetInode(id, n)
 		return false, nil
 	}

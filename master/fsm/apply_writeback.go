@@ -37,13 +37,13 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	}
 	if env := o.env; env.MaxDepth > 0 { // a write-back create is acknowledged before the master can refuse it
 		if o.t.rules.writeBackDirs {
-			env.MaxDepth -= dfs.BehindDepth
+			env.MaxDepth -= dfs.WriteBackDepth
 		}
 		if err := namespace.CheckPlace(o.t, env, id, &n); err != nil {
 			return o.t.err
 		}
 	}
-	n.BehindBy, n.BehindAt = dfs.SessionID(h.GetSession()), o.env.Index
+	n.DelegatedTo, n.DelegationIndex = dfs.SessionID(h.GetSession()), o.env.Index
 	o.t.SetInode(id, n)
 	res.Names = uint64(o.env.Index)
 	return nil
@@ -62,7 +62,7 @@ func (o op) delegateExtraDirs(res *dfsv1.Result) error {
 	for _, id := range o.cmd.GetGrants() {
 		var one dfsv1.Result
 		n, _, err := o.t.Inode(dfs.InodeID(id))
-		if err == nil && n.BehindBy != o.env.Session {
+		if err == nil && n.DelegatedTo != o.env.Session {
 			err = o.delegateDir(dfs.InodeID(id), &one)
 		}
 		if err != nil {
@@ -86,8 +86,8 @@ func (o op) endDirDelegations(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ok && n.IsDir() && uint64(n.BehindAt) == b.GetNumber() {
-			n.BehindBy, n.BehindAt = 0, 0
+		if ok && n.IsDir() && uint64(n.DelegationIndex) == b.GetNumber() {
+			n.DelegatedTo, n.DelegationIndex = 0, 0
 			o.t.SetInode(id, n)
 		}
 	}
@@ -276,7 +276,7 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 	n := c.Inode
 	if dir {
 		parent, _, err := o.t.Inode(n.Parent)
-		n.BehindBy, n.BehindAt = o.env.Session, parent.BehindAt
+		n.DelegatedTo, n.DelegationIndex = o.env.Session, parent.DelegationIndex
 		o.t.SetInode(id, n)
 		return err
 	}
@@ -291,7 +291,7 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 	o.t.newChunks = append(o.t.newChunks, added.Chunk)
 	res.Chunks = append(res.Chunks, ConfigOf(added.Chunk, &added.Record))
 	if change.GetBehind() {
-		n.BehindBy, n.BehindAt = o.env.Session, o.env.Index
+		n.DelegatedTo, n.DelegationIndex = o.env.Session, o.env.Index
 	}
 	_, err = o.putFile(id, n, f)
 	return err
@@ -305,8 +305,8 @@ func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) erro
 		if err != nil {
 			return err
 		}
-		if !ok || n.BehindBy != o.env.Session || !slices.ContainsFunc(r.GetRights(), func(b *dfsv1.BehindRight) bool {
-			return b.GetInode() == d.GetInode() && b.GetNumber() == uint64(n.BehindAt)
+		if !ok || n.DelegatedTo != o.env.Session || !slices.ContainsFunc(r.GetRights(), func(b *dfsv1.BehindRight) bool {
+			return b.GetInode() == d.GetInode() && b.GetNumber() == uint64(n.DelegationIndex)
 		}) {
 			return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", d.GetInode())
 		}

@@ -154,7 +154,7 @@ func TestDirectoryDelegationIsGranted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			by, at = n.BehindBy, n.BehindAt
+			by, at = n.DelegatedTo, n.DelegationIndex
 		})
 		return by, at
 	}
@@ -283,13 +283,13 @@ func TestViewsMeetDelegatedDirectory(t *testing.T) {
 			m.inView(func(v *View) {
 				guard(v)
 				err, refused := l.look(v), held && !l.free
-				if errors.Is(err, dfserr.ErrNamesHeld) != refused || len(v.Held()) > 0 != refused || refused && !proto.Equal(v.Held()[0], right) {
-					t.Errorf("%s, %s: %v, held %v", who, l.what, err, v.Held())
+				if errors.Is(err, dfserr.ErrNamesHeld) != refused || len(v.Conflicts()) > 0 != refused || refused && !proto.Equal(v.Conflicts()[0], right) {
+					t.Errorf("%s, %s: %v, held %v", who, l.what, err, v.Conflicts())
 				}
 			})
 		}
 	}
-	as := func(id uint64) func(v *View) { return func(v *View) { v.Guard(dfs.SessionID(id)) } }
+	as := func(id uint64) func(v *View) { return func(v *View) { v.CheckDelegationsFor(dfs.SessionID(id)) } }
 	check("no guard", false, func(*View) {})
 	check("the holder", false, as(holder.id))
 	check("another session", true, as(other.id))
@@ -568,7 +568,7 @@ func TestWriteBackMkdirDepthLimit(t *testing.T) {
 		if err := ResultError(r); err != nil {
 			t.Fatal(err)
 		}
-		if up = r.GetAttr().GetInode(); (r.GetNames() != 0) != (depth+dfs.BehindDepth < maxDepth) {
+		if up = r.GetAttr().GetInode(); (r.GetNames() != 0) != (depth+dfs.WriteBackDepth < maxDepth) {
 			t.Fatalf("%d levels down the right is %d", depth, r.GetNames())
 		}
 	}

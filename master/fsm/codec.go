@@ -181,7 +181,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		SymlinkTarget: n.Target, ChunkSizeLog2: n.ChunkSizeLog2, Replication: n.Replication, InlineData: n.Inline,
 		TailOpen: n.TailOpen, Chunks: n.Chunks, Parent: uint64(n.Parent), Version: uint64(n.Version),
 		Entries: n.Entries, Subdirs: n.Subdirs, Xattrs: n.Xattrs, XattrBytes: n.XattrBytes, Holes: n.Holes,
-		BehindSession: uint64(n.BehindBy), BehindNumber: uint64(n.BehindAt), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
+		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
 		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded,
 	}
 }
@@ -193,7 +193,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		Target: m.GetSymlinkTarget(), ChunkSizeLog2: m.GetChunkSizeLog2(), Replication: m.GetReplication(), Inline: m.GetInlineData(),
 		TailOpen: m.GetTailOpen(), Chunks: m.GetChunks(), Parent: dfs.InodeID(m.GetParent()), Version: dfs.Index(m.GetVersion()),
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
-		BehindBy: dfs.SessionID(m.GetBehindSession()), BehindAt: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
+		DelegatedTo: dfs.SessionID(m.GetBehindSession()), DelegationIndex: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
 		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
 	}
 }
@@ -208,9 +208,9 @@ func bytesOf(a namespace.ACL) []byte {
 func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 	return &dfsv1.ChunkRecord{
 		Inode: uint64(r.Inode), Index: r.Index, Version: uint64(r.Version), Replicas: dfs.Recast[uint64](r.Replicas), Replication: r.Replication,
-		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.CutLength, CutVersion: uint64(r.CutVersion),
+		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
 		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version),
-		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.Unsettled,
+		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.NeedsActivation,
 	}
 }
 
@@ -219,10 +219,10 @@ func recordOf(m *dfsv1.ChunkRecord) *chunks.Record {
 		Inode: dfs.InodeID(m.GetInode()), Index: m.GetIndex(), Version: dfs.Version(m.GetVersion()),
 		Replicas: serverIDs(m.GetReplicas()), Replication: m.GetReplication(),
 		ChunkSizeLog2: m.GetChunkSizeLog2(), Birth: dfs.Index(m.GetBirthIndex()), Born: m.GetBorn(),
-		Seed: m.GetSeed(), CutLength: m.GetCutLength(), CutVersion: dfs.Version(m.GetCutVersion()),
+		Seed: m.GetSeed(), TruncateLength: m.GetCutLength(), TruncateVersion: dfs.Version(m.GetCutVersion()),
 		Joining: serverIDs(m.GetJoining()), Holes: m.GetHoles(),
-		Counted:   chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
-		Unsettled: m.GetUnsettled(),
+		Counted:         chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
+		NeedsActivation: m.GetUnsettled(),
 	}
 }
 
@@ -355,6 +355,6 @@ func ConfigOf(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	}
 	return &dfsv1.ChunkConfig{
 		Chunk: uint64(id), Version: uint64(r.Version), Replicas: replicas, ChunkSize: 1 << r.ChunkSizeLog2, Replication: r.Replication,
-		Index: r.Index, Inode: uint64(r.Inode), Born: r.Born, Seed: r.Seed, CutLength: r.CutLength, CutVersion: uint64(r.CutVersion),
+		Index: r.Index, Inode: uint64(r.Inode), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
 	}
 }

@@ -415,7 +415,7 @@ func TestDeterminism(t *testing.T) {
 		t.Errorf("%s and %s", a.db.Hash(), b.db.Hash())
 	}
 	for at := dfs.Index(hashInterval); at <= 3000; at += hashInterval {
-		if sum, ok := a.fsm.hashes.at[at]; !ok || len(b.fsm.hashes.at) != 3000/hashInterval || b.fsm.Differs(at, sum.Bytes()) || !b.fsm.Differs(at, nil) {
+		if sum, ok := a.fsm.hashes.at[at]; !ok || len(b.fsm.hashes.at) != 3000/hashInterval || b.fsm.HashDiffers(at, sum.Bytes()) || !b.fsm.HashDiffers(at, nil) {
 			t.Errorf("at %d the hash is %v, and %v", at, sum, b.fsm.hashes.at)
 		}
 	}

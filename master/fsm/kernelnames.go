@@ -72,9 +72,9 @@ func (u *unlinkTracker) DeleteDentry(dir dfs.InodeID, name []byte) {
 	u.Txn.DeleteDentry(dir, name)
 }
 
-// Unnames makes a dry run of a remove or rename whose Unnamed list is empty, and returns the
+// UnlinkedDirs makes a dry run of a remove or rename whose Unnamed list is empty, and returns the
 // directories that it would unlink. It returns none if the command would fail.
-func (v *View) Unnames(cmd *dfsv1.Command) ([]uint64, error) {
+func (v *View) UnlinkedDirs(cmd *dfsv1.Command) ([]uint64, error) {
 	level, err := v.Level()
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ func TestUnlistedDirectoryUnlinkIsRefused(t *testing.T) {
 	cmd := inSession(removeCmd("/", "d", dfsv1.RemoveRequest_ANY), s.id, 1)
 	cmd.Unnamed = &dfsv1.Directories{}
 	m.inView(func(v *View) {
-		dirs, err := v.Unnames(cmd)
+		dirs, err := v.UnlinkedDirs(cmd)
 		if !slices.Equal(dirs, []uint64{first}) || err != nil {
 			t.Fatalf("the trial gives %v, %v; want %d", dirs, err, first)
 		}

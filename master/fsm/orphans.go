@@ -82,8 +82,8 @@ func (f *FSM) NewOrphans() []dfs.InodeID {
 	return ids
 }
 
-// ReclaimTook returns how long the last ReclaimCommand delayed other commands.
-func (f *FSM) ReclaimTook() time.Duration {
+// LastReclaimDuration returns how long the last ReclaimCommand delayed other commands.
+func (f *FSM) LastReclaimDuration() time.Duration {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()
 	return f.orphans.took

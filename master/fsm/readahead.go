@@ -20,7 +20,7 @@ func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, 
 		if d, inner = decode(key, value); inner != nil {
 			return false
 		}
-		v.txn.ForWriter(key, bytes.Clone(value))
+		v.txn.Prefetch(key, bytes.Clone(value))
 		names, ids = append(names, bytes.Clone(key[len(prefix):])), append(ids, d.(namespace.Dentry).Inode)
 		return len(ids) < n
 	})
@@ -119,7 +119,7 @@ func (v *View) scanRun(kind byte, ids []dfs.InodeID) error {
 func (v *View) cachePrefetched(key, value []byte) error {
 	var decoded any
 	if value != nil {
-		v.txn.ForWriter(key, value)
+		v.txn.Prefetch(key, value)
 		var err error
 		if decoded, err = decode(key, value); err != nil {
 			return err

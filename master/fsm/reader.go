@@ -41,11 +41,11 @@ type reader struct {
 
 // recordHeld records another session's delegation on a directory, unless that session has ended.
 func (r *reader) recordHeld(id dfs.InodeID, n *namespace.Inode) {
-	s, err := r.Session(n.BehindBy)
+	s, err := r.Session(n.DelegatedTo)
 	if last := len(r.held) - 1; err != nil || s == nil || s.GetEnding() || last >= 0 && r.held[last].GetInode() == uint64(id) {
 		return // fail has kept any error
 	}
-	r.held = append(r.held, &dfsv1.BehindRight{Inode: uint64(id), Number: uint64(n.BehindAt)})
+	r.held = append(r.held, &dfsv1.BehindRight{Inode: uint64(id), Number: uint64(n.DelegationIndex)})
 }
 
 func (r *reader) recordSeen(id dfs.InodeID) {
@@ -135,7 +135,7 @@ func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 		return nil, err
 	}
 	n := v.(*namespace.Inode)
-	if r.checkHeld && n.BehindBy != 0 && n.BehindBy != r.requester && n.IsDir() {
+	if r.checkHeld && n.DelegatedTo != 0 && n.DelegatedTo != r.requester && n.IsDir() {
 		r.recordHeld(id, n)
 	}
 	return n, nil

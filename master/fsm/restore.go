@@ -48,15 +48,15 @@ type Restoration struct {
 	Find func(id dfs.ChunkID) (Found, bool)
 	// Strange lists the chunks that were created after the backup, in ascending order. Each becomes
 	// a file in lost+found.
-	Strange []StrangeChunk
+	Strange []UnknownChunk
 	Servers []Server
 
 	uid, gid uint32                 // the root directory's owner, which also owns lost+found
 	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
 }
 
-// StrangeChunk is a chunk that exists on chunkservers but not in the backup.
-type StrangeChunk struct {
+// UnknownChunk is a chunk that exists on chunkservers but not in the backup.
+type UnknownChunk struct {
 	ID dfs.ChunkID
 	Found
 }
@@ -75,9 +75,9 @@ const (
 // numbersFrom is the epoch for numbers derived from the time: 2020-01-01, in Unix seconds.
 const numbersFrom = 1_577_836_800
 
-// Above sets Index, NextInode and NextChunk far above any number that the cluster can have
+// ChooseNumbers sets Index, NextInode and NextChunk far above any number that the cluster can have
 // allocated by now. known is the highest index in the backup or seen by any server.
-func (r *Restoration) Above(known dfs.Index, nextInode dfs.InodeID, nextChunk dfs.ChunkID, now time.Time) {
+func (r *Restoration) ChooseNumbers(known dfs.Index, nextInode dfs.InodeID, nextChunk dfs.ChunkID, now time.Time) {
 	seconds := uint64(max(0, now.Unix()-numbersFrom)) + 1
 	r.Now = now
 	beyond := func(clock, known, step uint64) uint64 {
@@ -325,7 +325,7 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 			}
 		}
 	}
-	rec.Version, rec.Replicas, rec.Joining, rec.Unsettled = dfs.Version(r.Index), f.Replicas, f.Joining, len(f.Joining) > 0 || rec.CutVersion != 0
+	rec.Version, rec.Replicas, rec.Joining, rec.NeedsActivation = dfs.Version(r.Index), f.Replicas, f.Joining, len(f.Joining) > 0 || rec.TruncateVersion != 0
 	if f.Written {
 		rec.Born, rec.Seed = true, nil
 	}
@@ -404,7 +404,7 @@ func (p *restorer) pair(key, value []byte) error {
 // inode adjusts an inode. It removes its delegation and opens a file's tail, because only the
 // primary of the last chunk knows the length.
 func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
-	n.BehindBy, n.BehindAt = 0, 0
+	n.DelegatedTo, n.DelegationIndex = 0, 0
 	n.TailOpen = n.Chunks > 0
 	if _, ok := p.uploads[id]; ok {
 		p.linkUpload(n)

@@ -56,7 +56,7 @@ func restorationOf(t *testing.T, m *machine) *Restoration {
 	}
 	r := &Restoration{Find: func(dfs.ChunkID) (Found, bool) { return Found{}, false }}
 	r.Backup = m.db.Applied()
-	r.Above(r.Backup, nextInode, nextChunk, time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC))
+	r.ChooseNumbers(r.Backup, nextInode, nextChunk, time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC))
 	return r
 }
 
@@ -91,7 +91,7 @@ func TestRestoredState(t *testing.T) {
 		})
 		r.Find = func(id dfs.ChunkID) (Found, bool) { f, ok := found[id]; return f, ok }
 		for i := range rng.IntN(5) {
-			r.Strange = append(r.Strange, StrangeChunk{
+			r.Strange = append(r.Strange, UnknownChunk{
 				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
 			})
 		}
@@ -100,7 +100,7 @@ func TestRestoredState(t *testing.T) {
 		next.inView(func(v *View) {
 			checkState(t, v)
 			if err := v.Inodes(0, func(id dfs.InodeID, n *namespace.Inode) bool {
-				if n.BehindBy != 0 || n.TailOpen != (n.Chunks > 0) || n.Holes < 0 {
+				if n.DelegatedTo != 0 || n.TailOpen != (n.Chunks > 0) || n.Holes < 0 {
 					t.Errorf("seed %d: inode %d is %+v", seed, id, n)
 				}
 				return true
@@ -138,7 +138,7 @@ func TestFoundDataHasAnOwner(t *testing.T) {
 	uid := uint32(1000)
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Path: []byte("/")}, Uid: &uid}}})
 	r := restorationOf(t, m)
-	r.Strange = []StrangeChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
+	r.Strange = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)
 	for _, path := range []string{"/" + r.foundName(), "/" + r.foundName() + "/" + dfs.ChunkID(500).String()} {
 		if a := next.attr(path); a.GetUid() != uid {
@@ -174,12 +174,12 @@ func TestRestoredTruncation(t *testing.T) {
 func TestRestoredNumbersAreUnused(t *testing.T) {
 	now := time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC)
 	var r, again, behind Restoration
-	r.Above(5000, 100, 200, now)
-	again.Above(5000, 100, 200, now.Add(2*time.Second)) // the same backup
+	r.ChooseNumbers(5000, 100, 200, now)
+	again.ChooseNumbers(5000, 100, 200, now.Add(2*time.Second)) // the same backup
 	if again.Index-r.Index < 1<<20 || again.NextInode-r.NextInode < 1<<17 || again.NextChunk <= r.NextChunk || r.NextChunk>>48 != 0 {
 		t.Errorf("first %v, then %v", &r, &again)
 	}
-	behind.Above(r.Index+10, r.NextInode+10, r.NextChunk+10, time.Unix(0, 0)) // the clock has stopped
+	behind.ChooseNumbers(r.Index+10, r.NextInode+10, r.NextChunk+10, time.Unix(0, 0)) // the clock has stopped
 	if behind.Index <= r.Index+10 || behind.NextInode <= r.NextInode+10 || behind.NextChunk <= r.NextChunk+10 {
 		t.Errorf("with a clock that is behind: %v after %v", &behind, &r)
 	}

@@ -39,15 +39,15 @@ func (s *stateHashes) record(db *kv.DB, next dfs.Index) {
 	delete(s.at, at-maxHashes*hashInterval)
 }
 
-// Sum returns the latest recorded state hash and its index, which is 0 if there is none yet.
-func (f *FSM) Sum() (dfs.Index, kv.Hash) {
+// LatestHash returns the latest recorded state hash and its index, which is 0 if there is none yet.
+func (f *FSM) LatestHash() (dfs.Index, kv.Hash) {
 	f.hashes.mu.Lock()
 	defer f.hashes.mu.Unlock()
 	return f.hashes.latest, f.hashes.at[f.hashes.latest]
 }
 
-// Differs reports whether this replica has recorded a different hash for an index.
-func (f *FSM) Differs(at dfs.Index, hash []byte) bool {
+// HashDiffers reports whether this replica has recorded a different hash for an index.
+func (f *FSM) HashDiffers(at dfs.Index, hash []byte) bool {
 	f.hashes.mu.Lock()
 	defer f.hashes.mu.Unlock()
 	own, ok := f.hashes.at[at]

@@ -51,14 +51,14 @@ func (v *View) Track() { v.track = true }
 // duplicates. The slice stays valid after the view is closed.
 func (v *View) Seen() []dfs.InodeID { return v.seen }
 
-// Guard turns on delegation checks. From now on the methods that resolve references or list
+// CheckDelegationsFor turns on delegation checks. From now on the methods that resolve references or list
 // directories, except Walk, fail with ErrNamesHeld if they read a directory that is delegated to a
 // session other than asker (0: unknown).
-func (v *View) Guard(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
+func (v *View) CheckDelegationsFor(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
-// Held returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice stays
+// Conflicts returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice stays
 // valid after the view is closed.
-func (v *View) Held() []*dfsv1.BehindRight { return v.held }
+func (v *View) Conflicts() []*dfsv1.BehindRight { return v.held }
 
 // checkDelegations returns ErrNamesHeld if the view has read a directory that may have pending
 // write-back changes, and otherwise err.
@@ -106,7 +106,7 @@ func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) 
 	if r.GetWrite() {
 		want |= namespace.Write
 	}
-	if err := namespace.CheckWhole(v, id, &n); err != nil {
+	if err := namespace.CheckNotReclaiming(v, id, &n); err != nil {
 		return 0, namespace.Inode{}, err
 	}
 	return id, n, namespace.CheckOpen(caller, id, &n, want, r.GetAppend())

@@ -198,15 +198,15 @@ func (l *Log) compactLocked() error {
 	return old.Close()
 }
 
-// Told drops a session's requests up to a number, because they are committed.
-func (l *Log) Told(session dfs.SessionID, number uint64) {
+// DropRequests drops a session's requests up to a number, because they are committed.
+func (l *Log) DropRequests(session dfs.SessionID, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropLocked(session, func(in Intent) bool { return in.Inode == 0 && in.Number <= number })
 }
 
-// Landed drops the logged content of a file, once it is no longer needed.
-func (l *Log) Landed(session dfs.SessionID, inode dfs.InodeID) {
+// DropContent drops the logged content of a file, once it is no longer needed.
+func (l *Log) DropContent(session dfs.SessionID, inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropLocked(session, func(in Intent) bool { return in.Inode == inode })
@@ -236,9 +236,9 @@ func (l *Log) Retain(known func(dfs.SessionID) bool) {
 	}
 }
 
-// Close freezes a session, so that it cannot add intents until the caller calls open. It returns
+// Freeze freezes a session, so that it cannot add intents until the caller calls open. It returns
 // the session's intents in order.
-func (l *Log) Close(session dfs.SessionID) (left []Intent, open func()) {
+func (l *Log) Freeze(session dfs.SessionID) (left []Intent, open func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.frozen[session]++
@@ -263,8 +263,8 @@ func (l *Log) Older(than time.Time) (sessions []dfs.SessionID) {
 	return sessions
 }
 
-// End closes the file without removing it.
-func (l *Log) End() error {
+// Shutdown closes the file without removing it.
+func (l *Log) Shutdown() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()

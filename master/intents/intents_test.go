@@ -16,7 +16,7 @@ import (
 
 // intentsOf returns a session's intents.
 func intentsOf(l *Log, session dfs.SessionID) (numbers []uint64, requests [][]byte) {
-	list, open := l.Close(session)
+	list, open := l.Freeze(session)
 	open()
 	for _, in := range list {
 		numbers, requests = append(numbers, in.Number), append(requests, in.Data)
@@ -48,10 +48,10 @@ func TestLogSurvivesReopen(t *testing.T) {
 			l = open(t, disk)
 			// The file does not record commits; the replicated state does.
 			for id := range want {
-				l.Told(id, last(want[id], next)-1)
+				l.DropRequests(id, last(want[id], next)-1)
 			}
 		case 1, 2, 3, 4:
-			l.Told(session, next)
+			l.DropRequests(session, next)
 			want[session] = nil
 		default:
 			next++
@@ -139,8 +139,8 @@ func TestFrozenSession(t *testing.T) {
 	if old := l.Older(time.Now().Add(time.Second)); len(old) != 1 || old[0] != 1 {
 		t.Errorf("sessions with old intents: %v", old)
 	}
-	got, open := l.Close(1)
-	_, other := l.Close(1)
+	got, open := l.Freeze(1)
+	_, other := l.Freeze(1)
 	if len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("left: %v", got)
 	}
@@ -189,9 +189,9 @@ func TestContents(t *testing.T) {
 		}
 	}
 	l = open(t, disk)
-	l.Told(1, 2)
-	l.Landed(1, 8)
-	list, _ := l.Close(1)
+	l.DropRequests(1, 2)
+	l.DropContent(1, 8)
+	list, _ := l.Freeze(1)
 	if len(list) != 1 || list[0].Inode != 7 || string(list[0].Data) != "seven" {
 		t.Errorf("left: %v", list)
 	}

@@ -24,7 +24,7 @@
 // all tables before Badger sees them. (verifyTables explains why Badger cannot do that; its lazy
 // verification modes panic, or end an iteration early without an error.) The first ErrCorrupt or
 // failed write poisons the DB: Options.OnFail is called once, every later call returns that error,
-// and the process is expected to stop. [DB.Watch] finds damage that occurs later. Until it does, a
+// and the process is expected to stop. [DB.Scrub] finds damage that occurs later. Until it does, a
 // key in a damaged table may appear not to exist, because reads do not verify block checksums.
 //
 // The state hash is the lane-wise sum of SHA-256 (truncated to 128 bits) over all (key, value)
@@ -52,7 +52,7 @@
 //
 // Versions above the discard floor are kept, so ReadAt accepts any index at or above the floor that
 // Applied has returned. SetDiscard raises the floor and Pin holds it. Badger drops older versions
-// late, and in its last level hardly ever. When history outweighs the live state, [DB.Tidy]
+// late, and in its last level hardly ever. When history outweighs the live state, [DB.RenewLoop]
 // therefore starts a renewal: a full compaction that copies the state into a new generation
 // (docs/adr/0036-renewed-state.md). After it, only pinned indexes are readable below the floor.
 // NumVersionsToKeep is 1 because Badger counts only versions at or below the discard timestamp:

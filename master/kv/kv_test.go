@@ -480,7 +480,7 @@ func TestSpaceAdvice(t *testing.T) {
 	must(t, os.MkdirAll(filepath.Join(dir, "state", "corrupt"), 0o700))
 	free = 200 << 20
 	for _, c := range []struct{ name, want string }{{ballastFile, "BALLAST"}, {"state/corrupt", "state/corrupt"}, {"", "make room"}} {
-		for _, err := range []error{s.Check(), s.Room(1 << 20), s.Room(0)} {
+		for _, err := range []error{s.Check(), s.CheckTemporary(1 << 20), s.CheckTemporary(0)} {
 			if !errors.Is(err, dfserr.ErrNoSpace) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
@@ -493,7 +493,7 @@ func TestSpaceAdvice(t *testing.T) {
 	if err := s.Check(); !errors.Is(err, dfserr.ErrNoSpace) {
 		t.Fatalf("check: %v", err)
 	}
-	must(t, s.Room(10<<20))
+	must(t, s.CheckTemporary(10<<20))
 }
 
 func TestSortedKeys(t *testing.T) {

@@ -64,10 +64,10 @@ func (a *prefetchCache) take(key []byte, since dfs.Index) (cachedValue, bool) {
 	return k.cachedValue, ok && k.at >= since
 }
 
-// ForWriter passes a value that was read through r to the writer, which is about to read or change
+// Prefetch passes a value that was read through r to the writer, which is about to read or change
 // the key and then need not query Badger. The writer takes ownership of value. It is not safe for
 // concurrent use.
-func (r *ReadTxn) ForWriter(key, value []byte) {
+func (r *ReadTxn) Prefetch(key, value []byte) {
 	k := cachedValue{change: change{value: value}, sum: r.hasher.sum(key, value), summed: true}
 	r.db.prefetch.put(r.gen, string(key), prefetched{k, r.index})
 }

@@ -30,7 +30,7 @@ func TestReadAhead(t *testing.T) {
 		v := views[rng.IntN(len(views))]
 		if rng.IntN(10) == 0 {
 			must(t, v.Iterate([]byte("key-1"), key(), func(k, value []byte) bool {
-				v.ForWriter(k, bytes.Clone(value))
+				v.Prefetch(k, bytes.Clone(value))
 				return k[len(k)-1] != '9'
 			}))
 		} else {
@@ -38,7 +38,7 @@ func TestReadAhead(t *testing.T) {
 			value, ok, err := v.Get(k)
 			must(t, err)
 			if ok {
-				v.ForWriter(k, value)
+				v.Prefetch(k, value)
 			}
 		}
 		k := key()

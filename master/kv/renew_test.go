@@ -272,7 +272,7 @@ func TestTidyKeepsTheDiskSmall(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		db.Tidy(ctx, func(context.Context) {
+		db.RenewLoop(ctx, func(context.Context) {
 			db.Unpin(pinned)
 			var err error
 			if pinned, err = db.PinApplied(); err != nil {

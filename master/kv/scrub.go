@@ -23,12 +23,12 @@ const (
 	hashEvery = 24 * time.Hour
 )
 
-// Watch scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
+// Scrub scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
 // verify checksums on reads, so a damaged key appears not to exist. The scrubber slowly and
 // repeatedly verifies the checksums of all tables. Once a day it also verifies the state hash,
 // which detects any missing key. Damage poisons the DB and is recorded on disk, so that the next
 // Open also fails with ErrCorrupt. The call must return before Close is called.
-func (db *DB) Watch(ctx context.Context) {
+func (db *DB) Scrub(ctx context.Context) {
 	hashed := time.Now()
 	for sleep(ctx, scrubPause) == nil && db.Err() == nil {
 		if err := db.verifyLiveTables(ctx); err != nil {

@@ -53,7 +53,7 @@ func TestKeyGoneBadWhileRunning(t *testing.T) {
 	view.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	db.Watch(ctx)
+	db.Scrub(ctx)
 	select {
 	case err := <-failed:
 		if !errors.Is(err, dfserr.ErrCorrupt) || !strings.Contains(err.Error(), "went bad on the disk") {

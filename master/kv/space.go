@@ -110,8 +110,8 @@ func (s *Space) DropBallast() (dropped bool, err error) {
 	return err == nil, err
 }
 
-// Needs returns the free space at which Check succeeds even after it has failed.
-func (s *Space) Needs() int64 { return s.opts.MinFree + s.opts.MinFree/4 }
+// RequiredFree returns the free space at which Check succeeds even after it has failed.
+func (s *Space) RequiredFree() int64 { return s.opts.MinFree + s.opts.MinFree/4 }
 
 // Below MinFree/floorShare even deletions are refused: they also write, and the memtables must
 // still fit on the disk.
@@ -140,9 +140,9 @@ func (s *Space) CheckAny() error {
 	return loadError(&s.out)
 }
 
-// Room returns nil if an operation that ultimately shrinks the metadata may write bytes more. Like
+// CheckTemporary returns nil if an operation that ultimately shrinks the metadata may write bytes more. Like
 // a deletion, such an operation may use most of the space that is reserved for deletions.
-func (s *Space) Room(bytes int64) error {
+func (s *Space) CheckTemporary(bytes int64) error {
 	_, free, err := s.opts.Usage()
 	if err != nil {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "disk usage of %s: %v", s.dir, err)
@@ -212,7 +212,7 @@ func (s *Space) refresh(oldest time.Duration) {
 	}
 	need := s.opts.MinFree
 	if s.full.Load() != nil {
-		need = s.Needs()
+		need = s.RequiredFree()
 	}
 	if free >= need {
 		s.full.Store(nil)

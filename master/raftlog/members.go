@@ -54,13 +54,13 @@ func (n *Node) Add(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0))
 }
 
-// GiveVote promotes a member to a voter.
-func (n *Node) GiveVote(ctx context.Context, id string) error {
+// Promote promotes a member to a voter.
+func (n *Node) Promote(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0))
 }
 
-// TakeVote demotes a member to a non-voter.
-func (n *Node) TakeVote(ctx context.Context, id string) error {
+// Demote demotes a member to a non-voter.
+func (n *Node) Demote(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.DemoteVoter(raft.ServerID(id), 0, 0))
 }
 

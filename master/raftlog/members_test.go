@@ -48,20 +48,20 @@ func TestGroupGrows(t *testing.T) {
 		t.Fatalf("members: %+v", all)
 	}
 	for _, id := range []string{"b", "c"} {
-		must(t, first.GiveVote(ctx, id))
+		must(t, first.Promote(ctx, id))
 	}
 	last := propose(t, first, "of three")
 	for _, m := range first.Members() {
 		g.reaches(m.ID, last)
 	}
-	must(t, first.HandOver(ctx, "b"))
+	must(t, first.TransferLeadership(ctx, "b"))
 	must(t, g.nodes["b"].WaitLeader(ctx))
 	propose(t, g.nodes["b"], "by b")
-	wantErr(t, first.GiveVote(ctx, "c"), dfserr.ErrNotLeader)
-	must(t, g.nodes["b"].HandOver(ctx, "a"))
+	wantErr(t, first.Promote(ctx, "c"), dfserr.ErrNotLeader)
+	must(t, g.nodes["b"].TransferLeadership(ctx, "a"))
 	must(t, first.WaitLeader(ctx))
 	for _, id := range []string{"c", "b"} {
-		must(t, first.TakeVote(ctx, id))
+		must(t, first.Demote(ctx, id))
 		must(t, first.Remove(ctx, id))
 		g.stop(id)
 	}

@@ -36,14 +36,14 @@ func TestTransferToAnUnfitMaster(t *testing.T) {
 				for round := range 3 {
 					began := time.Now()
 					ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-					wantErr(t, leader.HandOver(ctx, "b"), dfserr.ErrBusy, "master b")
+					wantErr(t, leader.TransferLeadership(ctx, "b"), dfserr.ErrBusy, "master b")
 					cancel()
 					propose(t, leader, fmt.Sprint("after ", round))
 					if took := time.Since(began); took > 2*time.Second || leader.Term() != term {
 						t.Fatalf("round %d took %v, and the term went from %d to %d", round, took, term, leader.Term())
 					}
 				}
-				must(t, leader.HandOver(context.Background(), ""))
+				must(t, leader.TransferLeadership(context.Background(), ""))
 				if id, _ := g.leader("a"); id != "c" {
 					t.Errorf("master %s leads", id)
 				}
@@ -73,7 +73,7 @@ func TestTransferUnderLoad(t *testing.T) {
 			})
 		}
 		time.Sleep(100 * time.Millisecond)
-		must(t, old.HandOver(context.Background(), "c"))
+		must(t, old.TransferLeadership(context.Background(), "c"))
 		wg.Wait()
 		if id, _ := g.leader("a"); id != "c" {
 			t.Errorf("master %s leads", id)

@@ -143,7 +143,7 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 	}
 	id, reporter := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetReporter())
 	if reporter != 0 {
-		if err := rs.cfg.Speaks(ctx, reporter); err != nil {
+		if err := rs.cfg.CheckCaller(ctx, reporter); err != nil {
 			return nil, err
 		}
 	}

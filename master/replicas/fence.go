@@ -94,11 +94,11 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 	return err
 }
 
-// MakeCut makes the primary apply the chunk's pending truncation, if any. It returns ErrNotExist if
+// ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns ErrNotExist if
 // the chunk was deleted.
-func (rs *Replicas) MakeCut(ctx context.Context, id dfs.ChunkID) error {
+func (rs *Replicas) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
 	r, err := rs.chunkRecord(id)
-	if err != nil || r.CutVersion == 0 {
+	if err != nil || r.TruncateVersion == 0 {
 		return err
 	}
 	rs.fleet.revokeLease(id)
@@ -106,9 +106,9 @@ func (rs *Replicas) MakeCut(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// OutlastFormer waits until no chunkserver serves reads or accepts writes under a lease from the
+// AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from the
 // previous leader.
-func (rs *Replicas) OutlastFormer(ctx context.Context) error {
+func (rs *Replicas) AwaitFormerLeases(ctx context.Context) error {
 	return rs.fleet.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }
 

@@ -41,7 +41,7 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(checkBeat(first), rs.cfg.Speaks(ctx, hello.Server)); err != nil {
+	if err := errors.Join(checkBeat(first), rs.cfg.CheckCaller(ctx, hello.Server)); err != nil {
 		return err
 	}
 	if err := rs.checkReachable(ctx, hello); err != nil {
@@ -139,10 +139,10 @@ func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterI
 	if err := v.Servers(func(dfs.ServerID, *dfsv1.ServerRecord) bool {
 		known = true
 		return false
-	}); err != nil || known || rs.cfg.Mistaken == nil {
+	}); err != nil || known || rs.cfg.WrongCluster == nil {
 		return err
 	}
-	rs.cfg.Mistaken(dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s has data of cluster %s", h.Server, h.Addr, other))
+	rs.cfg.WrongCluster(dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s has data of cluster %s", h.Server, h.Addr, other))
 	return nil
 }
 
@@ -276,7 +276,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
-			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond,
+			SyncLatency: time.Duration(d.GetTakesUs()) * time.Microsecond,
 		})
 	}
 	return b
@@ -405,7 +405,7 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number ui
 		MinReplicas:    uint32(rs.Settings().MinReplicas),
 		Noted:          uint64(reg.diskIndex),
 		Device:         rs.cfg.Device,
-		Room:           rs.cfg.Room,
+		Room:           rs.cfg.MinFreeBytes,
 		Masters:        rs.cfg.Masters(),
 		TimeNs:         time.Now().UnixNano(),
 	}

@@ -73,7 +73,7 @@ func (rs *Replicas) mayInheritUnsynced(r *chunks.Record) bool {
 	f := rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if _, unreported := f.inherited.unreported[r.Replicas[0]]; !unreported && (!r.Unsettled || r.Version > dfs.Version(rs.beganAt)) {
+	if _, unreported := f.inherited.unreported[r.Replicas[0]]; !unreported && (!r.NeedsActivation || r.Version > dfs.Version(rs.beganAt)) {
 		return false
 	}
 	now := time.Now()

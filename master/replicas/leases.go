@@ -23,7 +23,7 @@ import (
 // that, using the returned record.
 func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
 	id, server := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetServer())
-	if err := rs.cfg.Speaks(ctx, server); err != nil {
+	if err := rs.cfg.CheckCaller(ctx, server); err != nil {
 		return nil, chunks.Record{}, err
 	}
 	for {
@@ -94,7 +94,7 @@ func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.fleet.mayOrder(id) }
 
 // Unsynced returns the chunks of a file that may hold unsynced data, in any order. Only their
-// primaries may accept writes without requesting a lease, except early in a term (OutlastFormer).
+// primaries may accept writes without requesting a lease, except early in a term (AwaitFormerLeases).
 func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID { return rs.fleet.unsyncedOf(inode) }
 
 // UnsyncedConfigs returns the configurations of a file's chunks that may hold unsynced data, in

@@ -102,7 +102,7 @@ func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, stat
 	}
 	suspects := func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
 	unborn := !rec.Born && !r.rs.fleet.inUse(id)
-	return (rec.Unsettled || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
+	return (rec.NeedsActivation || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
 }
 
 // untilDead is the timeout that makes noMemberAway wait for members until they are dead.

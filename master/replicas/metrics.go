@@ -18,7 +18,7 @@ import (
 // setLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
 // server's registration.
 func (reg *registration) setLoad(l *dfsv1.Load) {
-	if !meter.Sound(l) {
+	if !meter.Valid(l) {
 		l = nil
 	}
 	reg.load.Store(l)

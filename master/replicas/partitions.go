@@ -52,8 +52,8 @@ func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	return list
 }
 
-// Apart returns the pairs of working chunkservers that cannot reach each other.
-func (rs *Replicas) Apart() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
+// Partitions returns the pairs of working chunkservers that cannot reach each other.
+func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
 
 // add records a partitioned pair. It returns false if the pair is known or the table is full.
 func (a *partitions) add(x, y dfs.ServerID) bool {

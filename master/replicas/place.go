@@ -56,8 +56,8 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	return nil
 }
 
-// Roomy reports whether every chunkserver that is alive has the given free space.
-func (rs *Replicas) Roomy(bytes int64) bool { return rs.fleet.hasFreeSpace(bytes) }
+// HasFreeSpace reports whether every chunkserver that is alive has the given free space.
+func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.fleet.hasFreeSpace(bytes) }
 
 // placementHint guesses the id of the next chunk, which the ring hashes.
 type placementHint struct {

@@ -278,7 +278,7 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	if err != nil || !slices.Contains(rec.Replicas, m.From) || slices.Contains(rec.Replicas, m.To) {
 		return false, false
 	}
-	if rec.Unsettled || r.rs.fleet.beingWritten(m.Chunk) {
+	if rec.NeedsActivation || r.rs.fleet.beingWritten(m.Chunk) {
 		return false, true
 	}
 	r.mu.Lock()

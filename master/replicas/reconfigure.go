@@ -333,11 +333,11 @@ func (rs *Replicas) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Re
 // activated commits the result of a successful activation, unless the record already shows it.
 func (rs *Replicas) activated(ctx context.Context, id dfs.ChunkID, r chunks.Record, state *dfsv1.ReplicaState) (chunks.Record, int64, error) {
 	length := state.GetLength()
-	if r.Born && len(r.Seed) == 0 && !r.Unsettled {
+	if r.Born && len(r.Seed) == 0 && !r.NeedsActivation {
 		return r, length, nil
 	}
 	cmd := &dfsv1.CutDoneCommand{
-		Chunk: uint64(id), CutVersion: uint64(r.CutVersion), SeedStored: len(r.Seed) > 0, Born: true, InStepVersion: uint64(r.Version),
+		Chunk: uint64(id), CutVersion: uint64(r.TruncateVersion), SeedStored: len(r.Seed) > 0, Born: true, InStepVersion: uint64(r.Version),
 	}
 	if _, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: cmd}}); err != nil {
 		return r, length, err

@@ -208,7 +208,7 @@ func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) erro
 // configuration, and the primary then sends it the latest mutations.
 func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	id, target := dfs.ChunkID(req.GetChunk()), dfs.ServerID(req.GetServer())
-	if err := rs.cfg.Speaks(ctx, target); err != nil {
+	if err := rs.cfg.CheckCaller(ctx, target); err != nil {
 		return nil, err
 	}
 	if req.GetError() != "" {

@@ -19,19 +19,19 @@ import (
 // This file lets a new machine replace a chunkserver that is permanently gone. The new machine gets
 // the same id but has empty disks, so no chunk may list that id when it registers.
 
-// Succession is a replacement in progress: a dead chunkserver's id that is free for another
+// Replacement is a replacement in progress: a dead chunkserver's id that is free for another
 // machine. The old server cannot register until Over is called.
-type Succession struct {
+type Replacement struct {
 	ID   dfs.ServerID
 	Rack string
 	rs   *Replicas
 }
 
-// Succeed frees the id of a dead chunkserver, named by id or address, by removing it from all
+// BeginReplacement frees the id of a dead chunkserver, named by id or address, by removing it from all
 // configurations. refusal explains why it did not, and what to do: the server is alive, or has data
 // that no other server has. Partial work before an error is harmless, and another call continues
 // it.
-func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, refusal string, err error) {
+func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Replacement, refusal string, err error) {
 	old, refusal := find(rs.fleet.snapshot(), node)
 	if refusal != "" {
 		return nil, refusal, nil
@@ -53,7 +53,7 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 	if !rs.fleet.beginForget(old.ID) {
 		return nil, "", dfserr.Errorf(dfserr.ErrBusy, "replace %s", name)
 	}
-	s = &Succession{ID: old.ID, Rack: old.Rack, rs: rs}
+	s = &Replacement{ID: old.ID, Rack: old.Rack, rs: rs}
 	only, err := rs.release(ctx, old.ID, Plan)
 	if err == nil && only == 0 {
 		only, err = rs.release(ctx, old.ID, Begin)
@@ -62,7 +62,7 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 		err = rs.setDraining(ctx, old.ID, false)
 	}
 	if err != nil || only > 0 {
-		s.Over(false)
+		s.End(false)
 	}
 	if only > 0 {
 		refusal = fmt.Sprintf(
@@ -75,9 +75,9 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 	return s, "", nil
 }
 
-// Over lets the id register again. taken means that only the new machine can, because the old one's
+// End lets the id register again. taken means that only the new machine can, because the old one's
 // certificate is no longer valid; a registration that was already in progress is then refused.
-func (s *Succession) Over(taken bool) {
+func (s *Replacement) End(taken bool) {
 	f := s.rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()

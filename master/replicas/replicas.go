@@ -91,7 +91,7 @@ type Config struct {
 	WriteLease        time.Duration // how long a chunk's primary may order writes without renewal
 	HeartbeatInterval time.Duration
 	Device            string          // the file system of this master's directory, as vfs.Device names it
-	Room              int64           // free bytes that this master needs on Device
+	MinFreeBytes      int64           // free bytes that this master needs on Device
 	Settings          settings.Values // initial values; Adopt changes them
 	// Admissions returns the list, sent with every heartbeat reply, that tells chunkservers which
 	// certificates are valid.
@@ -101,14 +101,14 @@ type Config struct {
 	Permits Permits
 	// Masters returns the addresses of all masters, or nil if there is only one.
 	Masters func() []string
-	// Speaks returns an error if the caller has authenticated as anything but chunkserver id.
-	Speaks func(ctx context.Context, id dfs.ServerID) error
+	// CheckCaller returns an error if the caller has authenticated as anything but chunkserver id.
+	CheckCaller func(ctx context.Context, id dfs.ServerID) error
 	// Superseded, if not nil, stops this master because another has replaced it. It may be called
 	// from any goroutine.
 	Superseded func(error)
-	// Mistaken, if not nil, is called likewise when a chunkserver has data of another cluster while
+	// WrongCluster, if not nil, is called likewise when a chunkserver has data of another cluster while
 	// this one is still empty. The master has then lost its data, and must not start a new cluster.
-	Mistaken func(error)
+	WrongCluster func(error)
 	// Repaired counts the bytes of completed copies. It outlives the term.
 	Repaired *atomic.Int64
 }
@@ -125,9 +125,9 @@ type Replicas struct {
 	complaints      complaints
 	verdicts        verdicts
 	livenessChecks  livenessChecks
-	detector        *rpc.Vigil // failure detector for calls to chunkservers
-	verifyThrottle  throttle   // limits requests to verify a replica
-	keptLogThrottle throttle   // limits log messages that a reported replica is kept
+	detector        *rpc.FailureDetector // failure detector for calls to chunkservers
+	verifyThrottle  throttle             // limits requests to verify a replica
+	keptLogThrottle throttle             // limits log messages that a reported replica is kept
 	locks           keyed.Locks[dfs.ChunkID]
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
@@ -159,7 +159,7 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 		return nil, err
 	}
 	rs.beganAt = v.Index()
-	rs.detector = rpc.NewVigil(rs.ping)
+	rs.detector = rpc.NewFailureDetector(rs.ping)
 	poke(rs.repairs.trigger)
 	return rs, nil
 }
@@ -263,8 +263,8 @@ func (rs *Replicas) InRack(rack string) []uint64 {
 	return dfs.Recast[uint64](ids)
 }
 
-// Standing returns the repair status.
-func (rs *Replicas) Standing() Standing { return rs.repairs.status() }
+// RepairStatus returns the repair status.
+func (rs *Replicas) RepairStatus() RepairStatus { return rs.repairs.status() }
 
 // Reachable reports whether a chunk has a replica on a server that is alive. It is true for a
 // deleted chunk.

@@ -40,7 +40,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		return err
 	}
 	id := dfs.ServerID(first.GetServer())
-	if err := rs.cfg.Speaks(ctx, id); err != nil {
+	if err := rs.cfg.CheckCaller(ctx, id); err != nil {
 		return err
 	}
 	streamID, err := rs.fleet.reportBegins(id, first.GetIncarnation())

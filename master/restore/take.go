@@ -36,7 +36,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 		return nil, err
 	}
 	r := &fsm.Restoration{}
-	r.Above(max(s.cfg.Index, it.highestIndex), s.nextInode, max(s.nextChunk, it.last()+1), time.Now())
+	r.ChooseNumbers(max(s.cfg.Index, it.highestIndex), s.nextInode, max(s.nextChunk, it.last()+1), time.Now())
 	r.Backup = s.cfg.Index
 	found := table{sets: map[string]uint32{}}
 	saidAt := time.Now()
@@ -56,7 +56,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 			if h.chunk < s.nextChunk {
 				found.add(h.chunk, fsm.Newest(states[i]))
 			} else if !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded) { // otherwise it was deleted after the backup
-				r.Strange = append(r.Strange, fsm.StrangeChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
+				r.Strange = append(r.Strange, fsm.UnknownChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
 			}
 		}
 		if time.Since(saidAt) > remindEvery {

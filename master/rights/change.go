@@ -52,9 +52,9 @@ type Wait struct {
 	done    chan struct{}
 }
 
-// Over returns a channel that is closed when the wait ends. Until then the caller must call
+// Done returns a channel that is closed when the wait ends. Until then the caller must call
 // Table.Expire at the intervals that it returns.
-func (w *Wait) Over() <-chan struct{} { return w.done }
+func (w *Wait) Done() <-chan struct{} { return w.done }
 
 // Changed starts to recall the leases on the inodes that a command changed. The master must call it
 // for each command, in order, before the command's effects become visible.
@@ -147,8 +147,8 @@ func joinLocked(w *Wait, n *inode) *Wait {
 	return w
 }
 
-// Quiet reports whether no inode blocks replies at the moment.
-func (t *Table) Quiet() bool { return t.blocked.Load() == 0 }
+// NoneBlocked reports whether no inode blocks replies at the moment.
+func (t *Table) NoneBlocked() bool { return t.blocked.Load() == 0 }
 
 // Waits returns the waits that must end before the leader sends a reply that depends on the given
 // commands and on reads of the given inodes.
@@ -186,17 +186,17 @@ func (t *Table) beginTruncationLocked(index dfs.Index, ino dfs.InodeID) {
 	t.truncations[index] = ino
 }
 
-// Cutting reports whether any of the commands is a truncation that is still in progress.
-func (t *Table) Cutting(commands []dfs.Index) bool {
+// Truncating reports whether any of the commands is a truncation that is still in progress.
+func (t *Table) Truncating(commands []dfs.Index) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.truncations[index]; return ok })
 }
 
-// CutsOver ends the truncations among the commands: clients can no longer read the removed bytes.
+// EndTruncations ends the truncations among the commands: clients can no longer read the removed bytes.
 // failed means that the caller could not ensure this, and leaves it to the client's retry and to
 // the next term.
-func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
+func (t *Table) EndTruncations(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, index := range commands {
@@ -214,9 +214,9 @@ func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	}
 }
 
-// TakeCutsDone returns finished truncations for the next command to record. If that command is
+// TakeFinishedTruncations returns finished truncations for the next command to record. If that command is
 // lost, the next term blocks replies about these files once more.
-func (t *Table) TakeCutsDone() []uint64 {
+func (t *Table) TakeFinishedTruncations() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := min(len(t.finishedTruncations), maxTruncationsPerCommand)

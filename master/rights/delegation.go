@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// MaxRights bounds the number of delegations, and the number of recently requested inodes that
+	// MaxDelegations bounds the number of delegations, and the number of recently requested inodes that
 	// the table remembers.
-	MaxRights = 1 << 16
-	// LocationsKnown exceeds the time for which a client may use cached chunk locations
+	MaxDelegations = 1 << 16
+	// MaxLocationAge exceeds the time for which a client may use cached chunk locations
 	// (Config.LocationTTL in package client), with or without an open handle. The leader therefore
 	// grants no delegation on a file for this long after another session asked about it.
-	LocationsKnown = 3 * time.Second
+	MaxLocationAge = 3 * time.Second
 )
 
 // ID identifies a delegation.
@@ -23,9 +23,9 @@ type ID struct {
 	Number dfs.Index // index of the command that granted it
 }
 
-// Right is a delegation: one session's exclusive permission to use write-back on an inode. It is
+// Delegation is a delegation: one session's exclusive permission to use write-back on an inode. It is
 // removed from the table when it ends.
-type Right struct {
+type Delegation struct {
 	ID     // Number is 0 until the grant finishes, and then constant
 	Holder dfs.SessionID
 
@@ -48,14 +48,14 @@ const (
 	fencing   state = "fencing"  // the holder timed out; only Fenced ends this state
 )
 
-// Over returns a channel that is closed when the delegation has ended. Until then the caller must
-// call [Table.Press] at the intervals that it returns.
-func (r *Right) Over() <-chan struct{} { return r.done }
+// Done returns a channel that is closed when the delegation has ended. Until then the caller must
+// call [Table.CheckHolder] at the intervals that it returns.
+func (r *Delegation) Done() <-chan struct{} { return r.done }
 
-// Offer starts to grant a session a delegation on an inode; [Table.Granted] finishes the grant. r
+// BeginGrant starts to grant a session a delegation on an inode; [Table.FinishGrant] finishes the grant. r
 // is nil if the session gets no new delegation. number is that of the delegation it already holds,
 // if any.
-func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Right, number dfs.Index) {
+func (t *Table) BeginGrant(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Delegation, number dfs.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if have := t.delegations[ino]; have != nil {
@@ -65,15 +65,15 @@ func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Righ
 		}
 		return nil, 0
 	}
-	if t.requested.byOthers(ino, id, now) || len(t.delegations) >= MaxRights {
+	if t.requested.byOthers(ino, id, now) || len(t.delegations) >= MaxDelegations {
 		return nil, 0
 	}
 	return t.addLocked(ID{Inode: ino}, id, offered), 0
 }
 
-// Granted finishes a grant. It drops the delegation and returns false if number is 0 or the
+// FinishGrant finishes a grant. It drops the delegation and returns false if number is 0 or the
 // delegation was recalled in the meantime.
-func (t *Table) Granted(r *Right, number dfs.Index, now time.Time) bool {
+func (t *Table) FinishGrant(r *Delegation, number dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if number == 0 || r.state != offered {
@@ -84,13 +84,13 @@ func (t *Table) Granted(r *Right, number dfs.Index, now time.Time) bool {
 	return true
 }
 
-func (t *Table) addLocked(id ID, holder dfs.SessionID, s state) *Right {
-	r := &Right{ID: id, Holder: holder, state: s, grants: uint64(min(id.Number, 1)), done: make(chan struct{})}
+func (t *Table) addLocked(id ID, holder dfs.SessionID, s state) *Delegation {
+	r := &Delegation{ID: id, Holder: holder, state: s, grants: uint64(min(id.Number, 1)), done: make(chan struct{})}
 	t.delegations[id.Inode] = r
 	return r
 }
 
-func (t *Table) removeLocked(r *Right, now time.Time) {
+func (t *Table) removeLocked(r *Delegation, now time.Time) {
 	if t.delegations[r.Inode] != r {
 		return
 	}
@@ -101,9 +101,9 @@ func (t *Table) removeLocked(r *Right, now time.Time) {
 	close(r.done)
 }
 
-// Ask must be called before the leader answers a session (0: unknown) about an inode. It records
+// RecallForRequest must be called before the leader answers a session (0: unknown) about an inode. It records
 // the request. If another session holds a delegation on the inode, it recalls and returns it.
-func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
+func (t *Table) RecallForRequest(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Delegation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.delegations[ino]
@@ -124,9 +124,9 @@ func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	return r
 }
 
-// Stop recalls and returns the delegation on an inode, if any, on behalf of the master itself.
+// RecallDelegation recalls and returns the delegation on an inode, if any, on behalf of the master itself.
 // Unlike a session's request, this does not suspend new grants.
-func (t *Table) Stop(ino dfs.InodeID) *Right {
+func (t *Table) RecallDelegation(ino dfs.InodeID) *Delegation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.delegations[ino]
@@ -137,7 +137,7 @@ func (t *Table) Stop(ino dfs.InodeID) *Right {
 }
 
 // Inherit recalls and returns a delegation that the replicated state records from an earlier term.
-func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
+func (t *Table) Inherit(id ID, holder dfs.SessionID) *Delegation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.delegations[id.Inode]
@@ -148,9 +148,9 @@ func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 	return r
 }
 
-// OthersWant reports whether the inode is delegated, or another session has recently asked about
+// WantedByOthers reports whether the inode is delegated, or another session has recently asked about
 // it.
-func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
+func (t *Table) WantedByOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.delegations[ino] != nil || t.requested.byOthers(ino, id, now)
@@ -158,7 +158,7 @@ func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) boo
 
 // recallDelegationLocked asks the holder to return a delegation. A holder without a stream reports
 // its pending changes when it attaches the next one.
-func (t *Table) recallDelegationLocked(r *Right) {
+func (t *Table) recallDelegationLocked(r *Delegation) {
 	switch r.state {
 	case offered:
 		r.state = aborted
@@ -173,7 +173,7 @@ func (t *Table) recallDelegationLocked(r *Right) {
 
 // resumeLocked re-registers the delegations under which a session has pending changes; see Attach.
 func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refused []ID) {
-	kept := map[*Right]bool{}
+	kept := map[*Delegation]bool{}
 	for _, n := range named {
 		r := t.delegations[n.Inode]
 		switch {
@@ -213,9 +213,9 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	}
 }
 
-// Told returns how many replies have granted the session its delegation on an inode, or 0 if it
+// GrantCount returns how many replies have granted the session its delegation on an inode, or 0 if it
 // holds none.
-func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
+func (t *Table) GrantCount(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.delegations[ino]; r != nil && r.Holder == id && r.state != fencing {
@@ -225,7 +225,7 @@ func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 }
 
 // Closed ends a session's delegation on a file that the session no longer has open for writing, so
-// that it has no writes in flight. grants is the result of [Table.Told] from before the caller
+// that it has no writes in flight. grants is the result of [Table.GrantCount] from before the caller
 // checked the open files. If the delegation was granted again since then, Closed returns false and
 // the caller must check again.
 func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now time.Time) bool {
@@ -242,9 +242,9 @@ func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now tim
 	return true
 }
 
-// Untold drops a session's delegation that the replicated state no longer records, because the
+// DropStale drops a session's delegation that the replicated state no longer records, because the
 // holder has closed the file. number is the delegation that the state records now.
-func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now time.Time) {
+func (t *Table) DropStale(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.delegations[ino]; r != nil && r.Holder == id && r.Number != 0 && r.Number != number && r.state != fencing {
@@ -252,8 +252,8 @@ func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now 
 	}
 }
 
-// EndUntold recalls a delegation that the replicated state no longer records.
-func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
+// RecallStale recalls a delegation that the replicated state no longer records.
+func (t *Table) RecallStale(id ID, holder dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.delegations[id.Inode]; r != nil && r.Holder == holder && r.ID == id {
@@ -261,11 +261,11 @@ func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
 	}
 }
 
-// Press checks the holder of a delegation that the caller is waiting for, and returns when to check
+// CheckHolder checks the holder of a delegation that the caller is waiting for, and returns when to check
 // again. silent means that the holder's trust period has lapsed and this call has started to fence
 // it. The caller must then ensure that the holder's unfinished changes have no effect, and call
 // Fenced.
-func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool) {
+func (t *Table) CheckHolder(r *Delegation, now time.Time) (again time.Duration, silent bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	left := t.trustLeftLocked(r.Holder, now)
@@ -276,7 +276,7 @@ func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool
 }
 
 // Fenced ends a delegation whose holder has been fenced.
-func (t *Table) Fenced(r *Right, now time.Time) {
+func (t *Table) Fenced(r *Delegation, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.removeLocked(r, now)
@@ -286,7 +286,7 @@ func (t *Table) Fenced(r *Right, now time.Time) {
 }
 
 // recentRequests remembers which sessions asked about which inodes, for between one and two windows
-// of [LocationsKnown].
+// of [MaxLocationAge].
 type recentRequests struct {
 	by       [2]map[dfs.InodeID]dfs.SessionID // the requesting session, in the current and the previous window; 0: several
 	overflow [2]bool                          // the window overflowed, so every inode counts as requested
@@ -300,12 +300,12 @@ func newRecentRequests(now time.Time) recentRequests {
 // rotate starts a new window if the current one has ended.
 func (q *recentRequests) rotate(now time.Time) {
 	for range 2 {
-		if now.Sub(q.windowAt) < LocationsKnown {
+		if now.Sub(q.windowAt) < MaxLocationAge {
 			return
 		}
 		q.by[0], q.by[1] = map[dfs.InodeID]dfs.SessionID{}, q.by[0]
 		q.overflow[0], q.overflow[1] = false, q.overflow[0]
-		q.windowAt = q.windowAt.Add(LocationsKnown)
+		q.windowAt = q.windowAt.Add(MaxLocationAge)
 	}
 	q.windowAt = now
 }
@@ -317,7 +317,7 @@ func (q *recentRequests) record(ino dfs.InodeID, id dfs.SessionID, now time.Time
 	switch {
 	case known && before != id:
 		id = 0
-	case !known && len(q.by[0]) >= MaxRights:
+	case !known && len(q.by[0]) >= MaxDelegations:
 		q.overflow[0] = true
 		return
 	}

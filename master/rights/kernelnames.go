@@ -66,11 +66,11 @@ func (s *kernelNameSet) expire(now time.Time) {
 	}
 }
 
-// Named records which names a session's kernel has forgotten and which it may still cache. The
+// UpdateKernelNames records which names a session's kernel has forgotten and which it may still cache. The
 // caller must call it before it passes on the message that ends the leases on these directories, by
-// Attach or [Table.Heard]. ErrBusy means that there are too many names; the caller must close the
+// Attach or [Table.KeepAlive]. ErrBusy means that there are too many names; the caller must close the
 // stream.
-func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
+func (t *Table) UpdateKernelNames(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kernelNames.expire(now)
@@ -92,9 +92,9 @@ func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.Ino
 	return nil
 }
 
-// Keeps records that a session's kernel may cache the name of a directory that the session created
+// AddKernelName records that a session's kernel may cache the name of a directory that the session created
 // without getting a lease on it.
-func (t *Table) Keeps(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
+func (t *Table) AddKernelName(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kernelNames.add(id, dir, now)
@@ -119,10 +119,10 @@ func (t *Table) Withhold(dirs []dfs.InodeID, except dfs.SessionID) (release func
 	}
 }
 
-// AskNames asks all sessions but one to invalidate the names of the directories in their kernels.
+// InvalidateKernelNames asks all sessions but one to invalidate the names of the directories in their kernels.
 // The caller must have withheld and recalled the leases on them. Each returned channel is closed
 // when a session has confirmed.
-func (t *Table) AskNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
+func (t *Table) InvalidateKernelNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, dir := range dirs {
@@ -144,8 +144,8 @@ func (t *Table) AskNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time
 	return gone
 }
 
-// OthersKnow reports whether any other session may cache the inode, or its name in a kernel.
-func (t *Table) OthersKnow(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
+// CachedByOthers reports whether any other session may cache the inode, or its name in a kernel.
+func (t *Table) CachedByOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := t.inodes[ino]; t.unreconnected != nil || n != nil && (containsOther(n.holders, id) || containsOther(n.unconfirmed, id)) {

@@ -31,7 +31,7 @@ type model struct {
 	asked     map[dfs.InodeID]map[dfs.SessionID]time.Time // when each session last asked about an inode
 	repeat    []func()                                    // retries of changes whose outcome the client does not know
 	recalled  dfs.Index                                   // the result of Recalled that the master has persisted
-	fences    []*Right                                    // delegations whose holders timed out
+	fences    []*Delegation                               // delegations whose holders timed out
 
 	saw map[string]int
 }
@@ -68,8 +68,8 @@ type message struct {
 // modelAnswer is a reply that is sent once all its waits have ended.
 type modelAnswer struct {
 	waits []*Wait
-	early bool   // it waits for Ready
-	right *Right // or for the end of this delegation
+	early bool        // it waits for Ready
+	right *Delegation // or for the end of this delegation
 	leave func()
 }
 
@@ -151,7 +151,7 @@ func (m *model) deliver(c *client) {
 	msg := c.outbox[0]
 	c.outbox = c.outbox[1:]
 	m.Returned(c.id, msg.returned, m.now)
-	answer, err := m.Heard(c.id, msg.stream, msg.recalled, true, m.now)
+	answer, err := m.KeepAlive(c.id, msg.stream, msg.recalled, true, m.now)
 	if err != nil {
 		c.dropTrust()
 		c.stream = 0
@@ -182,7 +182,7 @@ func (m *model) read(c *client) {
 
 // needsGrace reports whether a reply must wait for the end of the grace period.
 func (m *model) needsGrace(commands []dfs.Index, inodes []dfs.InodeID) bool {
-	look, wait := m.Former(commands, inodes)
+	look, wait := m.DependsOnPriorTerm(commands, inodes)
 	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.prior.Recalled })
 	if !wait && !closed(m.Ready()) {
 		m.saw["early answers"]++
@@ -209,8 +209,8 @@ func (m *model) whenExclusive(c *client, ino dfs.InodeID, then func()) {
 	if has := m.delegations[ino]; has == nil || has.Holder != c.id { // otherwise it has an open handle, which counts instead
 		m.asked[ino][c.id] = m.now
 	}
-	r := m.Ask(ino, c.id, m.now)
-	if b := m.delegated[ino]; r == nil && b != nil && b.by != c.id && !m.HeardOf(b.by) {
+	r := m.RecallForRequest(ino, c.id, m.now)
+	if b := m.delegated[ino]; r == nil && b != nil && b.by != c.id && !m.HasSession(b.by) {
 		r = m.Inherit(b.ID, b.by)
 	}
 	checked := func() {
@@ -297,12 +297,12 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 		if !m.connected(c) || !m.OnStream(c.id, c.stream, m.now) {
 			return
 		}
-		r, _ := m.Offer(ino, c.id, m.now)
+		r, _ := m.BeginGrant(ino, c.id, m.now)
 		if r == nil {
 			return
 		}
 		for by, at := range m.asked[ino] {
-			if by != c.id && m.now.Sub(at) < LocationsKnown {
+			if by != c.id && m.now.Sub(at) < MaxLocationAge {
 				m.Fatalf("session %d may change inode %d behind, about which session %d has asked %v ago", c.id, ino, by, m.now.Sub(at))
 			}
 		}
@@ -312,7 +312,7 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 			m.delegated[ino] = &holder{id, c.id}
 			m.Changed(Change{Index: m.index, Touched: []dfs.InodeID{ino}, Tail: ino, Sole: c.id}, m.now)
 			m.Recall(ino, c.id, m.now)
-			if !m.Granted(r, id.Number, m.now) {
+			if !m.FinishGrant(r, id.Number, m.now) {
 				return
 			}
 			m.answer(c, ino, asked, 0, []dfs.Index{id.Number}, []dfs.InodeID{ino}, func() {
@@ -331,7 +331,7 @@ func (m *model) restart() {
 	for _, c := range m.clients {
 		ids = append(ids, c.id)
 	}
-	m.Table = New(Former{Sessions: ids, Last: m.index, Recalled: m.recalled}, m.now)
+	m.Table = New(PriorTerm{Sessions: ids, Last: m.index, Recalled: m.recalled}, m.now)
 	clear(m.asked)
 	m.saw["reigns"]++
 }
@@ -341,13 +341,13 @@ func (m *model) pass(d time.Duration) {
 	m.now = m.now.Add(d)
 	m.Expire(m.now)
 	if m.now.Sub(m.began) >= dfs.CacheWait {
-		m.Outlasted()
+		m.EndGracePeriod()
 	}
 	for _, a := range m.answers {
-		if a.right == nil || closed(a.right.Over()) {
+		if a.right == nil || closed(a.right.Done()) {
 			continue
 		}
-		if _, silent := m.Press(a.right, m.now); silent {
+		if _, silent := m.CheckHolder(a.right, m.now); silent {
 			m.fences = append(m.fences, a.right)
 			m.saw["silent holders"]++
 		}
@@ -382,7 +382,7 @@ func (m *model) releaseAnswers() {
 	for again := true; again; {
 		again = false
 		for i, a := range m.answers {
-			if answer(a.waits).released() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Over())) {
+			if answer(a.waits).released() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Done())) {
 				m.answers = slices.Delete(m.answers, i, i+1)
 				a.leave()
 				again = true
@@ -432,7 +432,7 @@ func (m *model) step() {
 	case n < 58:
 		m.deliver(c)
 	case n < 66 && m.connected(c):
-		c.inbox = append(c.inbox, m.Take(c.id, c.stream))
+		c.inbox = append(c.inbox, m.TakeNotifications(c.id, c.stream))
 	case n < 75:
 		m.read(c)
 	case n < 78:
@@ -459,7 +459,7 @@ func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := time.Unix(1e9, 0)
 		m := &model{
-			T: t, Table: New(Former{Last: 100}, now), now: now, began: now, index: 100, saw: saw,
+			T: t, Table: New(PriorTerm{Last: 100}, now), now: now, began: now, index: 100, saw: saw,
 			version: map[dfs.InodeID]dfs.Index{}, delegated: map[dfs.InodeID]*holder{}, revealed: map[dfs.InodeID]dfs.Index{},
 			asked: map[dfs.InodeID]map[dfs.SessionID]time.Time{},
 		}

@@ -12,8 +12,8 @@ import (
 // recalls finished (Recalled). Only replies about later changes wait for the grace period, which
 // ends when every session that may hold such leases has reconnected or can no longer trust them.
 
-// Former is what a new leader knows about earlier terms.
-type Former struct {
+// PriorTerm is what a new leader knows about earlier terms.
+type PriorTerm struct {
 	Sessions []dfs.SessionID // sessions that may hold leases
 	Last     dfs.Index       // the last command of the earlier terms
 	Recalled dfs.Index       // some earlier result of Table.Recalled; 0: unknown
@@ -33,9 +33,9 @@ func newGraceChanges() graceChanges {
 // from an earlier term: every possible holder has reconnected or ended, or the period timed out.
 func (t *Table) Ready() <-chan struct{} { return t.ready }
 
-// Outlasted ends the grace period. The master calls it dfs.CacheWait after New, when the sessions
+// EndGracePeriod ends the grace period. The master calls it dfs.CacheWait after New, when the sessions
 // that have not reconnected no longer trust their leases.
-func (t *Table) Outlasted() {
+func (t *Table) EndGracePeriod() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id := range t.unreconnected {
@@ -58,10 +58,10 @@ func (t *Table) clearPriorLeasesLocked(id dfs.SessionID) {
 	}
 }
 
-// Came returns a channel that is closed once the session holds no lease from an earlier term, or
+// Reconnected returns a channel that is closed once the session holds no lease from an earlier term, or
 // nil if it already holds none. The leader knows the session's open files and pending changes only
 // from then on, so it holds the session's calls until then.
-func (t *Table) Came(id dfs.SessionID) <-chan struct{} {
+func (t *Table) Reconnected(id dfs.SessionID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.unreconnected[id]
@@ -84,10 +84,10 @@ func (t *Table) Recalled() dfs.Index {
 	return t.last
 }
 
-// Former reports whether a reply that depends on the given commands and inodes must wait for Ready.
+// DependsOnPriorTerm reports whether a reply that depends on the given commands and inodes must wait for Ready.
 // If wait is false, the caller must still wait if the state shows that an inode in look was
 // deleted, or changed after the Recalled index that was passed to New.
-func (t *Table) Former(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
+func (t *Table) DependsOnPriorTerm(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.unreconnected == nil {

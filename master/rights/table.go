@@ -20,7 +20,7 @@
 // Table.mu is the only mutex and is a leaf: the package calls nothing while it holds it. Raft's
 // goroutine takes it for each command.
 //
-// Memory is bounded by maxLeases leases of about 200 bytes, [MaxRights] delegations, and the
+// Memory is bounded by maxLeases leases of about 200 bytes, [MaxDelegations] delegations, and the
 // records of recently changed and recently requested inodes.
 package rights
 
@@ -41,7 +41,7 @@ const ConfirmTimeout = 200 * time.Millisecond
 // Table holds the leases and delegations of one term. All methods are safe for concurrent use.
 type Table struct {
 	began   time.Time
-	prior   Former
+	prior   PriorTerm
 	ready   chan struct{} // closed when no session can trust a lease from an earlier term
 	blocked atomic.Int64  // number of inodes that block replies
 
@@ -53,7 +53,7 @@ type Table struct {
 	leases              int                             // guarded by mu
 	kernelNames         kernelNameSet                   // guarded by mu: at most maxLeases per session
 	withheld            map[dfs.InodeID][]dfs.SessionID // guarded by mu: the exempt session of each active Withhold
-	delegations         map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
+	delegations         map[dfs.InodeID]*Delegation     // guarded by mu: at most MaxDelegations
 	requested           recentRequests                  // guarded by mu
 	changed             recentChanges                   // guarded by mu
 	waits               map[dfs.Index]*Wait             // guarded by mu: by the command whose reply is blocked
@@ -109,10 +109,10 @@ func (s *session) notify() {
 }
 
 // New returns the table for a term that begins now.
-func New(f Former, now time.Time) *Table {
+func New(f PriorTerm, now time.Time) *Table {
 	t := &Table{
 		began: now, prior: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unreconnected: map[dfs.SessionID]chan struct{}{},
-		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Right{},
+		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Delegation{},
 		requested: newRecentRequests(now), changed: newRecentChanges(),
 		waits: map[dfs.Index]*Wait{}, last: f.Last, truncations: map[dfs.Index]dfs.InodeID{},
 		kernelNames: kernelNameSet{byDir: map[dfs.InodeID]map[dfs.SessionID]*kernelName{}, count: map[dfs.SessionID]int{}},
@@ -151,12 +151,12 @@ func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Tim
 	return s.wake, refused, nil
 }
 
-// Heard processes a keep-alive message that confirms all recalls up to recalled. If the session
+// KeepAlive processes a keep-alive message that confirms all recalls up to recalled. If the session
 // asks for a reply, the result says whether to send one, which renews the session's trust period.
 // The leader does not reply while a recall is overdue, because the session may not be receiving its
 // messages. ErrBusy means that the stream was replaced or never confirms recalls; the caller must
 // close it.
-func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now time.Time) (answer bool, err error) {
+func (t *Table) KeepAlive(id dfs.SessionID, stream, recalled uint64, asks bool, now time.Time) (answer bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessionOnStreamLocked(id, stream)
@@ -191,9 +191,9 @@ type Notifications struct {
 	Inodes   []dfs.InodeID // inodes whose leases are recalled
 }
 
-// Take returns the pending notifications of a stream and marks them as sent. It returns none if the
+// TakeNotifications returns the pending notifications of a stream and marks them as sent. It returns none if the
 // stream was replaced.
-func (t *Table) Take(id dfs.SessionID, stream uint64) (n Notifications) {
+func (t *Table) TakeNotifications(id dfs.SessionID, stream uint64) (n Notifications) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessionOnStreamLocked(id, stream)
@@ -213,9 +213,9 @@ func (t *Table) Take(id dfs.SessionID, stream uint64) (n Notifications) {
 	return n
 }
 
-// End removes a session. Its delegations stay until another request recalls them, because writes
+// EndSession removes a session. Its delegations stay until another request recalls them, because writes
 // that the session has sent may still arrive.
-func (t *Table) End(id dfs.SessionID) {
+func (t *Table) EndSession(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
@@ -233,8 +233,8 @@ func (t *Table) sessionOnStreamLocked(id dfs.SessionID, stream uint64) *session 
 	return nil
 }
 
-// HeardOf reports whether a session has attached a stream in this term and has not ended.
-func (t *Table) HeardOf(id dfs.SessionID) bool {
+// HasSession reports whether a session has attached a stream in this term and has not ended.
+func (t *Table) HasSession(id dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.sessions[id] != nil

@@ -19,7 +19,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	now := time.Unix(1e9, 0)
-	w := &fixture{t, New(Former{Last: 100}, now), now}
+	w := &fixture{t, New(PriorTerm{Last: 100}, now), now}
 	for id := dfs.SessionID(1); id <= 2; id++ {
 		w.attach(id, 1)
 		w.keepAlive(id, 0, true)
@@ -41,7 +41,7 @@ func (w *fixture) attach(id dfs.SessionID, stream uint64, named ...ID) (refused 
 // keepAlive sends a message on stream 1 that asks for a reply, and checks whether it gets one.
 func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 	w.t.Helper()
-	if answer, err := w.Heard(id, 1, recalled, true, w.now); answer != want || err != nil {
+	if answer, err := w.KeepAlive(id, 1, recalled, true, w.now); answer != want || err != nil {
 		w.t.Fatalf("session %d is answered: %v, %v, want %v", id, answer, err, want)
 	}
 }
@@ -49,8 +49,8 @@ func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 // confirm takes a session's notifications and confirms the recalls.
 func (w *fixture) confirm(id dfs.SessionID) Notifications {
 	w.t.Helper()
-	news := w.Take(id, 1)
-	if _, err := w.Heard(id, 1, news.Recall, false, w.now); err != nil {
+	news := w.TakeNotifications(id, 1)
+	if _, err := w.KeepAlive(id, 1, news.Recall, false, w.now); err != nil {
 		w.t.Fatal(err)
 	}
 	return news
@@ -83,7 +83,7 @@ func (w *fixture) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.
 // released reports whether the reply may be sent.
 func (a answer) released() bool {
 	for _, w := range a {
-		if !closed(w.Over()) {
+		if !closed(w.Done()) {
 			return false
 		}
 	}
@@ -125,10 +125,10 @@ func TestCacheAccesses(t *testing.T) {
 	if !w.onCommand(102).released() || !w.onInode(7).released() {
 		t.Fatal("an answer waits")
 	}
-	if got := w.Take(1, 1).Accesses; len(got) != 1 || got[0] != (Access{7, 5}) {
+	if got := w.TakeNotifications(1, 1).Accesses; len(got) != 1 || got[0] != (Access{7, 5}) {
 		t.Fatalf("session 1 is told %v", got)
 	}
-	if got := w.Take(2, 1).Accesses; len(got) != 0 {
+	if got := w.TakeNotifications(2, 1).Accesses; len(got) != 0 {
 		t.Fatalf("the reader is told %v", got)
 	}
 	w.leased(1, 8, 101, true)
@@ -139,7 +139,7 @@ func TestCacheAccesses(t *testing.T) {
 		w.leased(1, 100+i, 103, true)
 		accessed(104+dfs.Index(i), 2, 100+i, 1)
 	}
-	if got := w.Take(1, 1).Inodes; len(got) != 1 || got[0] != 100+maxPendingAccesses {
+	if got := w.TakeNotifications(1, 1).Inodes; len(got) != 1 || got[0] != 100+maxPendingAccesses {
 		t.Fatalf("recalled: %v", got)
 	}
 }
@@ -193,20 +193,20 @@ func TestCacheTruncation(t *testing.T) {
 	w.Changed(Change{Index: 102, Touched: []dfs.InodeID{7}, Cut: 7}, w.now)
 	reader, other := w.onInode(7), w.onInode(8)
 	w.leased(2, 7, 102, false)
-	w.CutsOver([]dfs.Index{102}, false)
-	w.CutsOver([]dfs.Index{102}, false) // a retry
+	w.EndTruncations([]dfs.Index{102}, false)
+	w.EndTruncations([]dfs.Index{102}, false) // a retry
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{7}}, w.now)
 	looked := w.onCommand(103)
 	if reader.released() || looked.released() || !other.released() {
 		t.Fatalf("leaves: a reader's answer %v, that of a command that looked %v, of another inode %v", reader.released(), looked.released(), other.released())
 	}
-	w.CutsOver([]dfs.Index{101}, true)
+	w.EndTruncations([]dfs.Index{101}, true)
 	if !reader.released() || !looked.released() {
 		t.Fatal("the truncations are over, and somebody still waits")
 	}
 	w.leased(2, 7, 103, true)
 	w.counts(Counts{Leases: 1})
-	if done := w.TakeCutsDone(); len(done) != 1 || done[0] != 102 {
+	if done := w.TakeFinishedTruncations(); len(done) != 1 || done[0] != 102 {
 		t.Fatalf("truncations that can read nothing any more: %v", done)
 	}
 }
@@ -280,7 +280,7 @@ func TestCacheUnconfirmedRecall(t *testing.T) {
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	begun, waiting := w.now, w.onCommand(101)
-	w.Take(1, 1)
+	w.TakeNotifications(1, 1)
 	w.pass(ConfirmTimeout)
 	w.keepAlive(1, 0, true)
 	w.pass(time.Second)
@@ -300,7 +300,7 @@ func TestCacheStreamNeverConfirms(t *testing.T) {
 	w.pass(ConfirmTimeout)
 	w.keepAlive(1, 0, true)
 	w.pass(dfs.CacheWait) // its trust ends only now
-	if _, err := w.Heard(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
+	if _, err := w.KeepAlive(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Fatalf("it may go on: %v", err)
 	}
 }
@@ -316,15 +316,15 @@ func TestCacheStreams(t *testing.T) {
 		t.Fatal("waits for what was held under an earlier stream")
 	}
 	w.counts(Counts{})
-	if _, err := w.Heard(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
+	if _, err := w.KeepAlive(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Fatalf("a message of an earlier stream: %v", err)
 	}
 	w.leased(1, 7, 101, true)
 	w.change(102, Author{}, 7)
-	if news := w.Take(1, 1); news.Recall != 0 {
+	if news := w.TakeNotifications(1, 1); news.Recall != 0 {
 		t.Fatalf("an earlier stream takes %+v", news)
 	}
-	w.End(1)
+	w.EndSession(1)
 	w.leased(1, 7, 102, false)
 	w.counts(Counts{})
 }
@@ -334,8 +334,8 @@ func TestCacheStreams(t *testing.T) {
 func TestCacheLateStream(t *testing.T) {
 	w := newFixture(t)
 	w.attach(1, 3)
-	r, _ := w.Offer(7, 1, w.now)
-	if !w.Granted(r, 101, w.now) {
+	r, _ := w.BeginGrant(7, 1, w.now)
+	if !w.FinishGrant(r, 101, w.now) {
 		t.Fatal("no right")
 	}
 	w.leased(1, 8, 100, true)
@@ -355,16 +355,16 @@ func TestCacheNewTerm(t *testing.T) {
 		"no sessions":     {nil, func(*Table) {}, true},
 		"silent sessions": {[]dfs.SessionID{1, 2}, func(*Table) {}, false},
 		"one is silent":   {[]dfs.SessionID{1, 2}, func(w *Table) { _, _, _ = w.Attach(1, 5, nil, time.Unix(1e9, 0)) }, false},
-		"all have come":   {[]dfs.SessionID{1, 2}, func(w *Table) { _, _, _ = w.Attach(1, 5, nil, time.Unix(1e9, 0)); w.End(2) }, true},
-		"outlasted":       {[]dfs.SessionID{1, 2}, (*Table).Outlasted, true},
+		"all have come":   {[]dfs.SessionID{1, 2}, func(w *Table) { _, _, _ = w.Attach(1, 5, nil, time.Unix(1e9, 0)); w.EndSession(2) }, true},
+		"outlasted":       {[]dfs.SessionID{1, 2}, (*Table).EndGracePeriod, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := New(Former{Sessions: c.unknown}, time.Unix(1e9, 0))
+			w := New(PriorTerm{Sessions: c.unknown}, time.Unix(1e9, 0))
 			c.do(w)
 			if got := closed(w.Ready()); got != c.want {
 				t.Fatalf("ready: %v, want %v", got, c.want)
 			}
-			w.Outlasted()
+			w.EndGracePeriod()
 		})
 	}
 }
@@ -376,7 +376,7 @@ func TestCachePriorTerm(t *testing.T) {
 		inodes   []dfs.InodeID
 	}
 	now := time.Unix(1e9, 0)
-	w := &fixture{t, New(Former{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
+	w := &fixture{t, New(PriorTerm{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
 	w.attach(2, 5)
 	w.change(101, Author{Session: 2}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)
@@ -397,17 +397,17 @@ func TestCachePriorTerm(t *testing.T) {
 		"a repetition of what all have known":  {answer{[]dfs.Index{90}, nil}, nil, false},
 		"a command that has looked at nothing": {answer{[]dfs.Index{104}, nil}, nil, false},
 	} {
-		look, wait := w.Former(c.commands, c.inodes)
+		look, wait := w.DependsOnPriorTerm(c.commands, c.inodes)
 		if wait != c.wait || !wait && !slices.Equal(look, c.look) {
 			t.Errorf("%s: look at %v, wait: %v; want %v, %v", name, look, wait, c.look, c.wait)
 		}
 	}
-	if closed(w.Came(1)) || w.Came(2) != nil || w.Recalled() != 90 {
-		t.Errorf("session 1 has come: %v, session 2 has: %v, recalled up to %d", closed(w.Came(1)), w.Came(2) == nil, w.Recalled())
+	if closed(w.Reconnected(1)) || w.Reconnected(2) != nil || w.Recalled() != 90 {
+		t.Errorf("session 1 has come: %v, session 2 has: %v, recalled up to %d", closed(w.Reconnected(1)), w.Reconnected(2) == nil, w.Recalled())
 	}
-	came := w.Came(1)
-	w.Outlasted()
-	if _, wait := w.Former([]dfs.Index{101}, []dfs.InodeID{7}); wait || !closed(came) || w.Recalled() != 103 {
+	came := w.Reconnected(1)
+	w.EndGracePeriod()
+	if _, wait := w.DependsOnPriorTerm([]dfs.Index{101}, []dfs.InodeID{7}); wait || !closed(came) || w.Recalled() != 103 {
 		t.Errorf("after all: wait: %v, session 1 is waited for: %v, recalled up to %d", wait, !closed(came), w.Recalled())
 	}
 	// From now on only this term's recalls matter.

@@ -66,7 +66,7 @@ func (s *Server) Corrupt() {
 
 // Write implements the service.
 func (s *Server) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]) error {
-	if err := rpc.OfferTogether(stream); err != nil {
+	if err := rpc.OfferBatching(stream); err != nil {
 		return err
 	}
 	for {
