@@ -59,6 +59,14 @@ func declaredDifferences() []declaredDifference {
 		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
 		}},
+		{"A write without O_APPEND through a descriptor that was opened with it", beforeCall, func(e *event) bool {
+			if !e.is("pwritev2") || !e.involves(appendOnly) {
+				return false
+			}
+			f := e.local.files[e.slot]
+			now, _ := unix.FcntlInt(uintptr(f.fd), unix.F_GETFL, 0)
+			return f.flags&unix.O_APPEND != 0 && now&unix.O_APPEND == 0
+		}},
 		{"A shared writable mapping of an append-only or immutable file", beforeCall, func(e *event) bool {
 			return e.is("store to a mapping", "load from a mapping") && e.involves(immutable|appendOnly)
 		}},
