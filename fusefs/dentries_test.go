@@ -30,7 +30,7 @@ func queueDirs(t *testing.T, options ...string) (here, there string) {
 // A directory that another mount has moved can be moved on. The kernel still has a dentry for it in
 // the old place, and cannot move that while it holds the lock for renames.
 func TestRenameWhatAnotherMountMoved(t *testing.T) {
-	for _, options := range []string{"attr_timeout", "acl"} {
+	for _, options := range []string{"attr_timeout", "default"} {
 		t.Run(options, func(t *testing.T) {
 			here, there := queueDirs(t, options)
 			for i, c := range []struct {

@@ -90,7 +90,7 @@ func newDifferential(t *testing.T) *differential {
 	must(t, os.Chmod(filepath.Dir(d.local), 0o755))
 	masters, _ := ownCluster(t, "30s", nil)
 	for i := range d.mounts {
-		d.mounts[i], _ = mountOf(t, masters, "acl")
+		d.mounts[i], _ = mountOf(t, masters)
 	}
 	makeLargeDirs(t, d.local, masters)
 	for _, u := range users {

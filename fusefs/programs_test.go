@@ -134,8 +134,8 @@ func TestPrograms(t *testing.T) {
 		t.Skip("make programs runs them, without the race detector")
 	}
 	source := projectSource(t)
-	a, _ := mountOf(t, masters(t), "acl")
-	b, _ := mountOf(t, masters(t), "acl")
+	a, _ := mountOf(t, masters(t))
+	b, _ := mountOf(t, masters(t))
 	for _, p := range programs {
 		t.Run(p.name, func(t *testing.T) {
 			for _, need := range p.needs {
