@@ -57,6 +57,9 @@ func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 // oldVersionsFenced fences a chunk's replicas below the version of r. It reports whether every
 // member has confirmed this or has no serving lease.
 func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
+	if r.Version == 0 { // the record could not be read
+		return false
+	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
 		if rs.fleet.servingLeaseExpired(s) {
 			return false

@@ -81,6 +81,8 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 		return v.accuserCutOff
 	case <-ctx.Done():
 		return false
+	case <-rs.ctx.Done(): // after Close, the goroutine above may never have started
+		return false
 	}
 }
 
