@@ -59,6 +59,10 @@ func (l *InDoubt) Has(inode dfs.InodeID) bool {
 func (l *InDoubt) Finalized(inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.finalizedLocked(inode)
+}
+
+func (l *InDoubt) finalizedLocked(inode dfs.InodeID) {
 	delete(l.files, inode)
 	if !l.all {
 		return
@@ -73,10 +77,9 @@ func (l *InDoubt) Finalized(inode dfs.InodeID) {
 // has been added since, because the reply may predate that.
 func (l *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
 	l.mu.Lock()
-	old := !l.addedAt.Before(asked)
-	l.mu.Unlock()
-	if !old {
-		l.Finalized(inode)
+	defer l.mu.Unlock()
+	if l.addedAt.Before(asked) {
+		l.finalizedLocked(inode)
 	}
 }
 
