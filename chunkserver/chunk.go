@@ -155,8 +155,9 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	n, hasConfig := int64(w.frame.Len()), w.link.GetConfig() != nil // once w is queued, another goroutine may own it
 	c.mu.Lock()
 	if w.fromClient() && len(c.queue) > 0 && c.queueBytes+n > c.srv.cfg.ChunkQueue {
+		waiting := c.queueBytes
 		c.mu.Unlock()
-		w.refuse(0, dfserr.Errorf(dfserr.ErrBusy, "write to chunk %s: %d bytes wait already", c.id, c.queueBytes))
+		w.refuse(0, dfserr.Errorf(dfserr.ErrBusy, "write to chunk %s: %d bytes wait already", c.id, waiting))
 		return false
 	}
 	c.queue = append(c.queue, w)

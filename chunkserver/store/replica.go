@@ -59,7 +59,7 @@ type Replica struct {
 func (r *Replica) ID() dfs.ChunkID { return r.id }
 
 // Disk returns the name of the disk that the replica is on.
-func (r *Replica) Disk() string { return r.disk.Name }
+func (r *Replica) Disk() string { return r.onDisk().Name }
 
 // SetCaughtUp records that the log has every mutation acknowledged under configuration v. That
 // stays true, because the primary must either send each mutation here or change the configuration.
