@@ -147,9 +147,10 @@ func profileAddress(logFile string) (string, error) {
 	for line := range strings.Lines(string(text)) {
 		var entry struct {
 			Message string `json:"@message"`
+			For     string `json:"for"`
 			Address string `json:"address"`
 		}
-		if json.Unmarshal([]byte(line), &entry) == nil && entry.Message == "serving profiles" {
+		if json.Unmarshal([]byte(line), &entry) == nil && entry.Message == "serving HTTP" && entry.For == "pprof" {
 			address = entry.Address
 		}
 	}

@@ -125,10 +125,15 @@ func (p *Processes) master() (Node, error) {
 
 // Client implements Nodes.
 func (p *Processes) Client(ctx context.Context, name string) (*client.Client, error) {
-	return client.Dial(ctx, client.Config{
+	return client.Dial(ctx, p.clientConfig(name))
+}
+
+// clientConfig uses the cluster's own logins, and no mount of the machine.
+func (p *Processes) clientConfig(name string) client.Config {
+	return client.Config{
 		Masters: p.Masters(), Name: name, MachineDir: filepath.Join(p.dir, "run"),
 		LoginDir: filepath.Join(p.dir, "config", "dfs", "login"),
-	})
+	}
 }
 
 // Masters implements Nodes.

@@ -109,7 +109,9 @@ const (
 
 // run measures the slowest write and the slowest read around one fault.
 func (s *stallTrial) run(ctx context.Context) error {
-	c, err := client.Dial(ctx, client.Config{Masters: s.p.Masters(), Name: "stalls", AckTimeout: s.o.AckTimeout})
+	cfg := s.p.clientConfig("stalls")
+	cfg.AckTimeout = s.o.AckTimeout
+	c, err := client.Dial(ctx, cfg)
 	if err != nil {
 		return err
 	}
