@@ -48,9 +48,16 @@ demo: build ## a real cluster: store, kill a chunkserver and the leading master 
 test: ## the short tier: all tests but those that call suite.Long
 	$(TEST) -short $(PKGS)
 
-test-all: ## all tests, then the short tier with the race detector, then the tests of the tools
+# The long tests mostly wait and the race detector computes, so they run side by side.
+test-all: ## all tests, the short tier with the race detector, and the tests of the tools
+	@$(MAKE) -j2 --no-print-directory test-long test-race
+
+test-long:
 	$(TEST) $(PKGS)
-	$(TEST) -race -short $(PKGS)
+
+# The tests of internal/compat run another program, which the detector would not see.
+test-race:
+	$(TEST) -race -short $$($(GO) list $(PKGS) | grep -vx dfs/internal/compat)
 	cd tools && $(GO) test ./packages ./wrap
 
 compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too
@@ -144,4 +151,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
