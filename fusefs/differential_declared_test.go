@@ -81,6 +81,13 @@ func declaredDifferences() []declaredDifference {
 		{"An append to an append-only file clears setuid", afterRefusal, func(e *event) bool {
 			return e.is("pwritev2", "fallocate") && e.want.errno == unix.EPERM && e.involves(appendOnly) && !e.involves(immutable) && e.privileged()
 		}},
+		{"so does a refused truncation or chown, and `removexattr`", afterRefusal, func(e *event) bool {
+			removes := e.is("removexattr") && e.text == capabilityAttribute ||
+				e.is("truncate", "ftruncate", "open", "lchown", "fchown", "fallocate", "pwritev2") && e.hasCapabilities()
+			return removes && e.involves(appendOnly) && e.local.hasOpen(e.target(), func(f *openFile) bool {
+				return f.mount == e.mount && f.flags&unix.O_ACCMODE != unix.O_RDONLY
+			})
+		}},
 		{"A store through a mapping drops capabilities", beforeCall, func(e *event) bool {
 			return e.is("store to a mapping") && e.hasCapabilities()
 		}},

@@ -30,7 +30,7 @@ var (
 
 const (
 	sequenceCalls = 250 // a sequence begins in an empty directory, and has its own seed
-	maxFailures   = 3   // sequences
+	maxFailures   = 10  // sequences
 	treeEvery     = 100 // calls between comparisons of the whole tree
 )
 
