@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -146,7 +146,7 @@ func TestBatchedFrameHungDisk(t *testing.T) {
 }
 
 func batchedFrameHungDisk(t *testing.T, together bool) {
-	var fss [2]*vfs.Mem
+	var fss [2]*vfstest.Mem
 	var gates [2]*atomic.Pointer[chan struct{}]
 	tune := func(c *Config) {
 		if c.Disks[0].Name != "cs2" {
@@ -154,7 +154,7 @@ func batchedFrameHungDisk(t *testing.T, together bool) {
 		}
 		c.Disks = nil
 		for i := range fss {
-			fss[i], gates[i] = vfs.NewMem(), new(atomic.Pointer[chan struct{}])
+			fss[i], gates[i] = vfstest.NewMem(), new(atomic.Pointer[chan struct{}])
 			c.Disks = append(c.Disks, store.Disk{Name: fmt.Sprintf("cs2-%d", i), FS: hungFS{fss[i], gates[i]}})
 		}
 	}
@@ -307,10 +307,10 @@ func TestCompactIdleOnce(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		copies, bytes := 0, 0
 		for _, op := range w.nodes[0].disk.Log() {
-			if strings.HasSuffix(op.Name, ".compact") && op.Kind == vfs.OpCreate {
+			if strings.HasSuffix(op.Name, ".compact") && op.Kind == vfstest.OpCreate {
 				copies++
 			}
-			if strings.HasSuffix(op.Name, ".compact") && op.Kind == vfs.OpWrite {
+			if strings.HasSuffix(op.Name, ".compact") && op.Kind == vfstest.OpWrite {
 				bytes += op.Len
 			}
 		}

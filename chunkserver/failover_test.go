@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -91,8 +92,8 @@ func testKillPosition(t *testing.T, position int, spreadBelow int64, sync bool) 
 			victim := w.nodes[position]
 			died := make(chan struct{})
 			ops := 0
-			victim.disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-				if op.Kind != vfs.OpWrite && op.Kind != vfs.OpCreate && op.Kind != vfs.OpSync {
+			victim.disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if op.Kind != vfstest.OpWrite && op.Kind != vfstest.OpCreate && op.Kind != vfstest.OpSync {
 					return nil
 				}
 				if ops++; ops == step+1 {
@@ -370,14 +371,14 @@ func TestBornAndUnborn(t *testing.T) {
 			w.retry(0, text(1, 100), 9, 1)
 			w.master.configure(testChunk, nil, w.nodes[2], w.nodes[0], w.nodes[1])
 			writes := 0
-			w.nodes[2].disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-				if op.Kind != vfs.OpWrite {
+			w.nodes[2].disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if op.Kind != vfstest.OpWrite {
 					return nil
 				}
 				if writes++; writes == 1 {
 					return nil // the replica is made
 				}
-				return &vfs.Fault{Err: errors.New("the disk is full of sand")}
+				return &vfstest.Fault{Err: errors.New("the disk is full of sand")}
 			})
 			w.retry(100, text(2, 100), 9, 2)
 			for _, f := range w.master.failures {
@@ -417,7 +418,7 @@ func TestSeedNeedsNoCopy(t *testing.T) {
 		w.mustRead(w.nodes[2], cfg.GetVersion(), 0, append(seed, text(4, 100)...))
 		for _, nd := range w.nodes {
 			for _, op := range nd.disk.Log() {
-				if op.Kind == vfs.OpRename {
+				if op.Kind == vfstest.OpRename {
 					t.Errorf("%s has taken a copy: %v", nd.host, op)
 				}
 			}
@@ -464,9 +465,9 @@ func TestCopyToAFailingDisk(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		p := w.primaryLosesPower()
-		p.disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpWrite {
-				return &vfs.Fault{}
+		p.disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpWrite {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})
@@ -487,9 +488,9 @@ func TestFsyncErrorLosesTheReplica(t *testing.T) {
 			inBubble(t, 3, nil, func(w *world) {
 				w.master.configure(testChunk, nil, w.nodes...)
 				w.retry(0, text(1, 5000), 9, 1)
-				w.nodes[position].disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-					if op.Kind == vfs.OpSync {
-						return &vfs.Fault{}
+				w.nodes[position].disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+					if op.Kind == vfstest.OpSync {
+						return &vfstest.Fault{}
 					}
 					return nil
 				})
@@ -711,7 +712,7 @@ func TestSyncsAreShared(t *testing.T) {
 		}
 		syncs := 0
 		for _, op := range w.nodes[2].disk.Log() {
-			if op.Kind == vfs.OpSync {
+			if op.Kind == vfstest.OpSync {
 				syncs++
 			}
 		}

@@ -21,7 +21,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/internal/vfs"
+	"dfs/internal/rpc/memnet"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -303,8 +304,8 @@ func (m *fakeMaster) config(chunk uint64) *dfsv1.ChunkConfig {
 // node is one chunkserver of a test, with its disk.
 type node struct {
 	host string
-	disk *vfs.Inject
-	fs   *vfs.Mem
+	disk *vfstest.Inject
+	fs   *vfstest.Mem
 	now  atomic.Pointer[Server] // the process that runs, or ran last
 }
 
@@ -320,7 +321,7 @@ func (nd *node) serves() bool {
 // world is a master and some chunkservers on one in-memory network.
 type world struct {
 	t      testing.TB
-	net    *rpc.Mem
+	net    *memnet.Mem
 	master *fakeMaster
 	nodes  []*node
 	pool   *rpc.Pool
@@ -330,12 +331,12 @@ type world struct {
 
 // newWorld starts n chunkservers and waits until they have registered.
 func newWorld(t testing.TB, n int, tune func(*Config)) *world {
-	w := &world{t: t, net: rpc.NewMem(), tune: tune}
+	w := &world{t: t, net: memnet.New(), tune: tune}
 	w.ctx = context.Background()
 	w.master = newFakeMaster(t, w.net.Host("master"), "master:1")
 	for i := range n {
-		fs := vfs.NewMem()
-		nd := &node{host: fmt.Sprintf("cs%d", i+1), disk: vfs.NewInject(fs), fs: fs}
+		fs := vfstest.NewMem()
+		nd := &node{host: fmt.Sprintf("cs%d", i+1), disk: vfstest.NewInject(fs), fs: fs}
 		w.nodes = append(w.nodes, nd)
 		w.boot(nd)
 	}

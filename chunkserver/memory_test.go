@@ -8,7 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestMemoryIsSharedFairly has streams acquire frames until all of them block. They hold about
@@ -113,7 +113,7 @@ func TestManyClients(t *testing.T) {
 		most := make([]int64, len(w.nodes))
 		for i, nd := range w.nodes {
 			m := nd.srv().memory
-			nd.disk.SetFaults(func(vfs.Op) *vfs.Fault {
+			nd.disk.SetFaults(func(vfstest.Op) *vfstest.Fault {
 				m.mu.Lock()
 				defer m.mu.Unlock()
 				used := int64(0)

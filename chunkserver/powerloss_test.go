@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // powered gives each host a disk that can lose what was not synced.
-type powered map[string]*vfs.Crashable
+type powered map[string]*vfstest.Crashable
 
 func (p powered) tune(cfg *Config) {
 	host := cfg.Disks[0].Name
 	if p[host] == nil {
-		p[host] = vfs.NewCrashable()
+		p[host] = vfstest.NewCrashable()
 	}
 	cfg.Disks[0].FS = p[host]
 	cfg.IdleRelease = 5 * time.Second

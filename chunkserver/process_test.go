@@ -20,12 +20,14 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 func TestValidate(t *testing.T) {
-	good := Config{Disks: []store.Disk{{Name: "a", FS: vfs.NewMem()}}, Listen: "127.0.0.1:0", Masters: []string{"m:1"}}
+	good := Config{Disks: []store.Disk{{Name: "a", FS: vfstest.NewMem()}}, Listen: "127.0.0.1:0", Masters: []string{"m:1"}}
 	if err := good.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -118,8 +120,8 @@ func TestMastersAreTriedInTurn(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 0, func(c *Config) { c.Masters = []string{"nobody:1", "master:1", "nobody:2"} })
 		defer w.close()
-		nd := &node{host: "cs1", fs: vfs.NewMem()}
-		nd.disk = vfs.NewInject(nd.fs)
+		nd := &node{host: "cs1", fs: vfstest.NewMem()}
+		nd.disk = vfstest.NewInject(nd.fs)
 		w.nodes = append(w.nodes, nd)
 		w.boot(nd)
 		time.Sleep(time.Second)
@@ -147,7 +149,7 @@ func TestNoMasterIsLogged(t *testing.T) {
 		var mu sync.Mutex
 		var log bytes.Buffer // guarded by mu
 		srv, err := New(Config{
-			Disks: []store.Disk{{Name: "d", FS: vfs.NewMem()}}, Listen: "cs1:7", Masters: []string{"nobody:1", "nobody:2"}, Network: w.net.Host("cs1"),
+			Disks: []store.Disk{{Name: "d", FS: vfstest.NewMem()}}, Listen: "cs1:7", Masters: []string{"nobody:1", "nobody:2"}, Network: w.net.Host("cs1"),
 			Logger: hclog.New(&hclog.LoggerOptions{Output: &log, Mutex: &mu}),
 		})
 		if err != nil {
@@ -732,11 +734,11 @@ func TestDisksOfAnotherServer(t *testing.T) {
 		},
 		"/old: there are data of chunkserver 0000000000000002": {Cluster: testCluster, Server: 2, Disk: 1},
 	} {
-		disks := []store.Disk{{Name: "/new", FS: vfs.NewMem()}, {Name: "/old", FS: vfs.NewMem()}}
+		disks := []store.Disk{{Name: "/new", FS: vfstest.NewMem()}, {Name: "/old", FS: vfstest.NewMem()}}
 		if err := store.Format(disks[1], id); err != nil {
 			t.Fatal(err)
 		}
-		srv, err := New(Config{Disks: disks, Listen: "cs:7", Masters: []string{"master:1"}, Network: rpc.NewMem().Host("cs"), Identity: who})
+		srv, err := New(Config{Disks: disks, Listen: "cs:7", Masters: []string{"master:1"}, Network: memnet.New().Host("cs"), Identity: who})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -760,7 +762,7 @@ func TestAnotherClustersMaster(t *testing.T) {
 		}
 		return h
 	}
-	network, master := rpc.NewMem(), admit(2, auth.Master, "m")
+	network, master := memnet.New(), admit(2, auth.Master, "m")
 	lis, err := network.Host("master").Listen(t.Context(), "master:1")
 	if err != nil {
 		t.Fatal(err)
@@ -770,7 +772,7 @@ func TestAnotherClustersMaster(t *testing.T) {
 	defer rpcs.Stop()
 	log, out := io.Pipe()
 	srv, err := New(Config{
-		Disks: []store.Disk{{Name: "/d", FS: vfs.NewMem()}}, Listen: "cs:7", Masters: []string{"master:1"}, Network: network.Host("cs"),
+		Disks: []store.Disk{{Name: "/d", FS: vfstest.NewMem()}}, Listen: "cs:7", Masters: []string{"master:1"}, Network: network.Host("cs"),
 		Identity: admit(1, auth.Chunkserver, dfs.ServerID(1).String()), Logger: hclog.New(&hclog.LoggerOptions{Output: out}),
 	})
 	if err != nil {
@@ -791,7 +793,7 @@ func TestAnotherClustersMaster(t *testing.T) {
 // warns when no disk is mounted there.
 func TestDiskNotMounted(t *testing.T) {
 	var log strings.Builder
-	cfg := Config{Listen: "cs:7", Masters: []string{"master:1"}, Network: rpc.NewMem().Host("cs"), Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	cfg := Config{Listen: "cs:7", Masters: []string{"master:1"}, Network: memnet.New().Host("cs"), Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
 	for range 2 {
 		dir := t.TempDir()
 		disk, err := vfs.OS(dir)

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -184,9 +185,9 @@ func TestFsyncErrorWithWrite(t *testing.T) {
 			v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
 			data := text(1, 1000)
 			w.retry(0, data, 9, 1)
-			w.nodes[position].disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-				if op.Kind == vfs.OpSync {
-					return &vfs.Fault{}
+			w.nodes[position].disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if op.Kind == vfstest.OpSync {
+					return &vfstest.Fault{}
 				}
 				return nil
 			})

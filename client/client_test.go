@@ -25,6 +25,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -595,7 +596,7 @@ func TestCallerGoesAway(t *testing.T) {
 
 func TestMasterUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		start := time.Now()
 		_, err := client.Dial(t.Context(), client.Config{Masters: []string{"m1:7", "m2:8"}, Network: m.Host("client")})
 		if !errors.Is(err, dfserr.ErrUnavailable) || !strings.Contains(fmt.Sprint(err), "tried m1:7, m2:8") || time.Since(start) > 6*time.Second {

@@ -18,16 +18,16 @@ import (
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/testcluster"
 )
 
 // crashableDisks are the simulated disks of a cluster's chunkservers. Without any, the cluster uses
 // real directories.
-type crashableDisks []*vfs.Crashable
+type crashableDisks []*vfstest.Crashable
 
 func newCrashableDisks() crashableDisks {
-	return crashableDisks{vfs.NewCrashable(), vfs.NewCrashable(), vfs.NewCrashable()}
+	return crashableDisks{vfstest.NewCrashable(), vfstest.NewCrashable(), vfstest.NewCrashable()}
 }
 
 func (d crashableDisks) configure(i int, c *chunkserver.Config) {

@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/gateway/webhdfs"
 	"dfs/internal/auth"
 )
@@ -31,7 +31,7 @@ func unauthorized(format string, args ...any) *refusal {
 // refusalOf converts the error of a key or token RPC to a refusal.
 func refusalOf(err error) *refusal {
 	switch {
-	case door.IsUnavailable(err):
+	case frontend.IsUnavailable(err):
 		return &refusal{http.StatusServiceUnavailable, "the cluster's masters do not answer; try again in a moment"}
 	case errors.Is(err, client.ErrNoAccess):
 		return unauthorized("%v", err)
@@ -62,12 +62,12 @@ func (g *Gateway) trusts(r *http.Request) bool {
 }
 
 // trustedPrincipal returns the principal for an identity that needs no proof.
-func (g *Gateway) trustedPrincipal(who client.Caller) *door.Principal {
-	return &door.Principal{FS: g.cfg.Cluster.As(who), User: who, Scope: fmt.Sprint(who.UID, who.GID, who.Groups), Path: "/"}
+func (g *Gateway) trustedPrincipal(who client.Caller) *frontend.Principal {
+	return &frontend.Principal{FS: g.cfg.Cluster.As(who), User: who, Scope: fmt.Sprint(who.UID, who.GID, who.Groups), Path: "/"}
 }
 
 // authenticateBrowser identifies the user of a request for a page.
-func (g *Gateway) authenticateBrowser(r *http.Request) (*door.Principal, *credential, *refusal) {
+func (g *Gateway) authenticateBrowser(r *http.Request) (*frontend.Principal, *credential, *refusal) {
 	cookie, err := r.Cookie(g.cookie(r).Name)
 	if err != nil {
 		if g.trusts(r) {
@@ -104,8 +104,8 @@ func proxyInBrowser() *refusal {
 }
 
 // authenticateProgram identifies the user of a WebHDFS request.
-func (g *Gateway) authenticateProgram(r *http.Request) (*door.Principal, *credential, *refusal) {
-	params, err := door.ParseQuery(r.URL.RawQuery)
+func (g *Gateway) authenticateProgram(r *http.Request) (*frontend.Principal, *credential, *refusal) {
+	params, err := frontend.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf("The parameters cannot be read: %v", err)}
 	}
@@ -131,7 +131,7 @@ func (g *Gateway) authenticateProgram(r *http.Request) (*door.Principal, *creden
 	if refused != nil {
 		return nil, nil, refused
 	}
-	var v *door.Principal
+	var v *frontend.Principal
 	if cred.key.Proxy() {
 		v, refused = g.proxyPrincipal(cred, params)
 	} else {
@@ -157,7 +157,7 @@ func notInUserName(c rune) bool {
 
 // keyPrincipal returns the principal of a key's owner. It ignores user.name, because Hadoop sends
 // the name of its local user there.
-func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string) (*door.Principal, *refusal) {
+func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string) (*frontend.Principal, *refusal) {
 	v := g.credentials.principalOf(cred, cred.key)
 	if doas != "" {
 		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
@@ -170,7 +170,7 @@ func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string
 
 // proxyPrincipal returns the principal of one of a proxy key's users. It cannot get tokens: a
 // program would pass a token on to that user, and it would be valid for all of the key's users.
-func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*door.Principal, *refusal) {
+func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*frontend.Principal, *refusal) {
 	name := claimedUser(params)
 	if name == "" || len(params["doas"]) > 1 || len(params["user.name"]) > 1 {
 		return nil, unauthorized("this key asks for many users: name one of them, once, by doas or user.name")
@@ -195,7 +195,7 @@ func impersonationRefusal(asker, other, why string) *refusal {
 
 // namedPrincipal returns the principal of a program that only states its user name. Without a name,
 // the user is "nobody", the equivalent of dr.who in HDFS.
-func (g *Gateway) namedPrincipal(name string) (*door.Principal, *refusal) {
+func (g *Gateway) namedPrincipal(name string) (*frontend.Principal, *refusal) {
 	who := client.Caller{UID: auth.Nobody, GID: auth.Nobody}
 	if name != "" {
 		var ok bool

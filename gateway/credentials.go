@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
 	"dfs/internal/boottime"
 )
@@ -68,7 +68,7 @@ type credential struct {
 	confirmedAt time.Time // when the confirming RPC was sent
 	keptUntil   time.Time // stays cached until then, even if unused
 	requests    int
-	principals  map[uint32]door.Principal // by UID; cleared after each round to pick up group changes
+	principals  map[uint32]frontend.Principal // by UID; cleared after each round to pick up group changes
 
 	bearerMu sync.Mutex // held while requesting a token from the master
 	bearer   bearer     // guarded by bearerMu
@@ -109,7 +109,7 @@ func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (
 		if len(cache.all) >= maxCredentials {
 			cache.dropUnusedLocked(true)
 		}
-		cred = &credential{key: key, expiresAt: askedAt.Add(key.Left), principals: map[uint32]door.Principal{}}
+		cred = &credential{key: key, expiresAt: askedAt.Add(key.Left), principals: map[uint32]frontend.Principal{}}
 		cred.alive, cred.end = context.WithCancelCause(context.Background())
 		cache.all[hash] = cred
 	}
@@ -123,7 +123,7 @@ func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (cl
 	if cache.masterDown.Load() {
 		return client.Key{}, refusalOf(client.ErrUnavailable)
 	}
-	ctx, cancel := door.WithMasterTimeout(ctx)
+	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
 	select {
 	case cache.checks <- struct{}{}:
@@ -182,14 +182,14 @@ func (cache *credentialCache) dropUnusedLocked(early bool) {
 
 // principalOf returns a principal for a credential. k is the credential's key, narrowed to one
 // user.
-func (cache *credentialCache) principalOf(cred *credential, k client.Key) *door.Principal {
+func (cache *credentialCache) principalOf(cred *credential, k client.Key) *frontend.Principal {
 	cache.mu.Lock()
 	v, known := cred.principals[k.UID]
 	cache.mu.Unlock()
 	if known {
 		return &v
 	}
-	v = door.Principal{
+	v = frontend.Principal{
 		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
 		Confirmed: func(ctx context.Context) error { return cache.awaitConfirmed(ctx, cred) },
 	}
@@ -232,10 +232,10 @@ func (cache *credentialCache) confirm(ctx context.Context, address string) error
 	}
 	cache.mu.Unlock()
 
-	ctx, cancel := door.WithMasterTimeout(ctx)
+	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
 	ended, err := cache.master.Keep(ctx, address, ids)
-	cache.masterDown.Store(door.IsUnavailable(err))
+	cache.masterDown.Store(frontend.IsUnavailable(err))
 	if errors.Is(err, client.ErrNoAccess) { // the gateway was expelled
 		ended = ids
 	}

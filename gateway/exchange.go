@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 )
 
@@ -68,7 +68,7 @@ func (g *Gateway) recordProof(r *http.Request, proof client.Proof, key client.Ke
 }
 
 // recordPrincipal charges the request to its user and key.
-func (g *Gateway) recordPrincipal(x *exchange, v *door.Principal) {
+func (g *Gateway) recordPrincipal(x *exchange, v *frontend.Principal) {
 	x.user, x.key = g.cfg.Names.User(v.User.UID), v.Key
 	x.account = g.traffic.charge(x.user, x.key)
 }

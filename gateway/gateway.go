@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/gateway/web"
 	"dfs/gateway/webhdfs"
 	"dfs/internal/accounts"
@@ -64,7 +64,7 @@ type Gateway struct {
 	pages       *web.FrontEnd
 	hadoop      *webhdfs.FrontEnd
 	routes      []route
-	scheduler   *door.Scheduler
+	scheduler   *frontend.Scheduler
 	credentials *credentialCache
 	origins     *http.CrossOriginProtection
 
@@ -89,7 +89,7 @@ func New(cfg Config) (*Gateway, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	g := &Gateway{
-		cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: door.NewScheduler(),
+		cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: frontend.NewScheduler(),
 		origins: http.NewCrossOriginProtection(), failed: make(chan error, 1),
 	}
 	host, _, err := net.SplitHostPort(cfg.Listen)

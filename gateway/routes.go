@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/gateway/web"
 	"dfs/gateway/webhdfs"
 )
@@ -38,9 +38,9 @@ type route struct {
 }
 
 // features returns the kinds of headers that a route for browsers supports.
-func (row route) features() door.Features {
+func (row route) features() frontend.Features {
 	if row.pattern == "/download/*" || row.pattern == "/static/*" {
-		return door.FileReads
+		return frontend.FileReads
 	}
 	return 0
 }
@@ -90,10 +90,10 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 	base := g.baseOf(r)
 	r = web.WithBase(r, base) // a copy
 	r.URL = new(*withoutPrefix(r.URL, base.Path))
-	r.URL.RawQuery = door.EscapeSemicolons(r.URL.RawQuery) // for the pages, which use URL.Query
+	r.URL.RawQuery = frontend.EscapeSemicolons(r.URL.RawQuery) // for the pages, which use URL.Query
 
 	row := g.routeOf(r)
-	d, identify := door.Handler(g.pages), g.authenticateBrowser
+	d, identify := frontend.Handler(g.pages), g.authenticateBrowser
 	w.op, w.path = row.pattern, r.URL.Path
 	if row.audience == program {
 		d, identify = g.hadoop, g.authenticateProgram
@@ -105,8 +105,8 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 		return
 	}
 	if row.audience != program { // For WebHDFS, the supported headers depend on the operation.
-		if _, err := door.ParseHeaders(r, row.features()); err != nil {
-			d.Refuse(w, r, door.Status(err), err.Error())
+		if _, err := frontend.ParseHeaders(r, row.features()); err != nil {
+			d.Refuse(w, r, frontend.Status(err), err.Error())
 			return
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // A browser signs in with a key or with the link from 'dfs web'. Its cookie holds a token that any
@@ -125,7 +125,7 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 		} else {
 			g.credentials.forget(token) // a copy of the cookie must not keep access to the last report
 		}
-		if door.IsUnavailable(err) || refused != nil && refused.status == http.StatusServiceUnavailable {
+		if frontend.IsUnavailable(err) || refused != nil && refused.status == http.StatusServiceUnavailable {
 			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,
 				"This browser has forgotten its sign-in, but no master could be told. A copy of it counts for up to 12 hours: 'dfs key list --tokens' shows it, and 'dfs key remove' ends it.")
 			return

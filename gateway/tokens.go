@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // This file issues tokens to programs that present a key.
@@ -22,7 +22,7 @@ const (
 )
 
 func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, life time.Duration) (client.Key, string, *refusal) {
-	ctx, cancel := door.WithMasterTimeout(ctx)
+	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
 	key, token, err := g.cfg.Cluster.Gateway().MakeToken(ctx, of, name, life)
 	if err != nil {
@@ -32,27 +32,27 @@ func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, l
 }
 
 func (g *Gateway) removeToken(ctx context.Context, token client.Proof) error {
-	ctx, cancel := door.WithMasterTimeout(ctx)
+	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
 	err := g.cfg.Cluster.Gateway().RemoveToken(ctx, token)
 	g.credentials.forget(token)
 	return err
 }
 
-// tokens implements door.Tokens for one principal.
+// tokens implements frontend.Tokens for one principal.
 type tokens struct {
 	g     *Gateway
 	proof client.Proof
 	key   client.Key
 }
 
-// New implements door.Tokens.
+// New implements frontend.Tokens.
 func (t tokens) New(ctx context.Context) (string, time.Time, error) {
 	key, token, err := t.g.cfg.Cluster.Gateway().MakeToken(ctx, t.proof, "delegation", tokenLife)
 	return token, key.Ends, err
 }
 
-// Ends implements door.Tokens.
+// Ends implements frontend.Tokens.
 func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
 	key, why, err := t.g.cfg.Cluster.Gateway().Check(ctx, client.TokenProof(token))
 	if err == nil && (why != "" || key.Kind != client.KindToken || key.UID != t.key.UID) {
@@ -61,7 +61,7 @@ func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
 	return key.Ends, err
 }
 
-// Cancel implements door.Tokens.
+// Cancel implements frontend.Tokens.
 func (t tokens) Cancel(ctx context.Context, token string) error {
 	if _, err := t.Ends(ctx, token); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusa
 		return bearer{}, refused
 	}
 	defer g.credentials.release(cred)
-	ctx, cancel := door.WithMasterTimeout(r.Context()) // before the lock: earlier holders time out no later
+	ctx, cancel := frontend.WithMasterTimeout(r.Context()) // before the lock: earlier holders time out no later
 	defer cancel()
 	cred.bearerMu.Lock()
 	defer cred.bearerMu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/meter"
 )
 
@@ -32,7 +32,7 @@ type traffic struct {
 	accounts  map[accountName]*account     // guarded by mu
 	retired   Usage                        // guarded by mu: the sum of the accounts that were dropped
 	sampledAt time.Time                    // guarded by mu
-	rates     []door.UserLoad              // guarded by mu; replaced, never changed
+	rates     []frontend.UserLoad          // guarded by mu; replaced, never changed
 }
 
 type outcome struct {
@@ -100,7 +100,7 @@ func (t *traffic) sample(now time.Time) {
 	for name, a := range t.accounts {
 		is, was := a.usageLocked(), a.sampled
 		if a.sampled = is; is != was {
-			t.rates = append(t.rates, door.UserLoad{
+			t.rates = append(t.rates, frontend.UserLoad{
 				User: name.user, Key: name.key, Requests: float64(is.Requests-was.Requests) / seconds,
 				Sent: float64(is.Sent-was.Sent) / seconds, Received: float64(is.Received-was.Received) / seconds,
 			})
@@ -109,8 +109,8 @@ func (t *traffic) sample(now time.Time) {
 			delete(t.accounts, name)
 		}
 	}
-	weight := func(u door.UserLoad) float64 { return u.Requests*requestBytes + u.Sent + u.Received }
-	slices.SortFunc(t.rates, func(a, b door.UserLoad) int {
+	weight := func(u frontend.UserLoad) float64 { return u.Requests*requestBytes + u.Sent + u.Received }
+	slices.SortFunc(t.rates, func(a, b frontend.UserLoad) int {
 		return cmp.Or(cmp.Compare(weight(b), weight(a)), cmp.Compare(a.User, b.User), cmp.Compare(a.Key, b.Key))
 	})
 }
@@ -131,11 +131,11 @@ func (g *Gateway) sampleTraffic(ctx context.Context) {
 }
 
 // load returns what the Activity page shows of this gateway.
-func (g *Gateway) load() door.Load {
+func (g *Gateway) load() frontend.Load {
 	counts := g.scheduler.Counts()
 	g.traffic.mu.Lock()
 	defer g.traffic.mu.Unlock()
-	return door.Load{TransferCounts: counts, Users: g.traffic.rates}
+	return frontend.Load{TransferCounts: counts, Users: g.traffic.rates}
 }
 
 // Usage counts the requests of authenticated users, and the bytes of their bodies.

@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // The gateway had no access log and no request metrics, and did not log failed sign-ins.
@@ -121,19 +121,19 @@ func TestAccessLogDropsLines(t *testing.T) {
 
 func TestLoadByUser(t *testing.T) {
 	now := time.Now()
-	g := &Gateway{traffic: newTraffic(now), scheduler: door.NewScheduler()}
+	g := &Gateway{traffic: newTraffic(now), scheduler: frontend.NewScheduler()}
 	stream := g.traffic.charge("ann", "K")
 	for i := range 2 * maxAccounts {
 		g.traffic.finish(&exchange{account: g.traffic.charge("bob", fmt.Sprint(i))}, 0)
 	}
 	g.traffic.sample(now.Add(time.Second))
-	if users := g.load().Users; len(users) != maxAccounts+1 || users[0] != (door.UserLoad{User: otherUsers, Requests: maxAccounts + 1}) {
+	if users := g.load().Users; len(users) != maxAccounts+1 || users[0] != (frontend.UserLoad{User: otherUsers, Requests: maxAccounts + 1}) {
 		t.Errorf("%d accounts, and the busiest is %+v", len(users), users[0])
 	}
 	g.traffic.sample(now.Add(2 * time.Second)) // All are idle, but the stream is still open.
 	stream.sent.Add(1000)
 	g.traffic.sample(now.Add(4 * time.Second))
-	if users := g.load().Users; !slices.Equal(users, []door.UserLoad{{User: "ann", Key: "K", Sent: 500}}) {
+	if users := g.load().Users; !slices.Equal(users, []frontend.UserLoad{{User: "ann", Key: "K", Sent: 500}}) {
 		t.Errorf("the load is %+v", users)
 	}
 	if m := g.Metrics(); len(m.Users) != maxAccounts/2 || m.Total != (Usage{2*maxAccounts + 1, 1000, 0}) {

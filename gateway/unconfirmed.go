@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // While the cluster has no leader, no master can confirm a sign-in, yet that is when operators need
@@ -21,7 +21,7 @@ func (cache *credentialCache) keepSignIn(cred *credential) {
 
 // unconfirmedPrincipal returns the principal of a sign-in that cannot be confirmed because no
 // leader answers, or a refusal if the sign-in has expired since. Otherwise both results are nil.
-func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*door.Principal, *refusal) {
+func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*frontend.Principal, *refusal) {
 	if !cache.masterDown.Load() {
 		return nil, nil
 	}
@@ -35,7 +35,7 @@ func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*door.Pr
 		return nil, unauthorized("the sign-in has expired")
 	}
 	k := cred.key
-	return &door.Principal{
+	return &frontend.Principal{
 		Unconfirmed: true, User: client.Caller{UID: k.UID, GID: k.GID}, Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
 	}, nil
 }

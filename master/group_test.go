@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 )
 
 // contested is a network in which another program takes each port that is released.
@@ -37,7 +38,7 @@ func TestPortForMasters(t *testing.T) {
 		{"any", "127.0.0.1:0", nil, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			network := &contested{Network: rpc.NewMem().Host("127.0.0.1")}
+			network := &contested{Network: memnet.New().Host("127.0.0.1")}
 			for _, addr := range c.taken {
 				network.taken.Store(addr, true)
 			}

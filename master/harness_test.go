@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -20,7 +21,7 @@ import (
 // synctest bubble, so its time is virtual; only the master's disk is real.
 type world struct {
 	t   *testing.T
-	net *rpc.Mem
+	net *memnet.Mem
 	cfg Config
 	m   *Master
 
@@ -35,7 +36,7 @@ type world struct {
 // newWorld starts a master.
 func newWorld(t *testing.T, change ...func(*Config)) *world {
 	t.Helper()
-	w := &world{t: t, net: rpc.NewMem()}
+	w := &world{t: t, net: memnet.New()}
 	w.cfg = Config{
 		Dir: t.TempDir(), Listen: "master:7000", Network: w.net.Host("master"), Ballast: -1, MinFree: 1 << 20, CacheBytes: 8 << 20,
 		Software: "test", Logger: testLogger(t),

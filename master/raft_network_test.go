@@ -12,6 +12,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/bubble"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 )
 
 // TestSilentPeersKeepNoMasterOut: silent connections to the Raft port are bounded, time out, and
@@ -30,7 +31,7 @@ func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 		must(err)
 		var turnedAway atomic.Int64
 		g := &authority{holder: holder, guard: auth.NewGuard(holder, false), onRejected: func(string) { turnedAway.Add(1) }}
-		mem := rpc.NewMem()
+		mem := memnet.New()
 		ln, err := g.raftNetwork(mem.Host("m1")).Listen(t.Context(), "m1:7401")
 		must(err)
 		defer ln.Close()

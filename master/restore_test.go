@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -97,8 +98,8 @@ func TestRestoreDies(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			in := vfs.NewInject(disk)
-			in.FailNthOf(died, func(op vfs.Op) bool { return op.Kind.Mutates() }, vfs.Fault{Dead: true, Apply: died%2 == 0, Short: true})
+			in := vfstest.NewInject(disk)
+			in.FailNthOf(died, func(op vfstest.Op) bool { return op.Kind.Mutates() }, vfstest.Fault{Dead: true, Apply: died%2 == 0, Short: true})
 			dying := w.cfg
 			dying.LogFS = in
 			m, err := New(dying)

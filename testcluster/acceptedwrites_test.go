@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // wantFile checks what another client finds in a file that client a has made in its home.
@@ -235,7 +235,7 @@ func TestFailedWriteBackIsNotSeen(t *testing.T) {
 		w.must(f.Land(w.ctx))
 		lease := w.a.Lease(f.Inode())
 		for i := range w.cl.Chunkservers() {
-			w.cl.Disk(i).(*vfs.Mem).SetCapacity(1)
+			w.cl.Disk(i).(*vfstest.Mem).SetCapacity(1)
 		}
 		n := 0
 		for err = nil; err == nil && n < 100; n++ {

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Tests of disks that fail or have unreadable sectors.
@@ -27,7 +28,7 @@ func TestUnreadableSectorIsRepaired(t *testing.T) {
 	suite.Long(t)
 	for _, servers := range []int{3, 4} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
-			bad := vfs.NewInject(vfs.NewMem())
+			bad := vfstest.NewInject(vfstest.NewMem())
 			cfg := Config{Chunkservers: servers, Chunkserver: func(i int, c *chunkserver.Config) {
 				c.ScrubInterval, c.PackAfter = 5*time.Minute, -1
 				if i == 0 {
@@ -44,13 +45,13 @@ func TestUnreadableSectorIsRepaired(t *testing.T) {
 					spoilt[fmt.Sprintf("chunks/%02x/%s", uint8(k[0].Chunk), k[0].Chunk)] = true
 				}
 				time.Sleep(time.Minute)
-				bad.SetFaults(func(op vfs.Op) *vfs.Fault {
+				bad.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 					names := strings.Fields(op.Name)
 					switch last := names[len(names)-1]; {
-					case op.Kind == vfs.OpRename, op.Kind == vfs.OpRemove:
+					case op.Kind == vfstest.OpRename, op.Kind == vfstest.OpRemove:
 						delete(spoilt, last)
-					case op.Kind == vfs.OpRead && spoilt[last] && op.Off+int64(op.Len) > 500_000 && op.Off < 504_096:
-						return &vfs.Fault{Err: vfs.ErrIO}
+					case op.Kind == vfstest.OpRead && spoilt[last] && op.Off+int64(op.Len) > 500_000 && op.Off < 504_096:
+						return &vfstest.Fault{Err: vfs.ErrIO}
 					}
 					return nil
 				})
@@ -79,7 +80,7 @@ func TestUnreadableSectorIsRepaired(t *testing.T) {
 // that is no longer needed. That blocks nothing, and the replica is deleted.
 func TestUnreadableRemainder(t *testing.T) {
 	suite.Long(t)
-	bad := vfs.NewInject(vfs.NewMem())
+	bad := vfstest.NewInject(vfstest.NewMem())
 	cfg := Config{Chunkservers: 4, Chunkserver: func(i int, c *chunkserver.Config) {
 		c.PackAfter = -1
 		if i == 0 {
@@ -106,9 +107,9 @@ func TestUnreadableRemainder(t *testing.T) {
 		}
 		cl.kills(ctx, t, 0)
 		time.Sleep(5 * time.Minute)
-		bad.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpRead && left[op.Name] {
-				return &vfs.Fault{}
+		bad.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpRead && left[op.Name] {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})
@@ -131,7 +132,7 @@ func TestFailedDiskIsReplaced(t *testing.T) {
 	suite.Long(t)
 	for _, kind := range []string{"writes fail", "all fails", "writes fail, restarted", "all fails, restarted"} {
 		t.Run(kind, func(t *testing.T) {
-			bad := vfs.NewInject(vfs.NewMem())
+			bad := vfstest.NewInject(vfstest.NewMem())
 			cfg := Config{Chunkservers: 4, Chunkserver: func(i int, c *chunkserver.Config) {
 				c.ScrubInterval = 5 * time.Minute
 				if i == 0 {
@@ -148,9 +149,9 @@ func TestFailedDiskIsReplaced(t *testing.T) {
 					check(t, errors.Join(err, f.Sync(ctx), f.Close()))
 				}
 				time.Sleep(time.Minute) // the files become idle
-				bad.SetFaults(func(op vfs.Op) *vfs.Fault {
+				bad.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 					if op.Kind.Mutates() || strings.HasPrefix(kind, "all") {
-						return &vfs.Fault{Err: vfs.ErrIO}
+						return &vfstest.Fault{Err: vfs.ErrIO}
 					}
 					return nil
 				})
@@ -243,5 +244,5 @@ func TestRepairIsNotBlocked(t *testing.T) {
 // corruptReplica flips a bit in a chunk's replica, at an offset in its data.
 func corruptReplica(t *testing.T, cl *Cluster, server int, id dfs.ChunkID, holds []byte, off int) {
 	t.Helper()
-	check(t, cl.Disk(server).(*vfs.Mem).Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[bytes.Index(b, holds[off:off+64])] ^= 1 }))
+	check(t, cl.Disk(server).(*vfstest.Mem).Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[bytes.Index(b, holds[off:off+64])] ^= 1 }))
 }

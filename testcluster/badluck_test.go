@@ -23,6 +23,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -385,9 +386,9 @@ func TestMasterUnreachable(t *testing.T) {
 }
 
 // cloneDisk copies all files of an in-memory disk, which must not be written meanwhile.
-func cloneDisk(t *testing.T, from vfs.FS) *vfs.Mem {
+func cloneDisk(t *testing.T, from vfs.FS) *vfstest.Mem {
 	t.Helper()
-	to := vfs.NewMem()
+	to := vfstest.NewMem()
 	var walk func(dir string)
 	walk = func(dir string) {
 		entries, err := from.ReadDir(dir)
@@ -471,7 +472,7 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 		for i := range 2 {
 			host := ChunkserverHost(i)
 			s, err := chunkserver.New(chunkserver.Config{
-				Disks:  []store.Disk{{Name: "stranger", FS: vfs.NewMem()}},
+				Disks:  []store.Disk{{Name: "stranger", FS: vfstest.NewMem()}},
 				Listen: host + ":7410", Masters: []string{m.Addr()}, Network: cl.Net.Host(host),
 			})
 			if err != nil {
@@ -520,7 +521,7 @@ func TestFullChunkserverDisks(t *testing.T) {
 	}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		for i := range 3 {
-			cl.Disk(i).(*vfs.Mem).SetCapacity(capacity)
+			cl.Disk(i).(*vfstest.Mem).SetCapacity(capacity)
 		}
 		time.Sleep(5 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)
@@ -579,7 +580,7 @@ func TestDeletedFilesCountAsFree(t *testing.T) {
 	cfg := Config{Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = 4 * dfs.MiB }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		for i := range 4 {
-			cl.Disk(i).(*vfs.Mem).SetCapacity(capacity)
+			cl.Disk(i).(*vfstest.Mem).SetCapacity(capacity)
 		}
 		time.Sleep(5 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)
@@ -755,7 +756,7 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 		// Now one replica really is damaged. The same report gets it verified and repaired, without
 		// any client reading it.
 		victim := cl.index(t, before[0].Replicas[2].Server)
-		disk := cl.Disk(victim).(*vfs.Mem)
+		disk := cl.Disk(victim).(*vfstest.Mem)
 		check(t, disk.Corrupt(replicaFiles(t, disk)[0], func(b []byte) { b[len(b)/2] ^= 1 }))
 		time.Sleep(10 * time.Second)
 		_, err = dfsv1.NewMasterClient(cc).ReportFailure(ctx, &dfsv1.ReportFailureRequest{
@@ -784,7 +785,7 @@ func TestCorruptReplica(t *testing.T) {
 				t.Fatalf("round %d: %+v, %v", round, chunks, err)
 			}
 			victim := cl.index(t, chunks[0].Replicas[round%3].Server)
-			disk := cl.Disk(victim).(*vfs.Mem)
+			disk := cl.Disk(victim).(*vfstest.Mem)
 			files := replicaFiles(t, disk)
 			if len(files) != 1 {
 				t.Fatalf("round %d: disk %d holds %v", round, victim, files)

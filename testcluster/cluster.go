@@ -28,7 +28,9 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -70,7 +72,7 @@ type Config struct {
 	// Faults, if set, injects faults into the unary calls of nodes and clients (in-memory only).
 	Faults rpc.FaultFunc
 
-	disk            func(i int) vfs.FS // nil: vfs.NewMem; in-memory only
+	disk            func(i int) vfs.FS // nil: vfstest.NewMem; in-memory only
 	firstMasterOnly bool               // only the first master is started
 }
 
@@ -78,7 +80,7 @@ type Config struct {
 type Cluster struct {
 	// Net is the in-memory network for faults between hosts (MasterHost, ChunkserverHost,
 	// ClientHost); nil when Real.
-	Net *rpc.Mem
+	Net *memnet.Mem
 
 	cfg     Config
 	cluster dfs.ClusterID
@@ -117,7 +119,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 		c.masters[1+i].empty = true
 	}
 	if !cfg.Real {
-		c.Net = rpc.NewMem()
+		c.Net = memnet.New()
 	}
 	for i := range cfg.Chunkservers {
 		disk, err := c.makeDisk(i)
@@ -159,7 +161,7 @@ func (c *Cluster) makeDisk(i int) (vfs.FS, error) {
 	case !c.cfg.Real && c.cfg.disk != nil:
 		return c.cfg.disk(i), nil
 	case !c.cfg.Real:
-		return vfs.NewMem(), nil
+		return vfstest.NewMem(), nil
 	}
 	dir := filepath.Join(c.cfg.Dir, fmt.Sprintf("chunkserver-%d", i))
 	if err := os.MkdirAll(dir, 0o755); err != nil {

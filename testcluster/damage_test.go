@@ -24,9 +24,10 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -212,7 +213,7 @@ func namespaceOfDamaged(ctx context.Context, t *testing.T, files map[string][]by
 	lay(t, dir, files)
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	net := rpc.NewMem()
+	net := memnet.New()
 	m, err := master.New(master.Config{Dir: dir, Listen: "127.0.0.1:7400", Network: net.Host("127.0.0.1"), Ballast: -1})
 	if err != nil {
 		return nil, err
@@ -351,7 +352,7 @@ func TestMalformedFrames(t *testing.T) {
 // that a server has.
 func flip(t *testing.T, cl *Cluster, server int, want []byte, off int) {
 	t.Helper()
-	disk := cl.Disk(server).(*vfs.Mem)
+	disk := cl.Disk(server).(*vfstest.Mem)
 	files := replicaFiles(t, disk)
 	if len(files) != 1 {
 		t.Fatalf("server %d holds %v", server, files)

@@ -20,18 +20,19 @@ import (
 	"dfs/internal/health"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
 // diskFaults are the ways in which a whole disk fails: each says which operations return EIO.
-var diskFaults = map[string]func(vfs.OpKind) bool{
-	"reads":  func(k vfs.OpKind) bool { return k == vfs.OpRead },
-	"writes": func(k vfs.OpKind) bool { return k == vfs.OpWrite },
-	"syncs":  func(k vfs.OpKind) bool { return k == vfs.OpSync || k == vfs.OpSyncAll },
-	"reads, writes and syncs": func(k vfs.OpKind) bool {
-		return k == vfs.OpRead || k == vfs.OpWrite || k == vfs.OpSync || k == vfs.OpSyncAll
+var diskFaults = map[string]func(vfstest.OpKind) bool{
+	"reads":  func(k vfstest.OpKind) bool { return k == vfstest.OpRead },
+	"writes": func(k vfstest.OpKind) bool { return k == vfstest.OpWrite },
+	"syncs":  func(k vfstest.OpKind) bool { return k == vfstest.OpSync || k == vfstest.OpSyncAll },
+	"reads, writes and syncs": func(k vfstest.OpKind) bool {
+		return k == vfstest.OpRead || k == vfstest.OpWrite || k == vfstest.OpSync || k == vfstest.OpSyncAll
 	},
-	"everything": func(k vfs.OpKind) bool { return k != vfs.OpClose },
+	"everything": func(k vfstest.OpKind) bool { return k != vfstest.OpClose },
 }
 
 // timedLog keeps the lines of a logger with their virtual times.
@@ -102,7 +103,7 @@ type failing struct {
 	ctx       context.Context
 	cl        *Cluster
 	c         *client.Client
-	disks     []*vfs.Inject
+	disks     []*vfstest.Inject
 	serverLog timedLog // of chunkserver 0
 	masterLog timedLog
 	files     map[string][]byte
@@ -120,9 +121,9 @@ func withFailingDisks(t *testing.T, shape failingShape, scenario func(w *failing
 	suite.Long(t)
 	w := &failing{files: map[string][]byte{}}
 	for range shape.servers {
-		w.disks = append(w.disks, vfs.NewInject(vfs.NewMem()))
+		w.disks = append(w.disks, vfstest.NewInject(vfstest.NewMem()))
 	}
-	second := vfs.NewMem()
+	second := vfstest.NewMem()
 	cfg := Config{
 		MasterCount: shape.masters, Chunkservers: shape.servers,
 		Master: func(c *master.Config) { c.Logger = w.masterLog.logger() },
@@ -160,9 +161,9 @@ func (w *failing) store(prefix string, n, replicas int) {
 
 // fail makes the first disk of a chunkserver fail in one of the diskFaults.
 func (w *failing) fail(server int, fault string) {
-	w.disks[server].SetFaults(func(op vfs.Op) *vfs.Fault {
+	w.disks[server].SetFaults(func(op vfstest.Op) *vfstest.Fault {
 		if diskFaults[fault](op.Kind) {
-			return &vfs.Fault{Err: vfs.ErrIO}
+			return &vfstest.Fault{Err: vfs.ErrIO}
 		}
 		return nil
 	})
@@ -389,7 +390,7 @@ func TestIdleChunksOnAFailedDisk(t *testing.T) {
 			w.t.Errorf("%d replicas on the failed disk are listed, %d as valid; want 8 and 0", listed, valid)
 		}
 		w.cl.kills(w.ctx, w.t, 0)
-		w.disks[0] = vfs.NewInject(vfs.NewMem())
+		w.disks[0] = vfstest.NewInject(vfstest.NewMem())
 		w.cl.starts(w.ctx, w.t, 0)
 		time.Sleep(2 * time.Minute)
 		w.wantUnderReplicated(0)

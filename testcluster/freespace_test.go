@@ -14,7 +14,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestOverwrittenSpaceIsReclaimed repeatedly overwrites files in place, on disks that are 62 and 80 % full.
@@ -25,7 +25,7 @@ func TestOverwrittenSpaceIsReclaimed(t *testing.T) {
 	for _, n := range []int{20, 26} {
 		t.Run(fmt.Sprintf("%d %%", n*size*100/capacity), func(t *testing.T) {
 			cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
-				c.Disks[0].FS.(*vfs.Mem).SetCapacity(capacity)
+				c.Disks[0].FS.(*vfstest.Mem).SetCapacity(capacity)
 			}}
 			forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
@@ -65,10 +65,10 @@ func TestOverwrittenSpaceIsReclaimed(t *testing.T) {
 
 // withAddedDisks fills the only disk of each of three chunkservers, adds a second disk to each, and
 // calls then to check the n files.
-func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfs.Mem, n int)) {
-	var small, added [3]*vfs.Mem
+func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfstest.Mem, n int)) {
+	var small, added [3]*vfstest.Mem
 	for i := range small {
-		small[i], added[i] = vfs.NewMem(), vfs.NewMem()
+		small[i], added[i] = vfstest.NewMem(), vfstest.NewMem()
 		small[i].SetCapacity(64 * dfs.MiB)
 		added[i].SetCapacity(dfs.GiB)
 	}
@@ -108,7 +108,7 @@ func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ct
 // files are then writable.
 func TestDiskAddedToFullServers(t *testing.T) {
 	suite.Long(t)
-	withAddedDisks(t, func(*chunkserver.Config) {}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, _ [3]*vfs.Mem, n int) {
+	withAddedDisks(t, func(*chunkserver.Config) {}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, _ [3]*vfstest.Mem, n int) {
 		r := awaitIdle(t, c, 10*time.Minute)
 		t.Logf("%d files; %d of %d MiB are free", n, r.Totals.Free/dfs.MiB, r.Totals.Capacity/dfs.MiB)
 		bad := 0
@@ -146,7 +146,7 @@ func TestDiskAddedToFullServers(t *testing.T) {
 func TestCorruptReplicaOnFullDisk(t *testing.T) {
 	suite.Long(t)
 	scrub := func(c *chunkserver.Config) { c.ScrubInterval = 10 * time.Minute }
-	withAddedDisks(t, scrub, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfs.Mem, _ int) {
+	withAddedDisks(t, scrub, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfstest.Mem, _ int) {
 		k, err := c.Chunks(ctx, "/f3")
 		check(t, err)
 		id := k[0].Chunk
@@ -165,7 +165,7 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 func TestCopiesWithoutSpace(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 4, Chunkserver: func(_ int, c *chunkserver.Config) {
-		c.Disks[0].FS.(*vfs.Mem).SetCapacity(63 * dfs.MiB)
+		c.Disks[0].FS.(*vfstest.Mem).SetCapacity(63 * dfs.MiB)
 	}}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

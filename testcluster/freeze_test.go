@@ -17,7 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // likeMounts gives clients the timeouts of `dfs mount`.
@@ -205,7 +205,7 @@ func TestWritesWaitForChunkservers(t *testing.T) {
 			}
 			for i := range 4 {
 				if fresh {
-					cl.disks[i] = vfs.NewMem()
+					cl.disks[i] = vfstest.NewMem()
 				}
 				cl.starts(ctx, t, i)
 			}
@@ -230,7 +230,7 @@ func TestFreeSpaceAfterRemoval(t *testing.T) {
 	}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		for i := range 3 {
-			cl.Disk(i).(*vfs.Mem).SetCapacity(40 * dfs.MiB)
+			cl.Disk(i).(*vfstest.Mem).SetCapacity(40 * dfs.MiB)
 		}
 		time.Sleep(2 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	"dfs/master/intents"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -29,10 +30,10 @@ import (
 func withFillingDisks(t *testing.T, masters int, f func(w *homeCluster, setFull func(bool))) {
 	var full atomic.Bool
 	cfg := Config{MasterCount: masters, Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
-		disk := vfs.NewInject(c.Disks[0].FS)
-		disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if full.Load() && op.Kind == vfs.OpWrite {
-				return &vfs.Fault{Err: vfs.NoSpace}
+		disk := vfstest.NewInject(c.Disks[0].FS)
+		disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if full.Load() && op.Kind == vfstest.OpWrite {
+				return &vfstest.Fault{Err: vfstest.NoSpace}
 			}
 			return nil
 		})

@@ -11,7 +11,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestFullPrimary: one disk is full and the others are not. Files whose primary is on that disk
@@ -19,7 +19,7 @@ import (
 func TestFullPrimary(t *testing.T) {
 	for _, servers := range []int{4, 3} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
-			disks, on := disksOf(servers, vfs.NewMem)
+			disks, on := disksOf(servers, vfstest.NewMem)
 			cfg := Config{Chunkservers: servers, Chunkserver: func(i int, c *chunkserver.Config) { on(i, c); c.PackAfter = -1 }}
 			forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
@@ -63,7 +63,7 @@ func TestFullPrimary(t *testing.T) {
 // TestNothingWritten: files are created while the disks fill up, so that some chunks have no
 // replica on any disk. After the chunkservers restart with free space, no chunk counts as missing.
 func TestNothingWritten(t *testing.T) {
-	disks, on := disksOf(3, vfs.NewMem)
+	disks, on := disksOf(3, vfstest.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		var before [3]int64

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Tests of what one client sees while another changes a file's length.
@@ -363,9 +364,9 @@ func TestRecordsFollowWhatOthersAdded(t *testing.T) {
 // powered returns a cluster configuration and a function that power-cycles all its servers, so that
 // the chunkservers lose their unsynced data.
 func powered() (cfg Config, fail func(context.Context, *testing.T, *Cluster)) {
-	disks := make([]*vfs.Crashable, 4)
+	disks := make([]*vfstest.Crashable, 4)
 	cfg = Config{Chunkservers: len(disks), disk: func(i int) vfs.FS {
-		disks[i] = vfs.NewCrashable()
+		disks[i] = vfstest.NewCrashable()
 		return disks[i]
 	}}
 	return cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

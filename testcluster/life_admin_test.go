@@ -15,7 +15,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	"dfs/master/backup"
 )
@@ -137,7 +137,7 @@ func (l *life) replace(ctx context.Context) {
 	l.must(os.Remove(keyFile))
 	l.machines[i].identity = m.Holder
 	for _, d := range l.machines[i].disks {
-		d.data, d.below, d.out = vfs.NewCrashable(), nil, false
+		d.data, d.below, d.out = vfstest.NewCrashable(), nil, false
 	}
 	l.machines[i].image = nil
 	l.bytesGone(i)
@@ -231,7 +231,7 @@ func (l *life) restore(ctx context.Context) {
 	l.must(l.cl.KillMaster(ctx))
 	dir, file := filepath.Join(l.cl.cfg.Dir, "master"), filepath.Join(l.cl.cfg.Dir, "backup")
 	l.must(errors.Join(os.RemoveAll(dir), os.WriteFile(file, then.text.Bytes(), 0o600)))
-	l.log = vfs.NewCrashable()
+	l.log = vfstest.NewCrashable()
 	_, err := master.Restore(ctx, master.RestoreConfig{Dir: dir, File: file})
 	l.must(err)
 	l.must(l.cl.StartMaster(ctx))

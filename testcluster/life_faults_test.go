@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Hardware faults, and operator mistakes with hardware.
@@ -45,7 +45,7 @@ func (l *life) diskReplaced(ctx context.Context) {
 	l.quiesce(ctx)
 	i, d := l.pick(anyDisk)
 	l.say("%s", d.name)
-	l.change(ctx, i, func() { d.data = vfs.NewCrashable() })
+	l.change(ctx, i, func() { d.data = vfstest.NewCrashable() })
 }
 
 // notMounted starts a machine without one disk, and later with it. Meanwhile the bare mount point
@@ -63,7 +63,7 @@ func (l *life) notMounted(ctx context.Context) {
 	}
 	i, d := l.pick(anyDisk)
 	l.say("%s is not mounted", d.name)
-	l.change(ctx, i, func() { d.below = vfs.NewCrashable() })
+	l.change(ctx, i, func() { d.below = vfstest.NewCrashable() })
 }
 
 // outOfDirs takes one of two disks out of a configuration, and back.

@@ -15,6 +15,7 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/auth"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // machine is a chunkserver's machine, with its disks.
@@ -22,16 +23,16 @@ type machine struct {
 	disks    []*lifeDisk
 	identity *auth.Holder // of a replacement machine; nil: the original for this number
 	off      bool
-	back     time.Time        // of one that is off: when it is switched on
-	image    []*vfs.Crashable // images of its disks, which setBack swaps with them
-	boots    int              // how often it was switched on after a loss of power, or with other disks
+	back     time.Time            // of one that is off: when it is switched on
+	image    []*vfstest.Crashable // images of its disks, which setBack swaps with them
+	boots    int                  // how often it was switched on after a loss of power, or with other disks
 }
 
 // newMachine returns one with empty disks. Some have two.
 func newMachine(i int) *machine {
-	m := &machine{disks: []*lifeDisk{{name: fmt.Sprintf("disk-%d", i), data: vfs.NewCrashable()}}}
+	m := &machine{disks: []*lifeDisk{{name: fmt.Sprintf("disk-%d", i), data: vfstest.NewCrashable()}}}
 	if i%2 == 1 {
-		m.disks = append(m.disks, &lifeDisk{name: fmt.Sprintf("disk-%d-second", i), data: vfs.NewCrashable()})
+		m.disks = append(m.disks, &lifeDisk{name: fmt.Sprintf("disk-%d-second", i), data: vfstest.NewCrashable()})
 	}
 	return m
 }
@@ -63,9 +64,9 @@ func (m *machine) losePower(rng *rand.Rand) {
 // lifeDisk is a disk, or the directory that it is mounted on.
 type lifeDisk struct {
 	name  string
-	data  *vfs.Crashable
-	below *vfs.Crashable // not nil: the disk is not mounted, and this directory is used instead
-	out   bool           // of `dirs`
+	data  *vfstest.Crashable
+	below *vfstest.Crashable // not nil: the disk is not mounted, and this directory is used instead
+	out   bool               // of `dirs`
 
 	mu  sync.Mutex
 	bad string // guarded by mu: a file of which badAt cannot be read until it is written, or the file has gone
@@ -73,7 +74,7 @@ type lifeDisk struct {
 }
 
 // used returns what is at the disk's place.
-func (d *lifeDisk) used() *vfs.Crashable {
+func (d *lifeDisk) used() *vfstest.Crashable {
 	if d.below != nil {
 		return d.below
 	}
@@ -82,7 +83,7 @@ func (d *lifeDisk) used() *vfs.Crashable {
 
 // mounted returns what a process that starts now finds there.
 func (d *lifeDisk) mounted(boot string) vfs.FS {
-	in := vfs.NewInject(d.used())
+	in := vfstest.NewInject(d.used())
 	in.SetFaults(d.fault)
 	return bootedFS{in, boot}
 }
@@ -94,7 +95,7 @@ func (d *lifeDisk) unreadable(file string, at int64) {
 	d.bad, d.at = file, at
 }
 
-func (d *lifeDisk) fault(op vfs.Op) *vfs.Fault {
+func (d *lifeDisk) fault(op vfstest.Op) *vfstest.Fault {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.bad == "" {
@@ -104,9 +105,9 @@ func (d *lifeDisk) fault(op vfs.Op) *vfs.Fault {
 	same := op.Name == d.bad || strings.HasPrefix(d.bad, "chunks/") && strings.HasPrefix(path.Base(op.Name), path.Base(d.bad))
 	covers := same && op.Off <= d.at && d.at < op.Off+int64(op.Len)
 	switch {
-	case covers && op.Kind == vfs.OpRead:
-		return &vfs.Fault{Err: vfs.ErrIO}
-	case covers && op.Kind == vfs.OpWrite, op.Kind == vfs.OpRemove && op.Name == d.bad, op.Kind == vfs.OpRename && path.Base(op.Name) == path.Base(d.bad):
+	case covers && op.Kind == vfstest.OpRead:
+		return &vfstest.Fault{Err: vfs.ErrIO}
+	case covers && op.Kind == vfstest.OpWrite, op.Kind == vfstest.OpRemove && op.Name == d.bad, op.Kind == vfstest.OpRename && path.Base(op.Name) == path.Base(d.bad):
 		d.bad = ""
 	}
 	return nil
@@ -123,8 +124,8 @@ func (b bootedFS) Boot() string { return b.boot }
 
 // copyOf returns a new disk with the same contents, all durable. from must not be written
 // meanwhile.
-func copyOf(from *vfs.Crashable) (*vfs.Crashable, error) {
-	to := vfs.NewCrashable()
+func copyOf(from *vfstest.Crashable) (*vfstest.Crashable, error) {
+	to := vfstest.NewCrashable()
 	zeros := make([]byte, 4096)
 	var walk func(dir string) error
 	walk = func(dir string) error {

@@ -21,7 +21,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -82,7 +82,7 @@ type life struct {
 	login    string // directory with the administrator's certificate
 	trace    *trace
 	machines [lifeMachines]*machine
-	log      *vfs.Crashable // the master's Raft log
+	log      *vfstest.Crashable // the master's Raft log
 	writers  []*writer
 	losses   losses      // has a lock
 	full     atomic.Bool // set while a machine's disks are full
@@ -96,7 +96,7 @@ type life struct {
 
 func live(t *testing.T, seed uint64, length time.Duration) {
 	cryptotest.SetGlobalRandom(t, 1) // so that a run can be replayed (tools/replay)
-	l := &life{seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), log: vfs.NewCrashable(), done: map[string]int{}}
+	l := &life{seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), log: vfstest.NewCrashable(), done: map[string]int{}}
 	for i := range l.machines {
 		l.machines[i] = newMachine(i)
 	}

@@ -18,7 +18,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -199,9 +199,9 @@ func TestOneClientBehindAFirewall(t *testing.T) {
 // rebalanced. Existing files are then writable.
 func TestFullClusterAfterRebalance(t *testing.T) {
 	suite.Long(t)
-	var small [5]*vfs.Mem
+	var small [5]*vfstest.Mem
 	for i := range small {
-		small[i] = vfs.NewMem()
+		small[i] = vfstest.NewMem()
 		small[i].SetCapacity(64 * dfs.MiB)
 	}
 	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS = small[i] }}

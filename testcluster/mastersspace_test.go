@@ -12,7 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -95,15 +95,15 @@ func TestMastersDisksFill(t *testing.T) {
 // TestLeadersDiskFails: a failure of the leader's disk is invisible to the program whose call hits
 // it, even if that call opens its session.
 func TestLeadersDiskFails(t *testing.T) {
-	disks := map[string]*vfs.Inject{}
+	disks := map[string]*vfstest.Inject{}
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
-		disks[c.Listen] = vfs.NewInject(vfs.NewMem())
+		disks[c.Listen] = vfstest.NewInject(vfstest.NewMem())
 		c.LogFS = disks[c.Listen]
 	}}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		time.Sleep(time.Minute) // until nothing else is written
 		disk := disks[cl.Masters()[cl.leader()]]
-		disk.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+		disk.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{})
 		check(t, cl.dial(ctx, t).Mkdir(ctx, "/d", 0o755))
 		if disk.Fired() == 0 {
 			t.Error("the disk has not failed")

@@ -13,7 +13,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Tests of power failures with unsynced data. No acknowledged write is lost as long as only one of
@@ -34,7 +34,7 @@ func TestOneLosesPower(t *testing.T) {
 		"another one":                        {2, false, 5 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
 				write(ctx, t, c, "/f", before, true)
@@ -91,7 +91,7 @@ func TestUnreportedPowerLoss(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disks, on := disksOf(test.servers, vfs.NewCrashable)
+			disks, on := disksOf(test.servers, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: test.servers, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
 				f, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: test.servers})
@@ -125,7 +125,7 @@ func TestUnreportedPowerLoss(t *testing.T) {
 func TestEachLosesPowerInTurn(t *testing.T) {
 	for _, gap := range []time.Duration{2 * time.Second, 15 * time.Second} {
 		t.Run(gap.String(), func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
 				for i := range 20 {
@@ -151,7 +151,7 @@ func TestEachLosesPowerInTurn(t *testing.T) {
 func TestOneStaysAwayAfterAPowerCut(t *testing.T) {
 	for _, master := range []bool{false, true} {
 		t.Run(fmt.Sprint("the master, too: ", master), func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
 				for i := range 12 {
@@ -196,7 +196,7 @@ func TestNewReplicasLostWithThePower(t *testing.T) {
 	suite.Long(t)
 	for name, test := range map[string]struct{ long, names bool }{"the names": {}, "the names, made long first": {long: true}, "the bytes": {names: true}} {
 		t.Run(name, func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				want := pattern(3*dfs.MinChunkSize-5000, 1)
 				f, err := cl.dial(ctx, t).CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
@@ -227,7 +227,7 @@ func TestFewerReplicasAfterPowerLoss(t *testing.T) {
 	suite.Long(t)
 	for _, want := range []int{1, 2} {
 		t.Run(fmt.Sprint(want), func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
 				write(ctx, t, c, "/f", before, true)
@@ -250,7 +250,7 @@ func TestFewerReplicasAfterPowerLoss(t *testing.T) {
 // TestLastCopyOfUnsynced: a chunk's three machines lose power 40 s apart, so that the unsynced data
 // is copied elsewhere in between. That copy is the only one left, and serves reads.
 func TestLastCopyOfUnsynced(t *testing.T) {
-	disks, on := disksOf(5, vfs.NewCrashable)
+	disks, on := disksOf(5, vfstest.NewCrashable)
 	forWeeks(t, Config{Chunkservers: 5, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		time.Sleep(time.Minute)

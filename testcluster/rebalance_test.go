@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestRebalance(t *testing.T) {
 	suite.Long(t)
 	small := func(int) vfs.FS {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		disk.SetCapacity(60 * dfs.MiB)
 		return disk
 	}

@@ -12,7 +12,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestNoSpaceForRepairs: the disks are two thirds full, and two of five chunkservers go away for
@@ -21,7 +21,7 @@ import (
 // files fit.
 func TestNoSpaceForRepairs(t *testing.T) {
 	suite.Long(t)
-	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS.(*vfs.Mem).SetCapacity(64 * dfs.MiB) }}
+	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS.(*vfstest.Mem).SetCapacity(64 * dfs.MiB) }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		const size = 2 * dfs.MiB
 		c := cl.dial(ctx, t)

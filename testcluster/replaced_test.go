@@ -11,7 +11,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Disks that are replaced with empty ones, as docs/operations.md says.
@@ -51,7 +51,7 @@ func TestDiskReplaced(t *testing.T) {
 	} {
 		for victim, later := range []time.Duration{0, 2 * time.Minute} {
 			t.Run(fmt.Sprint(name, ", ", later), func(t *testing.T) {
-				disks, on := disksOf(3, vfs.NewMem)
+				disks, on := disksOf(3, vfstest.NewMem)
 				forWeeks(t, Config{Chunkservers: 3, Certificates: true, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 					want := pattern(how.size, 1)
 					f, err := cl.dial(ctx, t).CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: int64(how.chunkSize)})
@@ -59,7 +59,7 @@ func TestDiskReplaced(t *testing.T) {
 					check(t, errors.Join(how.write(ctx, f, want), f.Sync(ctx), f.Close()))
 					time.Sleep(later)
 					cl.kills(ctx, t, victim)
-					disks[victim] = vfs.NewMem()
+					disks[victim] = vfstest.NewMem()
 					cl.starts(ctx, t, victim)
 					r := awaitIdle(t, cl.dial(ctx, t), 20*time.Minute)
 					chunks := int64((how.size + how.chunkSize - 1) / how.chunkSize)
@@ -79,7 +79,7 @@ func TestDiskReplaced(t *testing.T) {
 // report.
 func TestThreeDisksInThreeWeeks(t *testing.T) {
 	suite.Long(t)
-	disks, on := disksOf(3, vfs.NewMem)
+	disks, on := disksOf(3, vfstest.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Certificates: true, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		text := func(i int) []byte { return pattern(2*dfs.MinChunkSize-1000*i, uint64(i)) }
@@ -91,7 +91,7 @@ func TestThreeDisksInThreeWeeks(t *testing.T) {
 		}
 		for i := range disks {
 			cl.kills(ctx, t, i)
-			disks[i] = vfs.NewMem()
+			disks[i] = vfstest.NewMem()
 			cl.starts(ctx, t, i)
 			if r := awaitIdle(t, c, 20*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
 				t.Errorf("after disk %d was replaced: under-replicated %d, missing %d, corrupt %d", i, r.UnderReplicated, r.Missing, r.Corrupt)

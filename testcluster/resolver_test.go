@@ -14,7 +14,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master/backup"
 )
 
@@ -40,12 +40,12 @@ func TestBackupFollowsARedirect(t *testing.T) {
 
 // A chunkserver with a new disk has only the first master's address left.
 func TestNewDiskFollowsARedirect(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	cfg := Config{Chunkservers: 1, Chunkserver: func(_ int, c *chunkserver.Config) { c.Masters, c.Disks[0].FS = c.Masters[:1], disk }}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		leadFrom(ctx, t, cl, cl.dial(ctx, t), 1)
 		check(t, cl.KillChunkserver(ctx, 0))
-		disk = vfs.NewMem()
+		disk = vfstest.NewMem()
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		check(t, cl.StartChunkserver(ctx, 0))

@@ -19,7 +19,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	"dfs/master/backup"
 )
@@ -231,7 +231,7 @@ func differ(a, b []byte) int {
 // return.
 func TestRestoreWithAnOldDisk(t *testing.T) {
 	suite.Long(t)
-	disks, on := disksOf(3, vfs.NewMem)
+	disks, on := disksOf(3, vfstest.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		victim, image := imageOfBefore(ctx, t, cl, disks)
 		k, err := cl.dial(ctx, t).Chunks(ctx, "/f")
@@ -311,7 +311,7 @@ func TestRestoredThenFull(t *testing.T) {
 	cfg := Config{
 		Chunkservers: 3,
 		Master:       func(c *master.Config) { c.GarbageGrace = time.Hour },
-		Chunkserver:  func(_ int, c *chunkserver.Config) { c.Disks[0].FS.(*vfs.Mem).SetCapacity(64 * dfs.MiB) },
+		Chunkserver:  func(_ int, c *chunkserver.Config) { c.Disks[0].FS.(*vfstest.Mem).SetCapacity(64 * dfs.MiB) },
 	}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c, want := cl.dial(ctx, t), pattern(size, 1)

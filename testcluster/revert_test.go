@@ -11,7 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // Tests of revert: the newest replicas are lost, and the administrator decides on the surviving
@@ -19,7 +19,7 @@ import (
 
 // oldOnly leaves a file with one stale replica, which may or may not still be in the chunk record.
 // The other two chunkservers are down. It returns the surviving server.
-func oldOnly(ctx context.Context, t *testing.T, cl *Cluster, disks []*vfs.Mem, onRecord bool) (there int, others []int) {
+func oldOnly(ctx context.Context, t *testing.T, cl *Cluster, disks []*vfstest.Mem, onRecord bool) (there int, others []int) {
 	t.Helper()
 	c := cl.dial(ctx, t)
 	write(ctx, t, c, "/f", before, true)
@@ -59,7 +59,7 @@ func TestRevert(t *testing.T) {
 	suite.Long(t)
 	for _, onRecord := range []bool{true, false} {
 		t.Run(fmt.Sprint("on record: ", onRecord), func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewMem)
+			disks, on := disksOf(3, vfstest.NewMem)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				there, others := oldOnly(ctx, t, cl, disks, onRecord)
 				c := cl.dial(ctx, t)
@@ -92,7 +92,7 @@ func TestRevert(t *testing.T) {
 					t.Errorf("once more: %+v, %v", all, err)
 				}
 				for _, i := range others { // new machines
-					disks[i] = vfs.NewMem()
+					disks[i] = vfstest.NewMem()
 				}
 				cl.starts(ctx, t, others...)
 				awaitIdle(t, c, 10*time.Minute)
@@ -114,7 +114,7 @@ func TestRevertInterrupted(t *testing.T) {
 	for _, after := range []time.Duration{0, 3 * time.Millisecond} {
 		for _, back := range []bool{false, true} {
 			t.Run(fmt.Sprint(after, " back: ", back), func(t *testing.T) {
-				disks, on := disksOf(3, vfs.NewMem)
+				disks, on := disksOf(3, vfstest.NewMem)
 				forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 					_, others := oldOnly(ctx, t, cl, disks, false)
 					time.Sleep(20 * time.Minute)

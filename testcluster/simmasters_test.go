@@ -18,6 +18,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -37,12 +38,12 @@ type simMasters struct {
 
 // masterMachine is what outlives a master's process.
 type masterMachine struct {
-	disk      *vfs.Crashable // has the Raft log
-	faults    *vfs.Inject    // of the disk, since the last start
-	syncTakes atomic.Int64   // nanoseconds
-	free      atomic.Int64   // bytes
-	ahead     atomic.Int64   // nanoseconds by which its date is wrong
-	heartbeat time.Duration  // 0: its clock runs as fast as the others
+	disk      *vfstest.Crashable // has the Raft log
+	faults    *vfstest.Inject    // of the disk, since the last start
+	syncTakes atomic.Int64       // nanoseconds
+	free      atomic.Int64       // bytes
+	ahead     atomic.Int64       // nanoseconds by which its date is wrong
+	heartbeat time.Duration      // 0: its clock runs as fast as the others
 }
 
 const roomy = 1 << 40
@@ -50,7 +51,7 @@ const roomy = 1 << 40
 func newSimMasters(s *sim) *simMasters {
 	m := &simMasters{s: s, rng: s.rng(3000)}
 	for i := range m.machines {
-		m.machines[i] = &masterMachine{disk: vfs.NewCrashable()}
+		m.machines[i] = &masterMachine{disk: vfstest.NewCrashable()}
 		m.machines[i].free.Store(roomy)
 	}
 	return m
@@ -63,7 +64,7 @@ func (m *simMasters) configure(c *master.Config) {
 			continue
 		}
 		on.disk = on.disk.Kill()
-		on.faults = vfs.NewInject(on.disk)
+		on.faults = vfstest.NewInject(on.disk)
 		c.LogFS, c.Heartbeat, c.Ballast = slowSyncs{on.faults, &on.syncTakes}, on.heartbeat, -1
 		c.DiskUsage = func() (int64, int64, error) { return roomy, on.free.Load(), nil }
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(on.ahead.Load())) }
@@ -283,8 +284,8 @@ func (m *simMasters) slowDisk(ctx context.Context, i int) {
 
 // failingDisk has one of the next writes and syncs fail, perhaps after it was carried out.
 func (m *simMasters) failingDisk(ctx context.Context, i int) {
-	fault := []vfs.Fault{{}, {Short: true}, {Apply: true}}[m.rng.IntN(3)]
-	m.machines[i].faults.FailNthOf(m.rng.IntN(10), func(op vfs.Op) bool { return op.Kind.Mutates() }, fault)
+	fault := []vfstest.Fault{{}, {Short: true}, {Apply: true}}[m.rng.IntN(3)]
+	m.machines[i].faults.FailNthOf(m.rng.IntN(10), func(op vfstest.Op) bool { return op.Kind.Mutates() }, fault)
 	m.wait(500, 4000)
 	m.powerCut(ctx, i)
 }
@@ -293,9 +294,9 @@ func (m *simMasters) failingDisk(ctx context.Context, i int) {
 // that detects this refuses to start, and is replaced.
 func (m *simMasters) lyingDisk(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
-	m.machines[i].faults.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.OpSync && path.Ext(op.Name) == ".log" {
-			return &vfs.Fault{Lie: true}
+	m.machines[i].faults.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpSync && path.Ext(op.Name) == ".log" {
+			return &vfstest.Fault{Lie: true}
 		}
 		return nil
 	})
@@ -365,7 +366,7 @@ func (m *simMasters) remove(ctx context.Context, i int) {
 
 // join starts a master with an empty disk, perhaps twice, and waits for its vote.
 func (m *simMasters) join(ctx context.Context, i int) {
-	m.machines[i].disk = vfs.NewCrashable()
+	m.machines[i].disk = vfstest.NewCrashable()
 	m.s.must(m.s.cl.emptyMaster(i))
 	m.s.must(m.s.cl.startMaster(ctx, i))
 	if m.rng.IntN(2) == 0 {

@@ -14,6 +14,7 @@ import (
 	"dfs/client"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // slowDisk is a disk that adds latency to each file operation.
@@ -67,7 +68,7 @@ func TestSlowDisk(t *testing.T) {
 	suite.Long(t)
 	for _, takes := range []time.Duration{2 * time.Second, 20 * time.Second, 3 * time.Minute} {
 		t.Run(takes.String(), func(t *testing.T) {
-			bad := &slowDisk{FS: vfs.NewMem()}
+			bad := &slowDisk{FS: vfstest.NewMem()}
 			cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) {
 				if i == 0 {
 					c.Disks[0].FS = bad

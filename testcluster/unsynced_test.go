@@ -11,7 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // A program writes, and then all machines that hold the chunk lose power and return. Sync used to
@@ -52,7 +52,7 @@ func TestSyncAfterPowerLoss(t *testing.T) {
 		}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			disks, on := disksOf(3, vfs.NewCrashable)
+			disks, on := disksOf(3, vfstest.NewCrashable)
 			forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				own := cl.dial(ctx, t)
 				f, err := own.Create(ctx, "/f", 0o644)

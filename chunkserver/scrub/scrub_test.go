@@ -11,7 +11,7 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // fill makes a replica of 128 KiB.
@@ -36,7 +36,7 @@ func fill(t *testing.T, st *store.Store, id dfs.ChunkID) {
 func TestRun(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		disk := store.Disk{Name: "d", FS: fs}
 		if err := store.Format(disk, store.Identity{Cluster: 1, Server: 2, Disk: 3}); err != nil {
 			t.Fatal(err)
@@ -96,7 +96,7 @@ func TestDisksSideBySide(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var disks []store.Disk
 		for i := range 4 {
-			disk := store.Disk{Name: string(rune('a' + i)), FS: vfs.NewMem()}
+			disk := store.Disk{Name: string(rune('a' + i)), FS: vfstest.NewMem()}
 			if err := store.Format(disk, store.Identity{Cluster: 1, Server: 2, Disk: uint64(3 + i)}); err != nil {
 				t.Fatal(err)
 			}

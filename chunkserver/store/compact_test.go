@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // compactions waits until no compaction is running.
@@ -38,7 +38,7 @@ func scatter(t *testing.T, r *Replica, frames int64) (last dfs.Seq, piece []byte
 func TestCompactIdle(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false
-	s := openStore(t, formatted(t, vfs.NewMem()), opts)
+	s := openStore(t, formatted(t, vfstest.NewMem()), opts)
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	const frames = 36
@@ -73,7 +73,7 @@ func TestCompactIdle(t *testing.T) {
 // TestCompactSpeculative: a compaction may merge uncommitted mutations, but installs the new log
 // only once they are committed.
 func TestCompactSpeculative(t *testing.T) {
-	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	for i := range 10 {
@@ -99,7 +99,7 @@ func TestCompactSpeculative(t *testing.T) {
 func TestCompactIdleDamaged(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false
-	fs := vfs.NewInject(formatted(t, vfs.NewMem()))
+	fs := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, fs, opts)
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -127,9 +127,9 @@ func TestCompactIdleDamaged(t *testing.T) {
 	for _, op := range fs.Log() {
 		if strings.HasSuffix(op.Name, compactSuffix) {
 			switch op.Kind {
-			case vfs.OpCreate:
+			case vfstest.OpCreate:
 				copies++
-			case vfs.OpWrite:
+			case vfstest.OpWrite:
 				written += op.Len
 			}
 		}

@@ -12,11 +12,12 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func TestCopyTail(t *testing.T) {
-	src := openStore(t, formatted(t, vfs.NewMem()), testOptions())
-	dst := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	src := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	dst := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := src.Create(testChunk, 1)
 	must(t, err)
 	p, err := dst.Create(testChunk, 1)
@@ -60,8 +61,8 @@ func TestCopyTail(t *testing.T) {
 }
 
 func TestCopyTailLeavesGapRefused(t *testing.T) {
-	src := openStore(t, formatted(t, vfs.NewMem()), testOptions())
-	dst := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	src := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	dst := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := src.Create(testChunk, 1)
 	must(t, err)
 	_, err = dst.Create(testChunk, 1)
@@ -81,8 +82,8 @@ func TestCopyTailLeavesGapRefused(t *testing.T) {
 }
 
 func TestCopyWhole(t *testing.T) {
-	src := openStore(t, formatted(t, vfs.NewMem()), testOptions())
-	disk := formatted(t, vfs.NewCrashable())
+	src := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	disk := formatted(t, vfstest.NewCrashable())
 	dst := openStore(t, disk, testOptions())
 	r, err := src.Create(testChunk, 3)
 	must(t, err)
@@ -146,8 +147,8 @@ func TestCopyWhole(t *testing.T) {
 
 // TestDamagedStream flips bytes of a copy in transit, cuts it short, and repeats parts.
 func TestDamagedStream(t *testing.T) {
-	src := openStore(t, formatted(t, vfs.NewMem()), testOptions())
-	disk := formatted(t, vfs.NewMem())
+	src := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	disk := formatted(t, vfstest.NewMem())
 	dst := openStore(t, disk, testOptions())
 	r, err := src.Create(testChunk, 3)
 	must(t, err)
@@ -192,8 +193,8 @@ func TestDamagedStream(t *testing.T) {
 }
 
 func TestWholeCopyDoesNotGoBack(t *testing.T) {
-	src := openStore(t, formatted(t, vfs.NewMem()), testOptions())
-	dst := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	src := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	dst := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := src.Create(testChunk, 3)
 	must(t, err)
 	next(t, r, write(0, fill(1, 100)))
@@ -215,7 +216,7 @@ func TestWholeCopyDoesNotGoBack(t *testing.T) {
 }
 
 func TestLeftoversAreRemoved(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	for _, suffix := range []string{copySuffix, compactSuffix} {
 		must(t, vfs.WriteFile(fsys, chunkFile(testChunk)+suffix, fill(1, 100), 0o644))
 	}
@@ -239,7 +240,7 @@ func TestCompactionUnderLoad(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false
 	opts.CompactMin = 50_000
-	fsys := formatted(t, vfs.NewCrashable())
+	fsys := formatted(t, vfstest.NewCrashable())
 	s := openStore(t, fsys, opts)
 	r, err := s.Create(testChunk, 1)
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // damagedLog builds a log of every kind of record, with its synced part before the last mutations,
@@ -19,7 +20,7 @@ import (
 // mutation.
 func damagedLog(t testing.TB, clean bool) (file []byte, m *model, synced dfs.Seq) {
 	t.Helper()
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -55,7 +56,7 @@ func damagedLog(t testing.TB, clean bool) (file []byte, m *model, synced dfs.Seq
 }
 
 // openDamaged opens a store whose only replica has the given log.
-func openDamaged(t testing.TB, fsys *vfs.Mem, file []byte) *Store {
+func openDamaged(t testing.TB, fsys *vfstest.Mem, file []byte) *Store {
 	t.Helper()
 	must(t, vfs.WriteFile(fsys, chunkFile(testChunk), file, 0o644))
 	return openStore(t, fsys, testOptions())
@@ -155,7 +156,7 @@ func TestFlipBits(t *testing.T) {
 			file = append(file, make([]byte, room)...)
 			rng := rand.New(rand.NewPCG(1, 1))
 			noticed, tried := 0, 0
-			s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+			s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 			const step = 7
 			for i := 0; i < len(file); i += step {
 				bad := bytes.Clone(file)
@@ -180,7 +181,7 @@ func TestDamageRegions(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		file, m, synced := damagedLog(t, clean)
 		rng := rand.New(rand.NewPCG(2, 2))
-		s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+		s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 		for i := range 600 {
 			bad := bytes.Clone(file)
 			at := rng.IntN(len(bad))
@@ -216,7 +217,7 @@ func TestDamageRegions(t *testing.T) {
 // TestOtherChunksLogIsRefused puts the log of one chunk in the place of another's.
 func TestOtherChunksLogIsRefused(t *testing.T) {
 	file, _, _ := damagedLog(t, false)
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	must(t, vfs.WriteFile(fsys, chunkFile(testChunk+1), file, 0o644))
 	s := openStore(t, fsys, testOptions())
 	r := replica(t, s, testChunk+1)
@@ -229,7 +230,7 @@ func TestOtherChunksLogIsRefused(t *testing.T) {
 	wantErr(t, err, dfserr.ErrCorrupt)
 	wantErr(t, r.Compact(context.Background()), dfserr.ErrCorrupt)
 	// A copy from a good replica repairs it, in place.
-	good := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	good := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	g, err := good.Create(testChunk+1, 3)
 	must(t, err)
 	next(t, g, write(0, fill(8, 5_000)))
@@ -245,7 +246,7 @@ func TestOtherChunksLogIsRefused(t *testing.T) {
 
 // TestDeleteCorrupt checks that a damaged replica can be removed.
 func TestDeleteCorrupt(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openDamaged(t, fsys, bytes.Repeat([]byte{0xff}, 5_000))
 	if st := state(t, replica(t, s, testChunk)); !st.Structural {
 		t.Errorf("state %+v", st)
@@ -259,7 +260,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	file[8] = formatVersion + 1
 	crc := dfs.CRC(file[:60])
 	file[60], file[61], file[62], file[63] = byte(crc), byte(crc>>8), byte(crc>>16), byte(crc>>24)
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openDamaged(t, fsys, file)
 	_, err := replica(t, s, testChunk).State()
 	wantErr(t, err, dfserr.ErrFormat)
@@ -278,7 +279,7 @@ func TestRepair(t *testing.T) {
 	asked := 0
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		s := openStore(t, fsys, testOptions())
 		r, err := s.Create(testChunk, 1)
 		must(t, err)

@@ -10,10 +10,11 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func TestFormat(t *testing.T) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	disk := Disk{Name: "/data/1", FS: fsys}
 	_, err := ReadIdentity(disk)
 	wantErr(t, err, dfserr.ErrNotExist)
@@ -26,7 +27,7 @@ func TestFormat(t *testing.T) {
 		t.Errorf("identity %+v", got)
 	}
 	wantErr(t, Format(disk, id), dfserr.ErrExist)
-	other := Disk{Name: "/data/2", FS: vfs.NewMem()}
+	other := Disk{Name: "/data/2", FS: vfstest.NewMem()}
 	must(t, vfs.WriteFile(other.FS, "precious", []byte("x"), 0o644))
 	wantErr(t, CheckWritable(other), dfserr.ErrNotEmpty)
 	if _, err := other.FS.Stat(lockFile); !errors.Is(err, fs.ErrNotExist) {
@@ -39,9 +40,9 @@ func TestFormatIsRepeatable(t *testing.T) {
 	// Interrupted after each operation, then repeated.
 	id := Identity{Cluster: 1, Server: 2, Disk: 3}
 	for i := 0; ; i += 7 {
-		fsys := vfs.NewCrashable()
-		in := vfs.NewInject(fsys)
-		in.FailNth(i, vfs.Fault{Dead: true})
+		fsys := vfstest.NewCrashable()
+		in := vfstest.NewInject(fsys)
+		in.FailNth(i, vfstest.Fault{Dead: true})
 		err := Format(Disk{Name: "/d", FS: in}, id)
 		after := fsys.CrashKeepNothing()
 		disk := Disk{Name: "/d", FS: after}
@@ -65,9 +66,9 @@ func TestFormatIsRepeatable(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
-	good := func() Disk { return Disk{Name: "/data/good", FS: formatted(t, vfs.NewMem())} }
+	good := func() Disk { return Disk{Name: "/data/good", FS: formatted(t, vfstest.NewMem())} }
 	identified := func(id Identity) Disk {
-		d := Disk{Name: "/data/bad", FS: vfs.NewMem()}
+		d := Disk{Name: "/data/bad", FS: vfstest.NewMem()}
 		must(t, Format(d, id))
 		return d
 	}
@@ -84,7 +85,7 @@ func TestOpenRefuses(t *testing.T) {
 		want error
 		hint string
 	}{
-		"unformatted":   {Disk{Name: "/data/bad", FS: vfs.NewMem()}, dfserr.ErrNotExist, "format"},
+		"unformatted":   {Disk{Name: "/data/bad", FS: vfstest.NewMem()}, dfserr.ErrNotExist, "format"},
 		"in use":        {locked, dfserr.ErrInUse, "stop it"},
 		"other cluster": {identified(Identity{9, testServer, 2}), dfserr.ErrWrongCluster, "list of disks"},
 		"other server":  {identified(Identity{testCluster, 9, 2}), dfserr.ErrServerConflict, "list of disks"},
@@ -118,9 +119,9 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 func TestOneOfSeveralDisksIsBroken(t *testing.T) {
-	a, b := vfs.NewInject(formatted(t, vfs.NewMem())), Disk{Name: "/b", FS: vfs.NewMem()}
+	a, b := vfstest.NewInject(formatted(t, vfstest.NewMem())), Disk{Name: "/b", FS: vfstest.NewMem()}
 	must(t, Format(b, Identity{testCluster, testServer, 2}))
-	a.FailNth(0, vfs.Fault{Dead: true})
+	a.FailNth(0, vfstest.Fault{Dead: true})
 	s, err := Open(context.Background(), []Disk{{Name: "/a", FS: a}, b}, testOptions())
 	must(t, err)
 	defer s.Kill()
@@ -135,7 +136,7 @@ func TestOneOfSeveralDisksIsBroken(t *testing.T) {
 }
 
 func TestSpaceAndReserve(t *testing.T) {
-	small, big := vfs.NewMem(), vfs.NewMem()
+	small, big := vfstest.NewMem(), vfstest.NewMem()
 	must(t, Format(Disk{Name: "/small", FS: small}, Identity{testCluster, testServer, 1}))
 	must(t, Format(Disk{Name: "/big", FS: big}, Identity{testCluster, testServer, 2}))
 	small.SetCapacity(1 * dfs.MiB)
@@ -192,7 +193,7 @@ func TestSpaceAndReserve(t *testing.T) {
 
 // TestFullDisk uses a disk up without any reserve.
 func TestFullDisk(t *testing.T) {
-	fsys := formatted(t, vfs.NewCrashable())
+	fsys := formatted(t, vfstest.NewCrashable())
 	fsys.SetCapacity(400 * dfs.KiB)
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(1, 1)
@@ -232,7 +233,7 @@ func TestFullDisk(t *testing.T) {
 // TestUsedBytes follows the running total of the replicas' bytes through everything that changes a
 // log, and compares it with the lengths of the files.
 func TestUsedBytes(t *testing.T) {
-	disk := formatted(t, vfs.NewMem())
+	disk := formatted(t, vfstest.NewMem())
 	s := openStore(t, disk, testOptions())
 	check := func(what string) int64 {
 		t.Helper()
@@ -268,7 +269,7 @@ func TestUsedBytes(t *testing.T) {
 	check("reopening")
 	next(t, replica(t, s, testChunk), write(0, fill(1, 5000)))
 	check("a write over the footer")
-	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	if _, err = copyLog(t, replica(t, s, testChunk), other, 0, true); err != nil {
 		t.Fatal(err)
 	}
@@ -285,7 +286,7 @@ func TestUsedBytes(t *testing.T) {
 }
 
 func TestDefaultReserve(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	disk.SetCapacity(1 * dfs.MiB)
 	opts := testOptions()
 	opts.Reserve = 0
@@ -300,7 +301,7 @@ func TestDefaultReserve(t *testing.T) {
 // TestDiskLeftOut: a disk of which a directory cannot be read is left out with all that is on it,
 // and hides nothing on others.
 func TestDiskLeftOut(t *testing.T) {
-	a, b := Disk{Name: "/a", FS: formatted(t, vfs.NewMem())}, Disk{Name: "/b", FS: vfs.NewMem()}
+	a, b := Disk{Name: "/a", FS: formatted(t, vfstest.NewMem())}, Disk{Name: "/b", FS: vfstest.NewMem()}
 	must(t, Format(b, Identity{testCluster, testServer, 2}))
 	made := func(d Disk, text string) {
 		s, err := Open(context.Background(), []Disk{d}, testOptions())
@@ -312,8 +313,8 @@ func TestDiskLeftOut(t *testing.T) {
 	}
 	made(a, "old")
 	made(b, "new") // copied while the first disk was away
-	in := vfs.NewInject(a.FS)
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpReadDir && op.Name == "chunks/ff" }, vfs.Fault{})
+	in := vfstest.NewInject(a.FS)
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpReadDir && op.Name == "chunks/ff" }, vfstest.Fault{})
 	a.FS = in
 	s, err := Open(context.Background(), []Disk{a, b}, testOptions())
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // snapshot is what a replica may look like.
@@ -386,9 +387,9 @@ func (w *workload) run() {
 }
 
 // newWorkload prepares a disk, behind an Inject, and a store to copy from.
-func newWorkload(t *testing.T, fsys *vfs.Crashable) (*workload, *vfs.Inject) {
-	in := vfs.NewInject(fsys)
-	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+func newWorkload(t *testing.T, fsys *vfstest.Crashable) (*workload, *vfstest.Inject) {
+	in := vfstest.NewInject(fsys)
+	source := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := source.Create(3, 1)
 	must(t, err)
 	for _, m := range sourceMutations()[:2] {
@@ -402,7 +403,7 @@ func newWorkload(t *testing.T, fsys *vfs.Crashable) (*workload, *vfs.Inject) {
 }
 
 // formattedDisk is a formatted Crashable whose contents can be made again at once.
-func formattedDisk(t *testing.T) *vfs.Crashable { return formatted(t, vfs.NewCrashable()) }
+func formattedDisk(t *testing.T) *vfstest.Crashable { return formatted(t, vfstest.NewCrashable()) }
 
 // operations runs the workload without faults and returns the numbers of its disk operations,
 // without most of the listings that each opening of the disk makes of directories that are all
@@ -420,7 +421,7 @@ func operations(t *testing.T) (numbers []int) {
 	log := in.Log()
 	w.s.Kill()
 	for _, op := range log {
-		if op.Kind != vfs.OpReadDir || op.Name <= "chunks/01" {
+		if op.Kind != vfstest.OpReadDir || op.Name <= "chunks/01" {
 			numbers = append(numbers, op.N)
 		}
 	}
@@ -471,7 +472,7 @@ func (w *workload) checkCrashed(s *Store, label string) {
 }
 
 // faultKinds are the ways in which the i-th operation fails.
-var faultKinds = map[string]vfs.Fault{
+var faultKinds = map[string]vfstest.Fault{
 	"error":        {},
 	"short":        {Short: true},
 	"done":         {Apply: true},
@@ -497,7 +498,7 @@ func TestFailEveryOperation(t *testing.T) {
 	}
 }
 
-func failOne(t *testing.T, i int, name string, fault vfs.Fault) {
+func failOne(t *testing.T, i int, name string, fault vfstest.Fault) {
 	t.Helper()
 	fsys := formattedDisk(t)
 	w, in := newWorkload(t, fsys)
@@ -555,7 +556,7 @@ func maybeOf(c *track) []snapshot {
 }
 
 // afterwards checks that the replicas that survived can be written, and survive again.
-func (w *workload) afterwards(s *Store, fsys *vfs.Crashable, label string) {
+func (w *workload) afterwards(s *Store, fsys *vfstest.Crashable, label string) {
 	w.t.Helper()
 	want := map[dfs.ChunkID]snapshot{}
 	for _, id := range s.Chunks() {
@@ -597,7 +598,7 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 	for i := 0; ; i++ {
 		fsys := formattedDisk(t)
 		w, in := newWorkload(t, fsys)
-		in.FailNthOf(i, func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, vfs.Fault{Err: vfs.NoSpace, Short: i%2 == 0})
+		in.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, vfstest.Fault{Err: vfstest.NoSpace, Short: i%2 == 0})
 		w.run()
 		if in.Fired() == 0 {
 			if i == 0 || w.err != nil {
@@ -633,14 +634,14 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 // reads go on, a restart remembers, and Readmit forgets.
 func TestFailedDiskStaysFailed(t *testing.T) {
 	fsys := formattedDisk(t)
-	in := vfs.NewInject(fsys)
+	in := vfstest.NewInject(fsys)
 	s := openStore(t, in, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	other, err := s.Create(testChunk+1, 1)
 	must(t, err)
 	next(t, r, write(0, fill(1, 1000)))
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{})
 	wantErr(t, r.Sync(), dfserr.ErrDiskFailed)
 	if in.Fired() != 1 {
 		t.Fatal("the fault did not fire")
@@ -690,14 +691,14 @@ func TestLyingSync(t *testing.T) {
 	noticed := 0
 	for seed := range uint64(60) {
 		fsys := formattedDisk(t)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		s := openStore(t, in, testOptions())
 		r, err := s.Create(testChunk, 1)
 		must(t, err)
 		next(t, r, write(0, fill(1, 3_000)))
 		must(t, r.Sync())
 		next(t, r, write(0, fill(2, 6_000)))
-		in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{Lie: true})
+		in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{Lie: true})
 		must(t, r.Sync())
 		if in.Fired() != 1 {
 			t.Fatal("the lie was not told")

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func FuzzFileHeader(f *testing.F) {
@@ -127,7 +127,7 @@ func FuzzRecover(f *testing.F) {
 		if len(b) > 1<<20 {
 			return
 		}
-		fsys := vfs.NewMem()
+		fsys := vfstest.NewMem()
 		file, err := fsys.OpenFile("log", 0x42, 0o644) // O_RDWR|O_CREATE
 		must(t, err)
 		_, err = file.WriteAt(b, 0)
@@ -150,7 +150,7 @@ func FuzzRecover(f *testing.F) {
 // FuzzReceive feeds arbitrary bytes to the receiving side of a copy.
 func FuzzReceive(f *testing.F) {
 	file, _, _ := damagedLog(f, false)
-	fsys := formatted(f, vfs.NewMem())
+	fsys := formatted(f, vfstest.NewMem())
 	s := openDamaged(f, fsys, file)
 	for _, whole := range []bool{true, false} {
 		lr, err := replica(f, s, testChunk).LogReader(2, whole)
@@ -161,7 +161,7 @@ func FuzzReceive(f *testing.F) {
 		must(f, lr.Close())
 		f.Add(b[:n], whole)
 	}
-	dst := openStore(f, formatted(f, vfs.NewMem()), testOptions())
+	dst := openStore(f, formatted(f, vfstest.NewMem()), testOptions())
 	f.Fuzz(func(t *testing.T, b []byte, whole bool) {
 		if _, err := dst.Replica(testChunk); err != nil {
 			if _, err := dst.Create(testChunk, 1); err != nil {

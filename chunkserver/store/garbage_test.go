@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // filled makes a replica at version 1 with so many bytes.
@@ -28,7 +29,7 @@ func filled(t *testing.T, s *Store, id dfs.ChunkID, size int) *Replica {
 // Garbage counts as free space: writes reclaim the oldest, and never find the disk full.
 func TestGarbageFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(10 * dfs.MiB)
 		opts := testOptions()
 		opts.Reserve = dfs.MiB
@@ -58,7 +59,7 @@ func TestGarbageFreesSpace(t *testing.T) {
 // Fresh garbage stays for three seconds, and a write that needs its space waits.
 func TestFreshGarbageStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(3 * dfs.MiB)
 		s := openStore(t, fsys, testOptions())
 		filled(t, s, 1, 2_000_000)
@@ -83,7 +84,7 @@ func TestFreshGarbageStays(t *testing.T) {
 
 func TestGarbageGoes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+		s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 		for id := dfs.ChunkID(1); id <= 5; id++ {
 			filled(t, s, id, 50_000)
 		}
@@ -125,7 +126,7 @@ func TestGarbageGoes(t *testing.T) {
 // same disk leaves it some, and removes garbage to do so.
 func TestReserveForMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
 		opts := testOptions()
 		opts.Reserve = 0
@@ -170,7 +171,7 @@ func TestReserveForMaster(t *testing.T) {
 // When other programs fill the disk, the store removes garbage even without writes of its own.
 func TestGarbageLeavesSpaceToOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
 		opts := testOptions()
 		opts.Reserve = 0

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files in testdata")
@@ -52,7 +53,7 @@ func goldenLog(t *testing.T, fsys vfs.FS) {
 
 // TestGoldenFormat pins every byte of a log file, of the identity file and of a stream.
 func TestGoldenFormat(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	goldenLog(t, fsys)
 	file, err := vfs.ReadFile(fsys, chunkFile(testChunk), dfs.MiB)
 	must(t, err)
@@ -72,7 +73,7 @@ func TestGoldenFormat(t *testing.T) {
 
 // TestGoldenOperations pins which disk operations make things durable, and in which order.
 func TestGoldenOperations(t *testing.T) {
-	in := vfs.NewInject(formatted(t, vfs.NewMem()))
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, in, testOptions())
 	var log bytes.Buffer
 	step := func(name string, call func()) {
@@ -114,7 +115,7 @@ func TestGoldenOperations(t *testing.T) {
 	step("read", func() { r = replica(t, s, testChunk); readAll(t, r) })
 	step("append", func() { next(t, r, write(0, fill(3, 100))) })
 	step("copy over it", func() {
-		other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+		other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 		p, err := other.Create(testChunk, 9)
 		must(t, err)
 		next(t, p, write(0, fill(4, 100)))

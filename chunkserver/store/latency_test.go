@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // slow takes a while to open a file.
@@ -28,7 +29,7 @@ func (s *slow) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, erro
 // one hangs. One slow probe does not make a slow disk.
 func TestSlowDiskIsAvoided(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		first, second := vfs.NewMem(), vfs.NewMem()
+		first, second := vfstest.NewMem(), vfstest.NewMem()
 		first.SetCapacity(dfs.GiB)
 		second.SetCapacity(dfs.GiB / 2)
 		lazy := &slow{FS: formatted(t, first)}
@@ -67,9 +68,9 @@ func TestSlowDiskIsAvoided(t *testing.T) {
 
 // TestProbeFindsBrokenDisk: an unused disk that cannot write is marked as failed.
 func TestProbeFindsBrokenDisk(t *testing.T) {
-	in := vfs.NewInject(formatted(t, vfs.NewMem()))
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, in, testOptions())
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{})
 	s.ProbeDisks()
 	s.wg.Wait()
 	wantErr(t, s.Usage()[0].Failed, dfserr.ErrDiskFailed)

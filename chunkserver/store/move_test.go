@@ -15,12 +15,13 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // server is a store on two disks that fail and lose power.
 type server struct {
-	disks  [2]*vfs.Crashable
-	faults [2]*vfs.Inject
+	disks  [2]*vfstest.Crashable
+	faults [2]*vfstest.Inject
 	ops    atomic.Int64
 }
 
@@ -28,7 +29,7 @@ func newServer(t *testing.T) *server {
 	t.Helper()
 	s := &server{}
 	for i := range s.disks {
-		s.disks[i] = vfs.NewCrashable()
+		s.disks[i] = vfstest.NewCrashable()
 		must(t, Format(Disk{Name: fmt.Sprint("/disk", i), FS: s.disks[i]}, Identity{testCluster, testServer, uint64(i + 1)}))
 	}
 	s.plug()
@@ -37,7 +38,7 @@ func newServer(t *testing.T) *server {
 
 func (s *server) plug() {
 	for i := range s.disks {
-		s.faults[i] = vfs.NewInject(s.disks[i])
+		s.faults[i] = vfstest.NewInject(s.disks[i])
 	}
 }
 
@@ -87,7 +88,7 @@ var moves = map[string]struct {
 // disks are listed.
 func TestCrashWhileMoving(t *testing.T) {
 	suite.Long(t)
-	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	source := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	from, err := source.Create(testChunk, 1)
 	must(t, err)
 	want := fill(7, 20_000)
@@ -110,13 +111,13 @@ func TestCrashWhileMoving(t *testing.T) {
 					st = s.open(t, 0, 1)
 					s.ops.Store(0)
 					for j := range s.faults {
-						s.faults[j].SetFaults(func(vfs.Op) *vfs.Fault {
+						s.faults[j].SetFaults(func(vfstest.Op) *vfstest.Fault {
 							n := s.ops.Add(1) - 1
 							switch {
 							case fault == "power" && n >= i:
-								return &vfs.Fault{Short: n == i}
+								return &vfstest.Fault{Short: n == i}
 							case fault == fmt.Sprint("disk ", j) && n >= i:
-								return &vfs.Fault{Dead: true}
+								return &vfstest.Fault{Dead: true}
 							}
 							return nil
 						})
@@ -256,7 +257,7 @@ func TestMoveLogsAway(t *testing.T) {
 // one, even if the old log is unreadable. The old log is never used again, even if its disk
 // recovers.
 func TestCopyBesideFailedDisk(t *testing.T) {
-	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	source := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	from, err := source.Create(testChunk, 1)
 	must(t, err)
 	next(t, from, write(0, fill(1, 5_000)))
@@ -267,9 +268,9 @@ func TestCopyBesideFailedDisk(t *testing.T) {
 		must(t, err)
 		must(t, st.Close())
 		st = s.open(t, 0, 1)
-		s.faults[0].SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpSync || !readable && op.Kind != vfs.OpWrite {
-				return &vfs.Fault{}
+		s.faults[0].SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpSync || !readable && op.Kind != vfstest.OpWrite {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})

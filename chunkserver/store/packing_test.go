@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // small makes replicas of n chunks from an id on, each with so many bytes.
@@ -76,7 +77,7 @@ func usedBytes(t testing.TB, fsys vfs.FS) int64 {
 // TestPackIdle: small idle replicas move unchanged into one file, if there are enough of them.
 // Deleting one frees its space.
 func TestPackIdle(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	layout := func() string {
 		b, err := vfs.ReadFile(fsys, identityFile, dfs.KiB)
 		must(t, err)
@@ -203,7 +204,7 @@ func (w *workload) randomCall(rng *rand.Rand, id dfs.ChunkID) {
 // TestPackingWhileUsed packs without a pause while others read, change, delete and copy the
 // replicas.
 func TestPackingWhileUsed(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	opts := testOptions()
 	opts.MaxOpen, opts.PackLeast = 8, 1
 	s := openStore(t, fsys, opts)
@@ -285,7 +286,7 @@ func TestPackingWhileUsed(t *testing.T) {
 // right.
 func TestNearlyFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		mem := formatted(t, vfs.NewMem())
+		mem := formatted(t, vfstest.NewMem())
 		mem.SetCapacity(24 * dfs.MiB)
 		opts := testOptions()
 		opts.Reserve, opts.PackLeast, opts.MaxOpen = 2*dfs.MiB, 4, 64
@@ -371,7 +372,7 @@ func (s *Store) checkAccounting(t *testing.T) {
 // live ones.
 func TestGarbageInPacksFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
 		opts := testOptions()
 		opts.Reserve = 2 * dfs.MiB

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // waitPins waits until the given number of calls are in progress on a replica.
@@ -67,7 +68,7 @@ func TestWipedLogOpenedTwice(t *testing.T) {
 // What the next process syncs is there after a power loss, and not the log in the pack.
 func TestSyncAfterKilledWhileLeavingPack(t *testing.T) {
 	fsys := formattedDisk(t)
-	in := vfs.NewInject(fsys)
+	in := vfstest.NewInject(fsys)
 	s := openStore(t, in, testOptions())
 	small(t, s, 1, 2, 3000)
 	r := replica(t, s, 1)
@@ -90,7 +91,7 @@ func TestSyncAfterKilledWhileLeavingPack(t *testing.T) {
 // loss that one is found.
 func TestWipedLogHidesNoReplica(t *testing.T) {
 	a := Disk{Name: "/a", FS: formattedDisk(t)}
-	b := Disk{Name: "/b", FS: vfs.NewCrashable()}
+	b := Disk{Name: "/b", FS: vfstest.NewCrashable()}
 	must(t, Format(b, Identity{testCluster, testServer, 2}))
 	s := disks(t, a)
 	small(t, s, 1, 2, 3000)
@@ -101,7 +102,7 @@ func TestWipedLogHidesNoReplica(t *testing.T) {
 	small(t, s, 1, 1, 3000)
 	must(t, replica(t, s, 1).Sync())
 	s.Kill()
-	a.FS, b.FS = a.FS.(*vfs.Crashable).CrashKeepNothing(), b.FS.(*vfs.Crashable).CrashKeepNothing()
+	a.FS, b.FS = a.FS.(*vfstest.Crashable).CrashKeepNothing(), b.FS.(*vfstest.Crashable).CrashKeepNothing()
 	s = disks(t, a, b)
 	r, err := s.Replica(1)
 	if err == nil {
@@ -117,7 +118,7 @@ func TestWipedLogHidesNoReplica(t *testing.T) {
 // A log in a pack whose base and index are damaged is one corrupt replica, and no reason to write
 // to the pack.
 func TestDamagedBaseInPack(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	small(t, s, 1, 2, 300)
 	r := replica(t, s, 1)
@@ -145,10 +146,10 @@ func TestDamagedBaseInPack(t *testing.T) {
 // If the store has no file descriptor for the identity file when a disk gets its first pack, it
 // tries again later.
 func TestNoDescriptorForIdentity(t *testing.T) {
-	in := vfs.NewInject(formatted(t, vfs.NewMem()))
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, in, testOptions())
 	small(t, s, 1, 2, 3000)
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpCreate && op.Name == identityFile+".tmp" }, vfs.Fault{Err: syscall.EMFILE})
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpCreate && op.Name == identityFile+".tmp" }, vfstest.Fault{Err: syscall.EMFILE})
 	err := packAll(s)
 	if in.Fired() == 0 {
 		t.Fatal("the fault did not fire")
@@ -167,14 +168,14 @@ func TestNoDescriptorForSync(t *testing.T) {
 	must(t, packAll(s))
 	must(t, replica(t, s, 1).SetVersion(2))
 	must(t, s.Close())
-	in := vfs.NewInject(fsys.Kill())
+	in := vfstest.NewInject(fsys.Kill())
 	s = openStore(t, in, testOptions())
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 		switch {
-		case op.Kind == vfs.OpSyncAll:
-			return &vfs.Fault{Err: errors.ErrUnsupported}
-		case op.Kind == vfs.OpOpen && op.Name == chunkFile(1):
-			return &vfs.Fault{Err: syscall.EMFILE}
+		case op.Kind == vfstest.OpSyncAll:
+			return &vfstest.Fault{Err: errors.ErrUnsupported}
+		case op.Kind == vfstest.OpOpen && op.Name == chunkFile(1):
+			return &vfstest.Fault{Err: syscall.EMFILE}
 		}
 		return nil
 	})
@@ -189,14 +190,14 @@ func TestNoDescriptorForSync(t *testing.T) {
 
 // Replicas that are deleted after their logs were copied leave no bytes in the pack.
 func TestDeletedWhilePackedFreesSpace(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	fsys := &hooked{FS: mem}
 	s := openStore(t, fsys, testOptions())
 	const n, size = 100, 50_000
 	small(t, s, 1, n, size)
 	once := false
-	fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
-		if once || op != vfs.OpSync || name != packFile(1)+newSuffix && name != packFile(2)+newSuffix {
+	fsys.after = func(op vfstest.OpKind, name string, _ int64, _ []byte) {
+		if once || op != vfstest.OpSync || name != packFile(1)+newSuffix && name != packFile(2)+newSuffix {
 			return
 		}
 		once = true // all are copied
@@ -252,16 +253,16 @@ func TestForgottenLogStaysAway(t *testing.T) {
 
 // A replica whose file cannot be opened keeps no other from being packed.
 func TestOneBadFileWhilePacking(t *testing.T) {
-	in := vfs.NewInject(formatted(t, vfs.NewMem()))
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, in, testOptions())
 	small(t, s, 1, 100, 3000)
 	for _, id := range s.Chunks() { // closed and durable
 		must(t, replica(t, s, id).Sync())
 		replica(t, s, id).closeUnused()
 	}
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.OpOpen && op.Name == chunkFile(50) {
-			return &vfs.Fault{}
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpOpen && op.Name == chunkFile(50) {
+			return &vfstest.Fault{}
 		}
 		return nil
 	})
@@ -286,7 +287,7 @@ func TestOneBadFileWhilePacking(t *testing.T) {
 // does: overwriting what is damaged may be the only way to make the chunk whole.
 func TestUnreadableSectorInPack(t *testing.T) {
 	for _, packed := range []bool{false, true} {
-		in := vfs.NewInject(formatted(t, vfs.NewMem()))
+		in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 		s := openStore(t, in, testOptions())
 		small(t, s, 1, 1, 30_000)
 		name, at := chunkFile(1), int64(10_000)
@@ -296,9 +297,9 @@ func TestUnreadableSectorInPack(t *testing.T) {
 		}
 		must(t, s.Close())
 		s = openStore(t, in, testOptions())
-		in.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpRead && op.Name == name && op.Off <= at && at < op.Off+int64(op.Len) {
-				return &vfs.Fault{}
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpRead && op.Name == name && op.Off <= at && at < op.Off+int64(op.Len) {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})
@@ -317,7 +318,7 @@ func TestUnreadableSectorInPack(t *testing.T) {
 // When many replicas leave their packs in turn, the later ones use the space that the earlier ones
 // have freed.
 func TestLeavingPacksOnFullDisk(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	mem.SetCapacity(24 * dfs.MiB)
 	opts := testOptions()
 	opts.Reserve = 2 * dfs.MiB
@@ -338,13 +339,13 @@ func TestLeavingPacksOnFullDisk(t *testing.T) {
 
 // After Close the disk can be opened again at once, even if replicas were being packed.
 func TestCloseWaitsForPacking(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	fsys := &hooked{FS: mem}
 	s := openStore(t, fsys, testOptions())
 	small(t, s, 1, 5, 3000)
 	once := false
-	fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
-		if once || op != vfs.OpSync || name != packFile(1)+newSuffix {
+	fsys.after = func(op vfstest.OpKind, name string, _ int64, _ []byte) {
+		if once || op != vfstest.OpSync || name != packFile(1)+newSuffix {
 			return
 		}
 		once = true
@@ -367,9 +368,9 @@ func TestCloseWaitsForPacking(t *testing.T) {
 // A write does not get ErrDiskFailed if the disk is full of packed garbage and the process has no
 // file descriptor to wipe it.
 func TestNoDescriptorForWipe(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	mem.SetCapacity(12 * dfs.MiB)
-	in := vfs.NewInject(mem)
+	in := vfstest.NewInject(mem)
 	opts := testOptions()
 	opts.Reserve = 2 * dfs.MiB
 	s := openStore(t, in, opts)
@@ -383,9 +384,9 @@ func TestNoDescriptorForWipe(t *testing.T) {
 		g.since = g.since.Add(-time.Minute)
 	}
 	s.mu.Unlock()
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.OpOpen && op.Name == packFile(1) {
-			return &vfs.Fault{Err: syscall.EMFILE}
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpOpen && op.Name == packFile(1) {
+			return &vfstest.Fault{Err: syscall.EMFILE}
 		}
 		return nil
 	})
@@ -410,7 +411,7 @@ func TestNoDescriptorForWipe(t *testing.T) {
 // log does not pass for a wiped one, and its other bytes stay.
 func TestZeroedSectorInPack(t *testing.T) {
 	for _, packed := range []bool{false, true} {
-		mem := formatted(t, vfs.NewMem())
+		mem := formatted(t, vfstest.NewMem())
 		s := openStore(t, mem, testOptions())
 		small(t, s, 1, 2, 60_000)
 		name, off := chunkFile(1), int64(0)
@@ -450,8 +451,8 @@ func TestDeletedWhilePackIsNamed(t *testing.T) {
 		s.PackIdle(t.Context())
 		deleted := make(chan bool)
 		syncs := 0
-		fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
-			if op != vfs.OpSync || name != packFile(1)+newSuffix {
+		fsys.after = func(op vfstest.OpKind, name string, _ int64, _ []byte) {
+			if op != vfstest.OpSync || name != packFile(1)+newSuffix {
 				return
 			}
 			if syncs++; syncs == 1 {
@@ -486,10 +487,10 @@ func TestDeletedWhilePackIsNamed(t *testing.T) {
 // exists.
 func TestFullDiskAtSync(t *testing.T) {
 	for _, name := range []string{packFile(1) + newSuffix, chunkFile(1) + newSuffix} {
-		in := vfs.NewInject(formatted(t, vfs.NewMem()))
+		in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 		s := openStore(t, in, testOptions())
 		small(t, s, 1, 2, 3000)
-		in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync && op.Name == name }, vfs.Fault{Err: vfs.NoSpace})
+		in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync && op.Name == name }, vfstest.Fault{Err: vfstest.NoSpace})
 		_ = packAll(s)
 		_ = replica(t, s, 1).SetVersion(2)
 		if in.Fired() != 1 {
@@ -504,8 +505,8 @@ func TestFullDiskAtSync(t *testing.T) {
 // Logs that were closed without a footer, because the disk was full, are packed once there is space
 // again.
 func TestPackedAfterFullDisk(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
-	in := vfs.NewInject(mem)
+	mem := formatted(t, vfstest.NewMem())
+	in := vfstest.NewInject(mem)
 	s := openStore(t, in, testOptions())
 	const n, size = 50, 10_000
 	small(t, s, 1, n, size)
@@ -519,7 +520,7 @@ func TestPackedAfterFullDisk(t *testing.T) {
 	must(t, packAll(s))
 	written := 0
 	for _, op := range in.Log() {
-		if op.Kind == vfs.OpWrite {
+		if op.Kind == vfstest.OpWrite {
 			written += op.Len
 		}
 	}
@@ -531,7 +532,7 @@ func TestPackedAfterFullDisk(t *testing.T) {
 // Garbage that is being packed is removed when a write needs the space, however long packing takes.
 func TestGarbageWhilePacking(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		mem := formatted(t, vfs.NewMem())
+		mem := formatted(t, vfstest.NewMem())
 		mem.SetCapacity(24 * dfs.MiB)
 		fsys := &hooked{FS: mem}
 		opts := testOptions()
@@ -546,11 +547,11 @@ func TestGarbageWhilePacking(t *testing.T) {
 		s.opts.PackLeast = 1
 		s.PackIdle(t.Context())
 		half, copied, told := make(chan struct{}), false, false
-		fsys.after = func(op vfs.OpKind, name string, off int64, _ []byte) { // only the packer comes past the first line
+		fsys.after = func(op vfstest.OpKind, name string, off int64, _ []byte) { // only the packer comes past the first line
 			if name != packFile(1)+newSuffix || copied {
 				return
 			}
-			copied = op == vfs.OpSync
+			copied = op == vfstest.OpSync
 			time.Sleep(30 * time.Millisecond) // a spinning disk
 			if off > (stepsPerPause-3)*size && !told {
 				told = true

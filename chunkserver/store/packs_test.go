@@ -14,12 +14,13 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // hooked calls a function after each operation of some kinds on a file.
 type hooked struct {
 	vfs.FS
-	after func(op vfs.OpKind, name string, off int64, p []byte)
+	after func(op vfstest.OpKind, name string, off int64, p []byte)
 }
 
 type hookedFile struct {
@@ -28,7 +29,7 @@ type hookedFile struct {
 	name string
 }
 
-func (h *hooked) did(op vfs.OpKind, name string, off int64, p []byte) {
+func (h *hooked) did(op vfstest.OpKind, name string, off int64, p []byte) {
 	if h.after != nil {
 		h.after(op, name, off, p)
 	}
@@ -44,19 +45,19 @@ func (h *hooked) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, er
 
 func (h *hooked) Rename(from, to string) error {
 	err := h.FS.Rename(from, to)
-	h.did(vfs.OpRename, to, 0, nil)
+	h.did(vfstest.OpRename, to, 0, nil)
 	return err
 }
 
 func (f *hookedFile) Sync() error {
 	err := f.File.Sync()
-	f.fs.did(vfs.OpSync, f.name, 0, nil)
+	f.fs.did(vfstest.OpSync, f.name, 0, nil)
 	return err
 }
 
 func (f *hookedFile) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(p, off)
-	f.fs.did(vfs.OpRead, f.name, off, p[:n])
+	f.fs.did(vfstest.OpRead, f.name, off, p[:n])
 	return n, err
 }
 
@@ -70,14 +71,14 @@ func disks(t *testing.T, disks ...Disk) *Store {
 }
 
 func twoDisks(t *testing.T) (a, b Disk) {
-	a, b = Disk{Name: "/a", FS: formatted(t, vfs.NewMem())}, Disk{Name: "/b", FS: vfs.NewMem()}
+	a, b = Disk{Name: "/a", FS: formatted(t, vfstest.NewMem())}, Disk{Name: "/b", FS: vfstest.NewMem()}
 	must(t, Format(b, Identity{testCluster, testServer, 2}))
 	return a, b
 }
 
 // TestGoldenPack pins every byte of a pack.
 func TestGoldenPack(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	small(t, s, 1, 3, 10)
 	must(t, packAll(s))
@@ -95,8 +96,8 @@ func TestDeletedWhilePacked(t *testing.T) {
 		fsys := &hooked{FS: disk}
 		s := openStore(t, fsys, testOptions())
 		small(t, s, 1, 3, 3000)
-		n, deleted := 0, make(chan *vfs.Crashable, 1)
-		fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
+		n, deleted := 0, make(chan *vfstest.Crashable, 1)
+		fsys.after = func(op vfstest.OpKind, name string, _ int64, _ []byte) {
 			if n++; n-1 != step {
 				return
 			}
@@ -166,10 +167,10 @@ func TestDeletionCutShort(t *testing.T) {
 
 // killedWhileLeaving has a process die when the first replica, which leaves its pack, has a file,
 // and before the name of that is durable.
-func killedWhileLeaving(t *testing.T, s *Store, fsys *vfs.Crashable, in *vfs.Inject) *vfs.Crashable {
+func killedWhileLeaving(t *testing.T, s *Store, fsys *vfstest.Crashable, in *vfstest.Inject) *vfstest.Crashable {
 	t.Helper()
 	must(t, fsys.SyncDir(chunkDir(1))) // as the kernel does sooner or later
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSyncDir && op.Name == chunkDir(1) }, vfs.Fault{Dead: true})
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncDir && op.Name == chunkDir(1) }, vfstest.Fault{Dead: true})
 	if replica(t, s, 1).SetVersion(2) == nil || in.Fired() == 0 {
 		t.Fatal("the fault did not fire")
 	}
@@ -182,15 +183,15 @@ func killedWhileLeaving(t *testing.T, s *Store, fsys *vfs.Crashable, in *vfs.Inj
 func TestKilledWhileLeavingPack(t *testing.T) {
 	for _, syncfs := range []bool{true, false} {
 		fsys := formattedDisk(t)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		s := openStore(t, in, testOptions())
 		small(t, s, 1, 2, 3000)
 		must(t, packAll(s))
 		fsys = killedWhileLeaving(t, s, fsys, in)
-		in = vfs.NewInject(fsys)
-		in.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpSyncAll && !syncfs {
-				return &vfs.Fault{Err: errors.ErrUnsupported}
+		in = vfstest.NewInject(fsys)
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpSyncAll && !syncfs {
+				return &vfstest.Fault{Err: errors.ErrUnsupported}
 			}
 			return nil
 		})
@@ -209,18 +210,18 @@ func TestKilledWhileLeavingPack(t *testing.T) {
 // TestReadErrorWhileLeavingPack: a log leaves its pack, where it is wiped, while reading fails for
 // a moment. All of it is in the new file.
 func TestReadErrorWhileLeavingPack(t *testing.T) {
-	in := vfs.NewInject(formattedDisk(t))
+	in := vfstest.NewInject(formattedDisk(t))
 	s := openStore(t, in, testOptions())
 	small(t, s, 1, 1, 3000)
 	must(t, packAll(s))
 	wantSmall(t, s, 1, 3000)
 	failures := 2
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind != vfs.OpRead || failures == 0 {
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind != vfstest.OpRead || failures == 0 {
 			return nil
 		}
 		failures--
-		return &vfs.Fault{}
+		return &vfstest.Fault{}
 	})
 	must(t, replica(t, s, 1).SetVersion(2))
 	if failures != 0 || inPack(t, s, 1) {
@@ -235,20 +236,20 @@ func TestReadErrorWhileLeavingPack(t *testing.T) {
 func TestLostWrites(t *testing.T) {
 	for _, syncfs := range []bool{true, false} {
 		fsys := formattedDisk(t)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		s := openStore(t, in, testOptions())
 		small(t, s, 1, 2, 3000)
 		must(t, packAll(s))
 		fsys = killedWhileLeaving(t, s, fsys, in)
-		in = vfs.NewInject(fsys)
+		in = vfstest.NewInject(fsys)
 		told := false
-		in.SetFaults(func(op vfs.Op) *vfs.Fault {
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 			switch {
-			case op.Kind == vfs.OpSyncAll && !syncfs:
-				return &vfs.Fault{Err: errors.ErrUnsupported}
-			case (op.Kind == vfs.OpSyncAll || op.Kind == vfs.OpSync) && !told:
+			case op.Kind == vfstest.OpSyncAll && !syncfs:
+				return &vfstest.Fault{Err: errors.ErrUnsupported}
+			case (op.Kind == vfstest.OpSyncAll || op.Kind == vfstest.OpSync) && !told:
 				told = true
-				return &vfs.Fault{Err: vfs.NoSpace}
+				return &vfstest.Fault{Err: vfstest.NoSpace}
 			}
 			return nil
 		})
@@ -293,9 +294,9 @@ func TestPackedSecondReplica(t *testing.T) {
 
 // TestDamagedPack: what is damaged is noticed, costs no other replica, and is replaced by a copy.
 func TestDamagedPack(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	s := openStore(t, mem, testOptions())
-	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	source := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	const n = 100
 	small(t, s, 1, n, 3000)
 	small(t, source, 1, n, 3000)
@@ -356,17 +357,17 @@ func TestDamagedPack(t *testing.T) {
 
 // Sectors that cannot be read in one of the tables cost nothing.
 func TestUnreadableTable(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	s := openStore(t, mem, testOptions())
 	small(t, s, 1, 100, 3000)
 	must(t, packAll(s))
 	must(t, s.Delete(7, 1))
 	must(t, s.Close())
 	for _, first := range []bool{true, false} {
-		in := vfs.NewInject(mem)
-		in.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpRead && op.Name == packFile(1) && (first && op.Off < slotAt(100) || !first && op.Off > 300_000) {
-				return &vfs.Fault{}
+		in := vfstest.NewInject(mem)
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpRead && op.Name == packFile(1) && (first && op.Off < slotAt(100) || !first && op.Off > 300_000) {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})
@@ -391,7 +392,7 @@ func TestUnreadableTable(t *testing.T) {
 // A packed replica with a corrupt block accepts writes like any other, which may be what repairs
 // it.
 func TestWriteOverDamageInPack(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	s := openStore(t, mem, testOptions())
 	small(t, s, 1, 1, 30_000)
 	must(t, packAll(s))
@@ -405,12 +406,12 @@ func TestWriteOverDamageInPack(t *testing.T) {
 
 // One wrong read while a replica is packed must not spoil it for good.
 func TestMisreadWhilePacking(t *testing.T) {
-	fsys := &hooked{FS: formatted(t, vfs.NewMem())}
+	fsys := &hooked{FS: formatted(t, vfstest.NewMem())}
 	s := openStore(t, fsys, testOptions())
 	small(t, s, 1, 1, 30_000)
 	once := false
-	fsys.after = func(op vfs.OpKind, name string, off int64, p []byte) {
-		if op == vfs.OpRead && name == chunkFile(1) && !once && off+int64(len(p)) > 10_000 && off < 10_000 {
+	fsys.after = func(op vfstest.OpKind, name string, off int64, p []byte) {
+		if op == vfstest.OpRead && name == chunkFile(1) && !once && off+int64(len(p)) > 10_000 && off < 10_000 {
 			once = true
 			p[10_000-off] ^= 1
 		}
@@ -424,7 +425,7 @@ func TestMisreadWhilePacking(t *testing.T) {
 
 // Replicas that a killed process has left are packed too, without having been used.
 func TestPackedAfterKill(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	s := openStore(t, mem, testOptions())
 	small(t, s, 1, 10, 3000)
 	s.Kill()
@@ -439,7 +440,7 @@ func TestPackedAfterKill(t *testing.T) {
 // when the reader is done.
 func TestReadWhileLeavingPack(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
-		mem := formatted(t, vfs.NewMem())
+		mem := formatted(t, vfstest.NewMem())
 		s := openStore(t, mem, testOptions())
 		small(t, s, 1, 5, 50_000)
 		must(t, packAll(s))
@@ -472,15 +473,15 @@ func TestReadWhileLeavingPack(t *testing.T) {
 // On a file system that cannot free parts of a file, replicas keep files of their own. A disk that
 // was copied there works.
 func TestWithoutPunch(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	s := openStore(t, mem, testOptions())
 	small(t, s, 1, 5, 3000)
 	must(t, packAll(s))
 	must(t, s.Close())
-	in := vfs.NewInject(mem)
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.OpPunch {
-			return &vfs.Fault{Err: errors.ErrUnsupported}
+	in := vfstest.NewInject(mem)
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpPunch {
+			return &vfstest.Fault{Err: errors.ErrUnsupported}
 		}
 		return nil
 	})
@@ -506,12 +507,12 @@ func TestWithoutPunch(t *testing.T) {
 
 // Close does not wait for a whole pack to be written.
 func TestPackingEndsAtOnce(t *testing.T) {
-	mem := formatted(t, vfs.NewMem())
+	mem := formatted(t, vfstest.NewMem())
 	fsys := &hooked{FS: mem}
 	s := openStore(t, fsys, testOptions())
 	small(t, s, 1, 5*stepsPerPause, 3000)
 	ctx, cancel := context.WithCancel(t.Context())
-	fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
+	fsys.after = func(op vfstest.OpKind, name string, _ int64, _ []byte) {
 		if name == chunkFile(2) {
 			cancel()
 		}

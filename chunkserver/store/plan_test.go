@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func osDisk(t testing.TB) *vfs.Disk {
@@ -203,7 +204,7 @@ func TestPlanInPrealloc(t *testing.T) {
 
 // TestNoPlan: a disk whose descriptors cannot be passed reports that, and bad ranges have no plans.
 func TestNoPlan(t *testing.T) {
-	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfs.NewMem()), "inject": vfs.NewInject(osDisk(t))} {
+	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfstest.NewMem()), "inject": vfstest.NewInject(osDisk(t))} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, fsys, testOptions())
 			r, err := s.Create(testChunk, 5)

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func hasPrealloc(r *Replica) bool { return r.st.preallocEnd > r.st.x.end }
@@ -32,7 +33,7 @@ func fileSize(t testing.TB, fsys vfs.FS) int64 {
 // TestPrealloc follows the size of a log's file. It is constant across small synced appends, is at
 // most twice what was appended, counts as used, and shrinks to the log's length at close.
 func TestPrealloc(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -81,7 +82,7 @@ func TestNoPrealloc(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fsys := formatted(t, vfs.NewMem())
+			fsys := formatted(t, vfstest.NewMem())
 			r, err := openStore(t, fsys, testOptions()).Create(testChunk, 1)
 			must(t, err)
 			write(r)
@@ -95,7 +96,7 @@ func TestNoPrealloc(t *testing.T) {
 // TestTrimIdlePrealloc: a log that is synced between the calls keeps its preallocation. Another
 // loses it, and later gets it again.
 func TestTrimIdlePrealloc(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -118,7 +119,7 @@ func TestTrimIdlePrealloc(t *testing.T) {
 
 // TestNoSpaceForPrealloc: syncs work without preallocation when there is no space for it.
 func TestNoSpaceForPrealloc(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)

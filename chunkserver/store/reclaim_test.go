@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // overwriter changes replicas in place.
@@ -72,9 +72,9 @@ func (o *overwriter) check(t *testing.T) {
 func TestOverwriteForEver(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(50_000_000)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		opts := testOptions()
 		opts.NoCompaction, opts.Reserve = false, 0
 		o := fillDisk(t, openStore(t, in, opts), 20, 2_000_000)
@@ -88,7 +88,7 @@ func TestOverwriteForEver(t *testing.T) {
 		compactions(o.s)
 		copied := int64(0)
 		for _, op := range in.Log() {
-			if op.Kind == vfs.OpWrite && strings.HasSuffix(op.Name, compactSuffix) {
+			if op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, compactSuffix) {
 				copied += int64(op.Len)
 			}
 		}
@@ -113,9 +113,9 @@ func TestOverwriteForEver(t *testing.T) {
 // log in vain.
 func TestNothingToReclaim(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		fsys.SetCapacity(30_000_000)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		opts := testOptions()
 		opts.NoCompaction, opts.Reserve = false, 0
 		o := fillDisk(t, openStore(t, in, opts), 13, 2_000_000)

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestRestarts runs a series of processes on one disk. Each makes random calls until an operation
@@ -36,8 +37,8 @@ type restarts struct {
 }
 
 // runProcess runs one process, and returns the disk that it leaves.
-func (l *restarts) runProcess(fsys *vfs.Crashable, label string) *vfs.Crashable {
-	t, in := l.t, vfs.NewInject(fsys)
+func (l *restarts) runProcess(fsys *vfstest.Crashable, label string) *vfstest.Crashable {
+	t, in := l.t, vfstest.NewInject(fsys)
 	must(t, Readmit(Disk{Name: "/disk", FS: fsys}))
 	l.fsys, l.failed = in, ""
 	l.s, l.err = l.open()
@@ -54,13 +55,13 @@ func (l *restarts) runProcess(fsys *vfs.Crashable, label string) *vfs.Crashable 
 		c.acked, c.maybe, c.m, c.durable = got, nil, &model{data: bytes.Clone(got.data)}, append(want, got)
 	}
 	full := false
-	switch fault := (vfs.Fault{Dead: true, Short: l.rng.IntN(3) == 0, Apply: l.rng.IntN(3) == 0}); l.rng.IntN(4) {
+	switch fault := (vfstest.Fault{Dead: true, Short: l.rng.IntN(3) == 0, Apply: l.rng.IntN(3) == 0}); l.rng.IntN(4) {
 	case 0:
 	case 1:
 		full = true
-		in.FailNthOf(l.rng.IntN(150), func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, vfs.Fault{Err: vfs.NoSpace, Short: fault.Short})
+		in.FailNthOf(l.rng.IntN(150), func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, vfstest.Fault{Err: vfstest.NoSpace, Short: fault.Short})
 	default:
-		in.FailNthOf(l.rng.IntN(150), func(op vfs.Op) bool { return op.Kind.Mutates() }, fault)
+		in.FailNthOf(l.rng.IntN(150), func(op vfstest.Op) bool { return op.Kind.Mutates() }, fault)
 	}
 	for range 3 + l.rng.IntN(40) {
 		l.step(full)

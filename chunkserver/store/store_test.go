@@ -16,10 +16,11 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func TestAppendAndRead(t *testing.T) {
-	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 7)
 	must(t, err)
 	a, b := fill(1, 10_000), fill(2, 5_000)
@@ -52,7 +53,7 @@ func TestAppendAndRead(t *testing.T) {
 }
 
 func TestReadKeepsWritersChecksums(t *testing.T) {
-	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	// Three writes that meet inside blocks.
@@ -70,7 +71,7 @@ func TestReadKeepsWritersChecksums(t *testing.T) {
 }
 
 func TestAppendRefuses(t *testing.T) {
-	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
 	good := func() *Mutation { m := write(0, fill(1, 100)); m.Version, m.Seq = 5, 1; return m }
@@ -107,7 +108,7 @@ func TestAppendRefuses(t *testing.T) {
 }
 
 func TestVersionsAndEpochs(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -123,7 +124,7 @@ func TestVersionsAndEpochs(t *testing.T) {
 		t.Errorf("epochs %v, version %d", st.Epochs, st.Version)
 	}
 	// Another replica, which got version 11 before it had the mutations.
-	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	p, err := other.Create(testChunk, 5)
 	must(t, err)
 	must(t, p.SetVersion(11))
@@ -141,7 +142,7 @@ func TestVersionsAndEpochs(t *testing.T) {
 }
 
 func TestDropAfter(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -177,14 +178,14 @@ func TestDropAfter(t *testing.T) {
 	s = openStore(t, fsys, testOptions())
 	r = replica(t, s, testChunk)
 	check(r)
-	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	p, err := copyLog(t, r, other, 0, true)
 	must(t, err)
 	check(p)
 }
 
 func TestLookupRequest(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -224,14 +225,14 @@ func TestLookupRequest(t *testing.T) {
 	s.Kill()
 	s = openStore(t, fsys, testOptions())
 	check(replica(t, s, testChunk))
-	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	p, err := copyLog(t, replica(t, s, testChunk), other, 0, true)
 	must(t, err)
 	check(p)
 }
 
 func TestDirtyUpTo(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -275,7 +276,7 @@ func TestDirtyUpTo(t *testing.T) {
 }
 
 func TestDelete(t *testing.T) {
-	fsys := formatted(t, vfs.NewCrashable())
+	fsys := formatted(t, vfstest.NewCrashable())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -302,7 +303,7 @@ func TestDelete(t *testing.T) {
 }
 
 func TestChunksAreListedInOrder(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, testOptions())
 	want := []dfs.ChunkID{1, 2, 0x1ff, 0x10000}
 	for _, i := range []int{2, 0, 3, 1} {
@@ -324,7 +325,7 @@ func TestChunksAreListedInOrder(t *testing.T) {
 }
 
 func TestOpenReplicasAreBounded(t *testing.T) {
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	opts := testOptions()
 	opts.MaxOpen = 3
 	s := openStore(t, fsys, opts)
@@ -385,7 +386,7 @@ func (f slowSyncFile) Sync() error {
 // would, with nothing lost.
 func TestCloseOfManyIsShort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
+		fsys := slowSync{formatted(t, vfstest.NewMem()), new(atomic.Int32)}
 		s := openStore(t, fsys, testOptions())
 		const chunks = 300
 		models := make([]*model, chunks)
@@ -418,7 +419,7 @@ func TestCloseOfManyIsShort(t *testing.T) {
 // any call waits for other replicas to be closed.
 func TestManyAreClosedInTheBackground(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
+		fsys := slowSync{formatted(t, vfstest.NewMem()), new(atomic.Int32)}
 		opts := testOptions()
 		opts.MaxOpen = 80
 		s := openStore(t, fsys, opts)
@@ -455,9 +456,9 @@ func TestConcurrentReplicas(t *testing.T) {
 	opts.MaxOpen = 2
 	opts.NoCompaction = false
 	opts.CompactMin = 30_000
-	fsys := formatted(t, vfs.NewMem())
+	fsys := formatted(t, vfstest.NewMem())
 	s := openStore(t, fsys, opts)
-	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+	other := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	const chunks = 6
 	var wg sync.WaitGroup
 	for i := range chunks {
@@ -522,7 +523,7 @@ func TestConcurrentReplicas(t *testing.T) {
 func TestModel(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 9))
-		fsys := formatted(t, vfs.NewMem())
+		fsys := formatted(t, vfstest.NewMem())
 		opts := testOptions()
 		opts.NoCompaction = seed%2 == 0
 		opts.CompactMin = 40_000
@@ -594,7 +595,7 @@ func TestModel(t *testing.T) {
 // again. They still report a disk that has failed since.
 func TestSyncOfClosedLog(t *testing.T) {
 	crashable := formattedDisk(t)
-	disk := vfs.NewInject(crashable)
+	disk := vfstest.NewInject(crashable)
 	opts := testOptions()
 	opts.MaxOpen = 1
 	s := openStore(t, disk, opts)

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // heldDisk keeps the first sync of a file waiting for the test.
@@ -36,7 +37,7 @@ func (f heldFile) Sync() error {
 
 // syncFour calls SyncBatched on four replicas, of which the first keeps the disk busy. It returns
 // the results and the disk operations.
-func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (errs []error, ops []vfs.OpKind) {
+func syncFour(t *testing.T, s *Store, disk *vfstest.Inject, hold chan struct{}) (errs []error, ops []vfstest.OpKind) {
 	t.Helper()
 	var replicas []*Replica
 	for i := range 4 {
@@ -57,7 +58,7 @@ func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (err
 		errs = append(errs, <-results)
 	}
 	for _, op := range disk.Log() {
-		if op.Kind == vfs.OpSync || op.Kind == vfs.OpSyncDir || op.Kind == vfs.OpSyncAll {
+		if op.Kind == vfstest.OpSync || op.Kind == vfstest.OpSyncDir || op.Kind == vfstest.OpSyncAll {
 			ops = append(ops, op.Kind)
 		}
 	}
@@ -69,13 +70,13 @@ func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (err
 func TestSyncBatched(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		crashable := formattedDisk(t)
-		disk, hold := vfs.NewInject(crashable), make(chan struct{})
+		disk, hold := vfstest.NewInject(crashable), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
 		errs, ops := syncFour(t, s, disk, hold)
 		if err := errors.Join(errs...); err != nil {
 			t.Fatal(err)
 		}
-		if want := []vfs.OpKind{vfs.OpSync, vfs.OpSyncDir, vfs.OpSyncAll}; !slices.Equal(ops, want) {
+		if want := []vfstest.OpKind{vfstest.OpSync, vfstest.OpSyncDir, vfstest.OpSyncAll}; !slices.Equal(ops, want) {
 			t.Fatalf("operations %v, want %v", ops, want)
 		}
 		after := openStore(t, crashable.CrashKeepNothing(), testOptions())
@@ -91,11 +92,11 @@ func TestSyncBatched(t *testing.T) {
 // waited for it gets the error.
 func TestSyncBatchedFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})
+		disk, hold := vfstest.NewInject(formattedDisk(t)), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
-		disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpSyncAll {
-				return &vfs.Fault{}
+		disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpSyncAll {
+				return &vfstest.Fault{}
 			}
 			return nil
 		})
@@ -111,11 +112,11 @@ func TestSyncBatchedFails(t *testing.T) {
 // TestSyncBatchedOneByOne: if syncfs does not report errors, each log is synced separately.
 func TestSyncBatchedOneByOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})
+		disk, hold := vfstest.NewInject(formattedDisk(t)), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
-		disk.SetFaults(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.OpSyncAll {
-				return &vfs.Fault{Err: errors.ErrUnsupported}
+		disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpSyncAll {
+				return &vfstest.Fault{Err: errors.ErrUnsupported}
 			}
 			return nil
 		})
@@ -123,7 +124,7 @@ func TestSyncBatchedOneByOne(t *testing.T) {
 		if err := errors.Join(errs...); err != nil {
 			t.Fatal(err)
 		}
-		syncs := len(slices.DeleteFunc(ops, func(k vfs.OpKind) bool { return k != vfs.OpSync }))
+		syncs := len(slices.DeleteFunc(ops, func(k vfstest.OpKind) bool { return k != vfstest.OpSync }))
 		if syncs != 4 {
 			t.Fatalf("%d logs were synced, want 4", syncs)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // A sector that is needed to open a log is unreadable. For a minute that counts as transient; then
@@ -26,16 +26,16 @@ func TestUnreadableLog(t *testing.T) {
 }
 
 func unreadableLog(t *testing.T, at int64, passes bool) {
-	in := vfs.NewInject(formatted(t, vfs.NewMem()))
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, in, testOptions())
 	filled(t, s, 1, 100_000)
 	must(t, replica(t, s, 1).Sync())
 	s.Kill() // so that no footer is written
 	s = openStore(t, in, testOptions())
 	var well atomic.Bool
-	in.SetFaults(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.OpRead && op.Name == chunkFile(1) && !well.Load() && op.Off <= at && at < op.Off+int64(op.Len) {
-			return &vfs.Fault{}
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpRead && op.Name == chunkFile(1) && !well.Load() && op.Off <= at && at < op.Off+int64(op.Len) {
+			return &vfstest.Fault{}
 		}
 		return nil
 	})
@@ -61,7 +61,7 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 func TestUnreadableAfterLog(t *testing.T) {
 	for _, what := range []string{"room", "footer"} {
 		t.Run(what, func(t *testing.T) {
-			in := vfs.NewInject(formatted(t, vfs.NewMem()))
+			in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 			s := openStore(t, in, testOptions())
 			r, err := s.Create(testChunk, 1)
 			must(t, err)
@@ -75,9 +75,9 @@ func TestUnreadableAfterLog(t *testing.T) {
 			if last < r.st.x.end {
 				t.Fatalf("the log has no %s", what)
 			}
-			in.SetFaults(func(op vfs.Op) *vfs.Fault {
-				if op.Kind == vfs.OpRead && op.Name == chunkFile(testChunk) && op.Off+int64(op.Len) > last {
-					return &vfs.Fault{}
+			in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if op.Kind == vfstest.OpRead && op.Name == chunkFile(testChunk) && op.Off+int64(op.Len) > last {
+					return &vfstest.Fault{}
 				}
 				return nil
 			})

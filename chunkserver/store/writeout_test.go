@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // recordingFS records how far writeback has been started for its files.
@@ -40,7 +41,7 @@ func (f recordingFile) WriteOut(off, n int64) {
 
 // TestWriteOut: a log is written out while it grows, piece by piece, and a short one is left alone.
 func TestWriteOut(t *testing.T) {
-	d := recordingFS{formatted(t, vfs.NewMem()), t, new(int64)}
+	d := recordingFS{formatted(t, vfstest.NewMem()), t, new(int64)}
 	s := openStore(t, d, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)

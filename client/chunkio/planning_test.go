@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -48,7 +49,7 @@ func (s *planServer) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (
 func withPlans(t *testing.T, f func(x *IO, s *planServer, get func(off, n int64) chan error)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		network := rpc.NewMem()
+		network := memnet.New()
 		s := &planServer{length: 64 * dfs.MiB, answer: make(chan error, 64)}
 		l, err := network.Host("cs").Listen(t.Context(), "cs:1")
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
-	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 )
 
 // http_listen accepts any address, while pprof stays on loopback.
@@ -36,13 +36,13 @@ func TestListenAddressesOfHTTP(t *testing.T) {
 // scraped is the server of http_listen on a simulated network.
 type scraped struct {
 	t   *testing.T
-	net *rpc.Mem
+	net *memnet.Mem
 }
 
 // withScraped runs a test against that server in virtual time.
 func withScraped(t *testing.T, test func(t *testing.T, s scraped)) {
 	bubble.Test(t, func(t *testing.T) {
-		s := scraped{t, rpc.NewMem()}
+		s := scraped{t, memnet.New()}
 		l, err := s.net.Host("daemon").Listen(t.Context(), "daemon:7480")
 		if err != nil {
 			t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/examples/internal/ordeal"
+	"dfs/examples/internal/faulttest"
 	"dfs/internal/suite"
 )
 
@@ -24,7 +24,7 @@ func TestEachAdditionCountsOnce(t *testing.T) {
 		}
 		return err
 	}
-	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {
 		k, err := open(ctx, w.Client, "/visits")
 		for i := 0; i < 5 && err == nil; i++ {
 			if i == 2 {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"dfs/client"
-	"dfs/examples/internal/ordeal"
+	"dfs/examples/internal/faulttest"
 	"dfs/internal/suite"
 )
 
@@ -17,7 +17,7 @@ func TestNumbersAreGivenOnce(t *testing.T) {
 	suite.Long(t)
 	var mu sync.Mutex
 	given, failed := map[string]int64{}, 0
-	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {
 		who := fmt.Sprint("writer-", w.ID)
 		number, err := draw(ctx, w.Client, "/tickets", who, func(context.Context) { w.InjectFault() })
 		mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"dfs/client"
-	"dfs/examples/internal/ordeal"
+	"dfs/examples/internal/faulttest"
 	"dfs/internal/suite"
 )
 
@@ -17,7 +17,7 @@ func TestEachMessageTakesEffectOnce(t *testing.T) {
 	suite.Long(t)
 	var put sync.Map
 	consume := func(b *client.Batch, message string) { b.Mkdir("/jobs/"+message, 0o755) }
-	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {
 		q, err := open(ctx, w.Client, "/jobs")
 		for i := 0; i < 3 && err == nil; i++ {
 			message := fmt.Sprint("done-", w.ID, "-", i)
@@ -47,7 +47,7 @@ func TestEachMessageTakesEffectOnce(t *testing.T) {
 			}
 			count++
 		}
-		if count != 3*ordeal.Writers {
+		if count != 3*faulttest.Writers {
 			t.Errorf("%d messages were put in", count)
 		}
 	})

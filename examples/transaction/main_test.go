@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/examples/internal/ordeal"
+	"dfs/examples/internal/faulttest"
 	"dfs/internal/suite"
 )
 
@@ -31,7 +31,7 @@ func TestMoneyIsKept(t *testing.T) {
 		}
 		return all, err
 	}
-	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {
 		if err := w.MkdirAll(ctx, "/bank", 0o777); err != nil {
 			return err
 		}

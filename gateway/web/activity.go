@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 	"dfs/internal/health"
 	"dfs/internal/wording"
@@ -19,7 +19,7 @@ type activity struct {
 	Clients []client.ClientLoad
 	Refused []client.Refusal
 	Charts  charts
-	Gateway *door.Load
+	Gateway *frontend.Load
 }
 
 // job is a repair, drain or rebalance that is moving replicas.

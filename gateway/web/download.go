@@ -5,17 +5,17 @@ import (
 	"path"
 	"strings"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // download sends the bytes of a file as an attachment, so that no browser renders them as a page.
 func (q *request) download(p string) {
-	headers, err := door.ParseHeaders(q.r, door.FileReads)
+	headers, err := frontend.ParseHeaders(q.r, frontend.FileReads)
 	if err != nil {
 		q.fail(p, err)
 		return
 	}
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	f, err := q.FS.Open(ctx, p)
 	if err != nil {

@@ -8,17 +8,17 @@ import (
 	"strconv"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/quote"
 	"dfs/internal/wording"
 )
 
 // browse renders the page of the file or directory at a path.
 func (q *request) browse(p string) {
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	info, err := q.FS.Peek(ctx, p, false)
-	if err != nil && !door.IsUnavailable(err) {
+	if err != nil && !frontend.IsUnavailable(err) {
 		if link, none := q.FS.Peek(ctx, p, true); none == nil { // a symbolic link that cannot be followed
 			_, why := q.explain(err)
 			q.file(ctx, p, link, "The link cannot be followed. "+why)

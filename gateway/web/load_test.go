@@ -4,14 +4,14 @@ import (
 	"net/http"
 	"testing"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // The Activity page showed all users of a gateway as one client.
 func TestGatewayLoad(t *testing.T) {
 	d := monitored(busyCluster(3))
-	d.cfg.Load = func() door.Load {
-		return door.Load{TransferCounts: door.TransferCounts{Active: 3, Idle: 256, Waiting: 7}, Users: []door.UserLoad{
+	d.cfg.Load = func() frontend.Load {
+		return frontend.Load{TransferCounts: frontend.TransferCounts{Active: 3, Idle: 256, Waiting: 7}, Users: []frontend.UserLoad{
 			{User: "bob", Key: "DFSBOB", Requests: 12, Sent: 5 * mib}, {User: "ann", Key: "DFSANN", Requests: 1},
 		}}
 	}

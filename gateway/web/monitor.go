@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/health"
 )
 
@@ -138,7 +138,7 @@ func (w *monitor) poll(ctx context.Context) {
 	var masters []client.MasterInfo
 	answered := make(chan error, 1)
 	go func() {
-		quick, cancel := door.WithMasterTimeout(ctx)
+		quick, cancel := frontend.WithMasterTimeout(ctx)
 		defer cancel()
 		var err error
 		if report, err = w.cluster.ClusterReport(quick); err == nil {
@@ -158,7 +158,7 @@ func (w *monitor) poll(ctx context.Context) {
 			case ctx.Err() != nil:
 			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // an earlier release has one master and no ListMasters
 				w.publishReport(report, masters)
-			case door.IsUnavailable(err):
+			case frontend.IsUnavailable(err):
 				probes := w.probeMasters(ctx)
 				w.publishOutage(probes, diagnose(probes))
 			default:

@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 	"dfs/internal/quote"
 )
@@ -27,7 +27,7 @@ type previewPage struct {
 }
 
 func (q *request) preview(p string) {
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	head, tail, size, err := readEnds(ctx, q.FS, p)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfserr"
 	"dfs/internal/health"
 	"dfs/internal/wording"
@@ -160,7 +160,7 @@ func (q *request) explain(err error) (status int, why string) {
 	if m, ok := errors.AsType[userError](err); ok {
 		return m.status, m.why
 	}
-	if status := door.Status(err); status != 0 {
+	if status := frontend.Status(err); status != 0 {
 		return status, sentence(err.Error())
 	}
 	for _, known := range []struct {
@@ -168,7 +168,7 @@ func (q *request) explain(err error) (status int, why string) {
 		status int
 		why    string
 	}{
-		{door.ErrBody, http.StatusBadRequest, "It has not arrived whole."},
+		{frontend.ErrBody, http.StatusBadRequest, "It has not arrived whole."},
 		{client.ErrNotExist, http.StatusNotFound, "There is no such file or directory."},
 		{client.ErrStaleInode, http.StatusNotFound, "It has just been removed."},
 		{client.ErrNotDir, http.StatusNotFound, "A name in this path is not that of a directory."},
@@ -188,7 +188,7 @@ func (q *request) explain(err error) (status int, why string) {
 		}
 	}
 	switch {
-	case door.IsUnavailable(err):
+	case frontend.IsUnavailable(err):
 		return http.StatusServiceUnavailable, "No master answers, or no chunkserver that is needed."
 	case errors.Is(err, client.ErrInvalid):
 		return http.StatusBadRequest, sentence(err.Error())

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
 )
 
@@ -36,13 +36,13 @@ type browser struct {
 	t   testing.TB
 	d   *FrontEnd
 	ctx context.Context
-	door.Principal
+	frontend.Principal
 }
 
 func browseAs(t testing.TB, d *FrontEnd, tree *client.Client, uid uint32) *browser {
-	v := &browser{t, d, context.Background(), door.Principal{
+	v := &browser{t, d, context.Background(), frontend.Principal{
 		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/",
-		Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Scheduler: door.NewScheduler(),
+		Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Scheduler: frontend.NewScheduler(),
 	}}
 	if tree != nil {
 		v.FS = tree.As(v.User)

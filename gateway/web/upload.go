@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // fieldBytes bounds the size of a form or form field that holds no file.
@@ -27,7 +27,7 @@ func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 		q.refuse(http.StatusForbidden, "You may only read.")
 		return nil, false
 	}
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	dir, err := q.FS.Stat(ctx, p)
 	if err == nil && !dir.IsDir() {
@@ -43,21 +43,21 @@ func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 // change.
 func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
-	if door.KeyEnded(q.r.Context()) {
+	if frontend.KeyEnded(q.r.Context()) {
 		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
 	}
 	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // a listing would fail too
 		q.fail(p, userError{status, what + " " + why})
 		return
 	}
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	q.directory(ctx, p, dir, status, what+" "+why)
 }
 
 // outcomeUnknown reports whether a change may have taken effect despite an error.
 func outcomeUnknown(err error) bool {
-	return door.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+	return frontend.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
 }
 
 // mkdir creates the directory that the form field "name" specifies.
@@ -72,9 +72,9 @@ func (q *request) mkdir(p string) {
 	if err != nil {
 		err = badRequest("The form is too long, or not well-formed.")
 	} else if err = checkName(name); err == nil {
-		ctx, cancel := door.WithMasterTimeout(q.r.Context())
+		ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 		defer cancel()
-		err = q.FS.Mkdir(ctx, child(p, name), door.DefaultModes(0o777).In(dir))
+		err = q.FS.Mkdir(ctx, child(p, name), frontend.DefaultModes(0o777).In(dir))
 	}
 	switch {
 	case outcomeUnknown(err):
@@ -211,8 +211,8 @@ func (u *uploading) store(content io.Reader) error {
 		return badRequest("One upload takes up to %s.", count(uploadFiles, "file"))
 	}
 	u.names[u.name] = true
-	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.DefaultModes(0o666), Replace: u.replace, KeepPermissions: true}
-	ctx, cancel := door.WithMasterTimeout(u.r.Context())
+	d := frontend.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: frontend.DefaultModes(0o666), Replace: u.replace, KeepPermissions: true}
+	ctx, cancel := frontend.WithMasterTimeout(u.r.Context())
 	defer cancel()
 	switch old, err := d.Existing(ctx); {
 	case old != nil && !old.Mode().IsRegular(): // a link's page shows its target, not the link

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/quote"
 )
 
@@ -244,7 +244,7 @@ type shareRow struct {
 }
 
 func (q *request) usage(p string) {
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	page, err := q.count(ctx, p)
 	switch {

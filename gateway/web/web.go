@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
 )
 
@@ -32,7 +32,7 @@ type Config struct {
 	Version string       // of the gateway
 	Logger  hclog.Logger // may be nil
 	// Load returns this gateway's current activity. If it is nil, the pages omit that.
-	Load func() door.Load
+	Load func() frontend.Load
 }
 
 // FrontEnd serves the pages. It is safe for concurrent use.
@@ -48,7 +48,7 @@ type FrontEnd struct {
 	lister  *lister
 }
 
-var _ door.Handler = (*FrontEnd)(nil)
+var _ frontend.Handler = (*FrontEnd)(nil)
 
 // New returns a FrontEnd. Its pages show the cluster's state only while Run is running.
 func New(cfg Config) *FrontEnd {
@@ -110,14 +110,14 @@ func Routes() (all []Route) {
 
 // request is an authenticated request in progress.
 type request struct {
-	*door.Principal
+	*frontend.Principal
 	d *FrontEnd
 	w http.ResponseWriter
 	r *http.Request
 }
 
-// Serve implements door.Handler.
-func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
+// Serve implements frontend.Handler.
+func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *frontend.Principal) {
 	q := &request{v, d, w, r}
 	method := r.Method
 	if method == http.MethodHead {
@@ -156,7 +156,7 @@ func WithBase(r *http.Request, base url.URL) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), baseKey{}, base))
 }
 
-// Refuse implements door.Handler. Its links use the base path that WithBase has attached to r.
+// Refuse implements frontend.Handler. Its links use the base path that WithBase has attached to r.
 func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	base, _ := r.Context().Value(baseKey{}).(url.URL)
 	if status == http.StatusUnauthorized {

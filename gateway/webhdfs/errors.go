@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // kind is a Java exception class with its HTTP status.
@@ -81,8 +81,8 @@ func (q *request) explain(err error) *exception {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		path, cause = e.Path, e.Err
 	}
-	switch status := door.Status(err); {
-	case door.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.keyRejected():
+	switch status := frontend.Status(err); {
+	case frontend.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.keyRejected():
 		return accessDenied.errorf("The key was removed or has ended, or the cluster no longer admits this gateway")
 	case status == http.StatusBadRequest:
 		return illegalArgument.errorf("%s: %v", q.path, err)
@@ -90,11 +90,11 @@ func (q *request) explain(err error) *exception {
 		return retriable.errorf("%s: %v. Try again.", q.path, err)
 	case status != 0:
 		return kind{status, refused.class}.errorf("%s: %v", q.path, err)
-	case is(door.ErrBody):
+	case is(frontend.ErrBody):
 		return shortBody.errorf("%s: %v", q.path, cause)
 	case is(context.Canceled): // the client has disconnected
 		return refused.errorf("The request was ended: %v", context.Cause(q.r.Context()))
-	case door.IsUnavailable(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
+	case frontend.IsUnavailable(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
 		return retriable.errorf("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
 	case is(client.ErrNotExist, client.ErrStaleInode):
 		return notFound.errorf("File does not exist: %s", path)
@@ -126,10 +126,10 @@ func (q *request) keyRejected() bool {
 	if q.Key == "" {
 		return false
 	}
-	if door.KeyEnded(q.r.Context()) {
+	if frontend.KeyEnded(q.r.Context()) {
 		return true
 	}
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	_, err := q.FS.Peek(ctx, "/", true)
 	return errors.Is(err, client.ErrPermission) && !errors.Is(err, client.ErrOutside)

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 )
 
@@ -216,7 +216,7 @@ func testSemicolon(t *testing.T, g *rig, dir string) {
 
 func TestOverloadIsRetriable(t *testing.T) {
 	q, w := &request{r: httptest.NewRequest("GET", "/", nil)}, httptest.NewRecorder()
-	q.explain(fmt.Errorf("%w: the reason", door.ErrOverloaded)).write(w, q.r)
+	q.explain(fmt.Errorf("%w: the reason", frontend.ErrOverloaded)).write(w, q.r)
 	read(w.Result(), nil).want(t, "an overloaded gateway", 503, "RetriableException", "overloaded: the reason")
 	if w.Header().Get("Retry-After") == "" {
 		t.Error("the response has no Retry-After")

@@ -17,7 +17,7 @@ const (
 	slowReader = time.Minute
 )
 
-// watchdog applies the timeout of door.WithMasterTimeout to a task of many RPCs. Each reply
+// watchdog applies the timeout of frontend.WithMasterTimeout to a task of many RPCs. Each reply
 // restarts it.
 type watchdog struct {
 	timer   *time.Timer

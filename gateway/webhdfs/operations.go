@@ -3,12 +3,12 @@ package webhdfs
 import (
 	"context"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/aclspec"
 )
 
 // operation answers a request, or returns an error without having written anything. ctx comes from
-// door.WithMasterTimeout.
+// frontend.WithMasterTimeout.
 type operation func(ctx context.Context) error
 
 // operation returns the handler for a method and name such as "GET OPEN", or nil if there is none.
@@ -115,14 +115,14 @@ func (q *request) operation(name string) operation {
 
 // features returns the kinds of headers that an operation supports. APPEND takes no digest, because
 // readers see its bytes before the body is complete.
-func features(op string) door.Features {
+func features(op string) frontend.Features {
 	switch op {
 	case "OPEN":
-		return door.FileReads
+		return frontend.FileReads
 	case "CREATE":
-		return door.Preconditions | door.Digests
+		return frontend.Preconditions | frontend.Digests
 	case "APPEND", "TRUNCATE", "DELETE":
-		return door.Preconditions
+		return frontend.Preconditions
 	}
 	return 0
 }

@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/bubble"
 )
 
@@ -64,7 +64,7 @@ func (k *tokens) Cancel(ctx context.Context, token string) error {
 }
 
 // serve makes a request that needs no cluster.
-func serve(v *door.Principal, method, target string, authorization ...string) answer {
+func serve(v *frontend.Principal, method, target string, authorization ...string) answer {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(method, Prefix+target, nil)
 	r.Header["Authorization"] = authorization
 	New(Config{Names: testNames()}).Serve(w, r, v)
@@ -73,7 +73,7 @@ func serve(v *door.Principal, method, target string, authorization ...string) an
 
 func TestTokens(t *testing.T) {
 	for _, ours := range []string{"DFS7K2.short", strings.Repeat("a.", 100), strings.Repeat("b.", 200)} {
-		v := &door.Principal{Tokens: &tokens{ours}}
+		v := &frontend.Principal{Tokens: &tokens{ours}}
 		wrapped := decode[struct{ Token struct{ URLString string } }](t, serve(v, "GET", "/?op=GETDELEGATIONTOKEN&renewer=yarn")).Token.URLString
 		if wrapped == ours || Token(wrapped) != ours || Token(ours) != ours {
 			t.Errorf("%q is wrapped as %q, which holds %q", ours, wrapped, Token(wrapped))
@@ -82,12 +82,12 @@ func TestTokens(t *testing.T) {
 		serve(v, "PUT", "/?op=CANCELDELEGATIONTOKEN&token="+ours).want(t, "cancel", 200)
 		serve(v, "PUT", "/?op=RENEWDELEGATIONTOKEN&token="+wrapped).want(t, "renew again", 403, `"exception":"InvalidToken"`)
 	}
-	serve(&door.Principal{Tokens: &tokens{}}, "GET", "/?op=GETDELEGATIONTOKEN", "Bearer x").want(t, "by OAuth 2", 200, `={"Token":null}`)
-	serve(&door.Principal{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
+	serve(&frontend.Principal{Tokens: &tokens{}}, "GET", "/?op=GETDELEGATIONTOKEN", "Bearer x").want(t, "by OAuth 2", 200, `={"Token":null}`)
+	serve(&frontend.Principal{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
 }
 
 func TestRedirectBehindProxy(t *testing.T) {
-	v := &door.Principal{Base: url.URL{Scheme: "https", Host: "proxy:8443", Path: "/dfs"}}
+	v := &frontend.Principal{Base: url.URL{Scheme: "https", Host: "proxy:8443", Path: "/dfs"}}
 	got := serve(v, "PUT", "/a%20b%3F?op=CREATE&delegation=T&overwrite=true").header.Get("Location")
 	if want := "https://proxy:8443/dfs/webhdfs/v1/a%20b%3F?data=true&delegation=T&op=CREATE&overwrite=true"; got != want {
 		t.Errorf("Location: %s, want %s", got, want)
@@ -96,7 +96,7 @@ func TestRedirectBehindProxy(t *testing.T) {
 
 func TestHomeOfKey(t *testing.T) {
 	for path, want := range map[string]string{"/": "/user/ann", "/user": "/user/ann", "/user/an": "/user/an", "/backups": "/backups"} {
-		serve(&door.Principal{User: client.Caller{UID: 1000}, Path: path}, "GET", "/?op=GETHOMEDIRECTORY").want(t, path, 200, `={"Path":"`+want+`"}`)
+		serve(&frontend.Principal{User: client.Caller{UID: 1000}, Path: path}, "GET", "/?op=GETHOMEDIRECTORY").want(t, path, 200, `={"Path":"`+want+`"}`)
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/namespace"
 )
 
@@ -31,7 +31,7 @@ func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 }
 
 // openFile opens the request's file for reading. It stays open until the response is sent.
-func (q *request) openFile(ctx context.Context) (c door.Content, a *client.Attr, err error) {
+func (q *request) openFile(ctx context.Context) (c frontend.Content, a *client.Attr, err error) {
 	if q.file, err = q.FS.Open(ctx, q.path); err != nil {
 		return c, nil, q.notFoundError(err)
 	}
@@ -47,7 +47,7 @@ func (q *request) open(ctx context.Context) (err error) {
 		return q.paramErr
 	}
 	var a *client.Attr
-	var content door.Content
+	var content frontend.Content
 	if q.redirects() {
 		a, err = q.readable(ctx)
 	} else {

@@ -15,12 +15,12 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // request is a parsed WebHDFS request.
 type request struct {
-	*door.Principal
+	*frontend.Principal
 	d *FrontEnd
 	w http.ResponseWriter
 	r *http.Request
@@ -28,7 +28,7 @@ type request struct {
 	op      string     // in upper case
 	path    string     // in the cluster
 	params  url.Values // by name in lower case, without empty values
-	headers door.Headers
+	headers frontend.Headers
 	// paramErr is the error of the first invalid parameter. An operation parses all its parameters
 	// and then checks this field.
 	paramErr error
@@ -36,7 +36,7 @@ type request struct {
 }
 
 func (q *request) parse() (err error) {
-	if q.params, err = door.ParseQuery(q.r.URL.RawQuery); err != nil {
+	if q.params, err = frontend.ParseQuery(q.r.URL.RawQuery); err != nil {
 		return illegalArgument.errorf("The parameters cannot be read: %v", err)
 	}
 	q.op = strings.ToUpper(q.params.Get("op"))
@@ -54,7 +54,7 @@ const headersParam = "requiredheaders"
 
 // parseHeaders reads the headers that the operation supports, and refuses the others.
 func (q *request) parseHeaders() (err error) {
-	if q.headers, err = door.ParseHeaders(q.r, features(q.op)); err != nil {
+	if q.headers, err = frontend.ParseHeaders(q.r, features(q.op)); err != nil {
 		return err
 	}
 	for _, name := range q.params[headersParam] {
@@ -237,7 +237,7 @@ func (q *request) closeFile() {
 	if q.file == nil {
 		return
 	}
-	ctx, cancel := door.WithMasterTimeout(context.WithoutCancel(q.r.Context()))
+	ctx, cancel := frontend.WithMasterTimeout(context.WithoutCancel(q.r.Context()))
 	defer cancel()
 	_ = q.file.WithContext(ctx).Close()
 	q.file = nil

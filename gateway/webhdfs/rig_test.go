@@ -13,18 +13,18 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/testcluster"
 )
 
 // rig is a cluster with a front end that trusts user.name.
 type rig struct {
 	cluster *testcluster.Cluster
-	disks   []*vfs.Crashable // with which the chunkservers start
-	root    *client.Client   // in another session than the front end's
-	door    *FrontEnd
+	disks   []*vfstest.Crashable // with which the chunkservers start
+	root    *client.Client       // in another session than the front end's
+	front   *FrontEnd
 	url     string
 	http    *http.Client
 	// left receives the X-Name of each request that has one, after its handler has returned.
@@ -40,7 +40,7 @@ func testNames() *accounts.Names {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	disks := []*vfs.Crashable{vfs.NewCrashable(), vfs.NewCrashable(), vfs.NewCrashable()}
+	disks := []*vfstest.Crashable{vfstest.NewCrashable(), vfstest.NewCrashable(), vfstest.NewCrashable()}
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{
 		Chunkservers: len(disks), Dir: t.TempDir(),
 		Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS = disks[i] },
@@ -54,8 +54,8 @@ func newRig(t *testing.T) *rig {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	names, c, lanes := testNames(), dial("gateway"), door.NewScheduler()
-	g := &rig{cluster: cluster, disks: disks, root: dial("test").As(client.Caller{}), door: New(Config{Names: names}), left: make(chan string, 16)}
+	names, c, lanes := testNames(), dial("gateway"), frontend.NewScheduler()
+	g := &rig{cluster: cluster, disks: disks, root: dial("test").As(client.Caller{}), front: New(Config{Names: names}), left: make(chan string, 16)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := r.Header.Get("X-Name"); name != "" {
 			defer func() { g.left <- name }()
@@ -70,12 +70,12 @@ func newRig(t *testing.T) *rig {
 			uid = 65534
 		}
 		who := client.Caller{UID: uid, GID: uid}
-		v := &door.Principal{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Scheduler: lanes}
+		v := &frontend.Principal{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Scheduler: lanes}
 		v.ReadOnly = r.Header.Get("X-Key") == "read-only"
 		if r.Header.Get("X-Key") == "unconfirmed" {
 			v.Confirmed = func(context.Context) error { return client.ErrUnavailable }
 		}
-		g.door.Serve(w, r, v)
+		g.front.Serve(w, r, v)
 	}))
 	t.Cleanup(server.Close)
 	g.url, g.http = server.URL, server.Client()

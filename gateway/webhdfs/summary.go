@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // longTaskTimeout bounds operations that process a whole tree or file before they respond. Hadoop's
@@ -64,7 +64,7 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 		return s, err
 	}
 	defer leave()
-	quick, cancelQuick := door.WithMasterTimeout(q.r.Context()) // restart the timeout after the wait for a slot
+	quick, cancelQuick := frontend.WithMasterTimeout(q.r.Context()) // restart the timeout after the wait for a slot
 	defer cancelQuick()
 	ctx, dog, stop := q.watch(quick)
 	defer stop()

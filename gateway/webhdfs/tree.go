@@ -8,13 +8,13 @@ import (
 	"slices"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 )
 
 // modes returns the permission bits that the request specifies, or else all with the default umask.
-func (q *request) modes(all fs.FileMode) door.Modes {
-	m := door.DefaultModes(all)
-	return door.Modes{Masked: q.mode("permission", m.Masked), Unmasked: q.mode("unmaskedpermission", q.mode("permission", m.Unmasked))}
+func (q *request) modes(all fs.FileMode) frontend.Modes {
+	m := frontend.DefaultModes(all)
+	return frontend.Modes{Masked: q.mode("permission", m.Masked), Unmasked: q.mode("unmaskedpermission", q.mode("permission", m.Unmasked))}
 }
 
 // nearest returns the longest existing prefix of a path, and the remainder that does not exist.
@@ -45,7 +45,7 @@ func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, er
 	if err := q.checkNew(q.path, rest); err != nil {
 		return nil, err
 	}
-	m := door.Modes{Masked: existing.Mode().Perm() | 0o300, Unmasked: 0o777}
+	m := frontend.Modes{Masked: existing.Mode().Perm() | 0o300, Unmasked: 0o777}
 	if existing.Mode()&fs.ModeSticky != 0 {
 		m.Masked &^= 0o022
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
 )
 
@@ -28,7 +28,7 @@ type Config struct {
 	Logger hclog.Logger    // gets unexpected failures; may be nil
 }
 
-// FrontEnd serves all paths below Prefix. It implements door.Handler and is safe for concurrent
+// FrontEnd serves all paths below Prefix. It implements frontend.Handler and is safe for concurrent
 // use.
 type FrontEnd struct {
 	names *accounts.Names
@@ -49,7 +49,7 @@ func New(cfg Config) *FrontEnd {
 }
 
 // Serve answers an authenticated request.
-func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
+func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *frontend.Principal) {
 	q := &request{Principal: v, d: d, w: w, r: r}
 	if r.ContentLength != 0 && r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close") // receive removes this once it has read the body
@@ -92,7 +92,7 @@ func (q *request) run() error {
 	if err := q.parseHeaders(); err != nil {
 		return err
 	}
-	ctx, cancel := door.WithMasterTimeout(q.r.Context())
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	return op(ctx)
 }
@@ -109,7 +109,7 @@ func (q *request) method() string {
 // operation, and dst unless the operation has a second path.
 func Describe(r *http.Request) (op, path, dst string) {
 	q := request{r: r}
-	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is logged as far as it can be read.
+	params, _ := frontend.ParseQuery(r.URL.RawQuery) // A malformed query is logged as far as it can be read.
 	if op = strings.ToUpper(params.Get("op")); q.operation(q.method()+" "+op) == nil {
 		op = ""
 	}
@@ -119,7 +119,7 @@ func Describe(r *http.Request) (op, path, dst string) {
 // Refuse answers a request that the gateway has rejected.
 func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	k := kind{status, "java.lang.SecurityException"}
-	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is refused with 400.
+	params, _ := frontend.ParseQuery(r.URL.RawQuery) // A malformed query is refused with 400.
 	switch {
 	case status == http.StatusBadRequest:
 		k = illegalArgument

@@ -14,14 +14,14 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/door"
+	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 )
 
 // creation holds the parameters of CREATE.
 type creation struct {
-	door.Draft
+	frontend.Draft
 	parents bool
 }
 
@@ -29,7 +29,7 @@ func (q *request) creation() *creation {
 	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK",
 		"NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
 	given := func(name string) bool { return q.params.Has(name) && q.params.Get(name) != "null" }
-	c := &creation{parents: q.boolean("createparent", true), Draft: door.Draft{
+	c := &creation{parents: q.boolean("createparent", true), Draft: frontend.Draft{
 		FS: q.FS, Path: q.path, Modes: q.modes(0o666), If: q.headers.Conditions,
 		Replace:         q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
 		KeepPermissions: !given("permission") && !given("unmaskedpermission"),
@@ -156,7 +156,7 @@ func (q *request) append(quick context.Context) error {
 		}
 	}
 	switch {
-	case n == 0 && errors.Is(err, door.ErrOverloaded): // Nothing was written, so the client may repeat it.
+	case n == 0 && errors.Is(err, frontend.ErrOverloaded): // Nothing was written, so the client may repeat it.
 		return err
 	case err != nil:
 		e := q.explain(err)

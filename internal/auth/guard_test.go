@@ -18,6 +18,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -407,7 +408,7 @@ func TestRenewed(t *testing.T) {
 		s := rpc.NewServer(options)
 		dfsv1.RegisterMasterServer(s, master{})
 		rpc.RegisterCalls(s, options, rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: master{}})
-		network := rpc.NewMem()
+		network := memnet.New()
 		lis, err := network.Host("m1").Listen(t.Context(), "m1:1")
 		if err != nil {
 			t.Fatal(err)

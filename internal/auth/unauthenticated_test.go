@@ -17,6 +17,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -172,14 +173,14 @@ func TestUnauthenticatedPeersGetReason(t *testing.T) {
 }
 
 // inMemory serves on an in-memory network, for members whose certificates use a bubble's time.
-func inMemory(t *testing.T, ca *auth.CA) (network *rpc.Mem, stop func()) {
+func inMemory(t *testing.T, ca *auth.CA) (network *memnet.Mem, stop func()) {
 	t.Helper()
 	m := member(t, ca, auth.Master, "m1", time.Now())
 	options := rpc.ServerOptions{TLS: m.Server(), Guard: auth.NewGuard(m, false)}
 	s := rpc.NewServer(options)
 	dfsv1.RegisterMasterServer(s, master{})
 	rpc.RegisterCalls(s, options, rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: master{}})
-	network = rpc.NewMem()
+	network = memnet.New()
 	lis, err := network.Host("m1").Listen(t.Context(), "m1:1")
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -64,7 +65,7 @@ func TestKeep(t *testing.T) {
 	for name, made := range map[string]time.Duration{"ended": -2 * time.Hour, "of a clock that was ahead": 1000 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				ca, network := authority(t, 1), rpc.NewMem()
+				ca, network := authority(t, 1), memnet.New()
 				own := holder(t, ca, 1, auth.Master, time.Now(), 200*time.Hour)
 				m := &join.Membership{Masters: []string{"m:1"}, Holder: holder(t, ca, 1, auth.Client, time.Now().Add(made), time.Hour)}
 				ctx, cancel := context.WithCancel(t.Context())
@@ -99,7 +100,7 @@ func TestKeep(t *testing.T) {
 // without waiting for a long timer.
 func TestKeepAfterASleep(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ca, network := authority(t, 1), rpc.NewMem()
+		ca, network := authority(t, 1), memnet.New()
 		own := holder(t, ca, 1, auth.Master, time.Now(), 200*time.Hour)
 		guard := auth.NewGuard(own, false)
 		s := rpc.NewServer(rpc.ServerOptions{TLS: own.Server(), Guard: guard})

@@ -19,12 +19,14 @@ func mayImport() map[string][]string {
 		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
 		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":          {},
+		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
 		"internal/boottime":     {"internal/planted"},
 		"internal/rpc":          {"internal/dfs", "internal/dfserr"},
+		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/planted"},
@@ -84,10 +86,10 @@ func mayImport() map[string][]string {
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
-		"gateway/door":    {"client", "internal/…"},
-		"gateway/web":     {"gateway/door", "client", "internal/…"},
-		"gateway/webhdfs": {"gateway/door", "client", "internal/…"},
-		"gateway":         {"gateway/…", "client", "internal/…"},
+		"gateway/frontend": {"client", "internal/…"},
+		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
+		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
+		"gateway":          {"gateway/…", "client", "internal/…"},
 
 		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},

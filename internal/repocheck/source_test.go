@@ -154,7 +154,7 @@ func checkErrorTable(s *source) (found []finding) {
 		case "google.golang.org/grpc/codes":
 			found = append(found, finding{s.at(n), "codes." + name})
 		case "syscall", "golang.org/x/sys/unix":
-			if s.dir != "internal/vfs" && s.path != "fusefs/kernel.go" && errno.MatchString(name) && !notErrno.MatchString(name) {
+			if !strings.HasPrefix(s.dir, "internal/vfs") && s.path != "fusefs/kernel.go" && errno.MatchString(name) && !notErrno.MatchString(name) {
 				found = append(found, finding{s.at(n), p + "." + name})
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 )
 
 // follows is the answer of a follower that knows masters a, b and c.
@@ -97,7 +98,7 @@ func TestLearn(t *testing.T) {
 // A master whose machine is off is given up long before the call's own timeout.
 func TestSilentMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		net := rpc.NewMem()
+		net := memnet.New()
 		for host, state := range map[string]error{"off": nil, "follower": dfserr.ErrNotLeader, "leader": nil} {
 			lis, err := net.Host(host).Listen(t.Context(), host+":1")
 			if err != nil {

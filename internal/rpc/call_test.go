@@ -20,6 +20,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -106,7 +107,7 @@ func chunkClient(t testing.TB, p *rpc.Pool, addr string) dfsv1.ChunkClient {
 
 func TestErrorsCrossConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		svc := &chunkService{fail: dfserr.ErrStaleVersion}
 		addr, stop := serve(t, m.Host("cs"), ":0", svc)
 		defer stop()
@@ -141,7 +142,7 @@ func TestErrorsCrossConnections(t *testing.T) {
 
 func TestUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
 		defer p.Close()
 		c := chunkClient(t, p, "cs:7")
@@ -203,7 +204,7 @@ func TestUnreachable(t *testing.T) {
 // TestGetUp: a caller that knows that a peer is back need not wait for the reconnection backoff.
 func TestGetUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
 		defer p.Close()
 		stat := func(get func() (*rpc.CallConn, error)) error {
@@ -243,7 +244,7 @@ func TestForgetDuringCall(t *testing.T) {
 	for kind, client := range map[string]func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient{"unary": chunkClient, "call stream": callClient} {
 		t.Run(kind, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				m := rpc.NewMem()
+				m := memnet.New()
 				svc := &chunkService{block: make(chan struct{})}
 				addr, stop := serve(t, m.Host("cs"), ":0", svc)
 				defer stop()
@@ -274,7 +275,7 @@ func TestStoppingServer(t *testing.T) {
 	for kind, client := range map[string]func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient{"unary": chunkClient, "call stream": callClient} {
 		t.Run(kind, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				m := rpc.NewMem()
+				m := memnet.New()
 				addr, stop := serve(t, m.Host("cs"), ":0", &chunkService{fail: dfserr.ErrClosed})
 				defer stop()
 				p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
@@ -289,7 +290,7 @@ func TestStoppingServer(t *testing.T) {
 
 func TestDefaultDeadline(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		addr, stop := serve(t, m.Host("cs"), ":0", &chunkService{block: make(chan struct{})})
 		defer stop()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{CallTimeout: 7 * time.Second})
@@ -310,7 +311,7 @@ func TestFaults(t *testing.T) {
 }
 
 func faults(t *testing.T, client func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient) {
-	m := rpc.NewMem()
+	m := memnet.New()
 	svc := &chunkService{}
 	addr, stop := serve(t, m.Host("cs"), ":0", svc)
 	defer stop()
@@ -375,7 +376,7 @@ func TestPool(t *testing.T) {
 
 func TestPoolEvicts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := rpc.NewPool(rpc.NewMem().Host("client"), rpc.PoolOptions{MaxAddrs: 2})
+		p := rpc.NewPool(memnet.New().Host("client"), rpc.PoolOptions{MaxAddrs: 2})
 		defer p.Close()
 		a, _ := p.Get("a:1")
 		time.Sleep(2 * time.Minute)
@@ -391,7 +392,7 @@ func TestPoolEvicts(t *testing.T) {
 }
 
 func TestMalformedFrames(t *testing.T) {
-	m := rpc.NewMem()
+	m := memnet.New()
 	svc := &chunkService{}
 	addr, stop := serve(t, m.Host("cs"), ":0", svc)
 	defer stop()
@@ -547,7 +548,7 @@ func TestStreamAllocations(t *testing.T) {
 // back.
 func TestLentBuffersComeBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		addr, stop := serve(t, m.Host("cs"), ":0", &chunkService{})
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
 		ctx, cancel := context.WithCancel(t.Context())

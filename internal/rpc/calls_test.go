@@ -17,6 +17,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -45,10 +46,10 @@ func callClient(t testing.TB, p *rpc.Pool, addr string) dfsv1.ChunkClient {
 
 // callWorld runs f with a client of a peer that answers with stat.
 func callWorld(t *testing.T, o rpc.PoolOptions, stat func(context.Context, *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error),
-	f func(t *testing.T, m *rpc.Mem, addr string, c dfsv1.ChunkClient),
+	f func(t *testing.T, m *memnet.Mem, addr string, c dfsv1.ChunkClient),
 ) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		addr, stop := serve(t, m.Host("cs"), "cs:7", &callsService{stat: stat})
 		defer stop()
 		p := rpc.NewPool(m.Host("client"), o)
@@ -70,7 +71,7 @@ func TestCallsAnswersFindTheirCalls(t *testing.T) {
 		}
 		return echo(ctx, r)
 	}
-	callWorld(t, rpc.PoolOptions{}, slow, func(t *testing.T, _ *rpc.Mem, _ string, c dfsv1.ChunkClient) {
+	callWorld(t, rpc.PoolOptions{}, slow, func(t *testing.T, _ *memnet.Mem, _ string, c dfsv1.ChunkClient) {
 		var wg sync.WaitGroup
 		for caller := range callers {
 			wg.Go(func() {
@@ -113,7 +114,7 @@ func TestCallsEndWithTheirContexts(t *testing.T) {
 		ended <- ctx.Err()
 		return nil, ctx.Err()
 	}
-	callWorld(t, rpc.PoolOptions{CallTimeout: 7 * time.Second}, stat, func(t *testing.T, _ *rpc.Mem, _ string, c dfsv1.ChunkClient) {
+	callWorld(t, rpc.PoolOptions{CallTimeout: 7 * time.Second}, stat, func(t *testing.T, _ *memnet.Mem, _ string, c dfsv1.ChunkClient) {
 		began := time.Now()
 		_, err := c.Stat(context.Background(), &dfsv1.ChunkStatRequest{Chunk: 1})
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 7*time.Second {
@@ -145,7 +146,7 @@ func TestCallsEndWithTheirContexts(t *testing.T) {
 // dies during a call, is partitioned, and returns.
 func TestCallsUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
 		defer p.Close()
 		c := callClient(t, p, "cs:7")
@@ -224,7 +225,7 @@ func TestCallsTooLarge(t *testing.T) {
 		}
 		return echo(ctx, r)
 	}
-	callWorld(t, rpc.PoolOptions{}, stat, func(t *testing.T, _ *rpc.Mem, _ string, c dfsv1.ChunkClient) {
+	callWorld(t, rpc.PoolOptions{}, stat, func(t *testing.T, _ *memnet.Mem, _ string, c dfsv1.ChunkClient) {
 		var wg sync.WaitGroup
 		for i := range 40 {
 			wg.Go(func() {
@@ -255,7 +256,7 @@ func TestCallsRubbish(t *testing.T) {
 		return echo(ctx, r)
 	}
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		addr, stop := serve(t, m.Host("cs"), "cs:7", &callsService{stat: stat})
 		defer stop()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
@@ -309,7 +310,7 @@ func TestCallsIdle(t *testing.T) {
 		return echo(ctx, r)
 	}
 	bubble.Test(t, func(t *testing.T) {
-		m := rpc.NewMem()
+		m := memnet.New()
 		addr, stop := serve(t, m.Host("cs"), "cs:7", &callsService{stat: slow})
 		defer stop()
 		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{CallTimeout: time.Hour})

@@ -24,7 +24,7 @@ type CallService struct {
 func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallService) {
 	o = o.withDefaults()
 	c := &callServer{
-		edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, acquireSlot: o.Turn,
+		edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, acquireSlot: o.AcquireSlot,
 		buffers: o.Buffers, methods: make(map[string]callMethod),
 	}
 	for _, service := range services {

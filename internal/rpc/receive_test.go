@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -73,7 +74,7 @@ func TestReceiverAsksFirst(t *testing.T) {
 						}
 					},
 				}
-				m := rpc.NewMem()
+				m := memnet.New()
 				addr, stop := serve(t, m.Host("cs"), "cs:7", svc)
 				p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
 				stream, err := chunkClient(t, p, addr).Write(t.Context())

@@ -1,7 +1,6 @@
 // Package rpc is the transport between processes. It dials and serves gRPC with one set of limits,
-// deadlines and error rules, carries file data without copying it (Frame), detects stopped
-// chunkservers (FailureDetector), and provides an in-memory network for tests (Mem). It knows no dfs service
-// and has no global state.
+// deadlines and error rules, carries file data without copying it (Frame), and detects stopped
+// chunkservers (FailureDetector). It knows no dfs service and has no global state.
 //
 // # Errors
 //
@@ -26,7 +25,7 @@
 //
 // # Networks
 //
-// Network abstracts sockets. TCP is the real network, and Mem.Host gives one host's view of an
+// Network abstracts sockets. TCP is the real network, and package memnet provides an
 // in-memory network with fault injection that works under testing/synctest. TCP is for unencrypted
 // servers, so it listens only on loopback. TCPForTLS is for TLS servers, and listens anywhere.
 //
@@ -41,7 +40,7 @@
 // Besides gRPC's own goroutines, each call stream has three at the client, which Pool.Close waits
 // for, and several at the server, which Server.Stop waits for.
 //
-// Lock order: CallConn.mu, then Pool.mu. In the in-memory network: Mem.mu, pipe.mu, line.mu.
+// Lock order: CallConn.mu, then Pool.mu.
 package rpc
 
 import (

@@ -3,7 +3,6 @@ package vfs
 import (
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -28,9 +27,3 @@ func (*Disk) Boot() string {
 	}
 	return strings.TrimSpace(string(id))
 }
-
-// Boot implements FS. The boot id changes with each Crash.
-func (t *tree) Boot() string { return strconv.Itoa(t.boots) }
-
-// Boot implements FS.
-func (in *Inject) Boot() string { return in.inner.Boot() }

@@ -22,8 +22,14 @@ func TestReportsAll(t *testing.T) {
 // concurrent calls return it, and so does every later call.
 func TestErrorOfSyncAll(t *testing.T) {
 	d, err := OS(t.TempDir())
-	must(t, err)
-	defer func() { must(t, d.Close()) }()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := d.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
 	var mu sync.Mutex
 	told := map[*os.File]bool{}
 	both := make(chan struct{})

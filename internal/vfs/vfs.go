@@ -1,7 +1,6 @@
 // Package vfs abstracts the disk. All code that must be tested against disk failures and crashes
-// does its file I/O through FS and File. There are four implementations: OS (the real disk), Mem
-// (in memory), Crashable (in memory, can lose power), and Inject (a decorator that makes chosen
-// operations fail or lie). One conformance suite runs on all of them.
+// does its file I/O through FS and File. OS returns the real disk, and package vfstest has the
+// implementations for tests.
 //
 // Names are slash-separated and relative to the FS's root; "." is the root. An FS is safe for
 // concurrent use; a File allows concurrent ReadAt, and WriteAt to disjoint ranges, like the
@@ -10,8 +9,7 @@
 //
 // Durability: a process kill loses nothing that was written. A power failure keeps an arbitrary
 // part of what was not synced, by File.Sync for data and lengths and by FS.SyncDir for directory
-// entries. Crashable implements the worst case of real file systems, so code that survives it
-// survives them.
+// entries.
 //
 // Failures match the sentinels of this package (IsNoSpace, ErrLocked) and of io/fs with errors.Is;
 // everything else is an I/O error of the disk. The package starts no goroutines.

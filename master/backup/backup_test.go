@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func header(index dfs.Index) Header {
@@ -113,10 +114,10 @@ func checkPut(t *testing.T, when string, fsys vfs.FS, done bool) {
 
 func TestPutFailsAtEveryOperation(t *testing.T) {
 	write := func(w io.Writer) error { return Write(w, header(7), stateOf("state")) }
-	for _, fault := range []vfs.Fault{{}, {Err: vfs.NoSpace, Short: true}} {
+	for _, fault := range []vfstest.Fault{{}, {Err: vfstest.NoSpace, Short: true}} {
 		for n := 0; ; n++ {
-			disk := vfs.NewMem()
-			in := vfs.NewInject(disk)
+			disk := vfstest.NewMem()
+			in := vfstest.NewInject(disk)
 			in.FailNth(n, fault)
 			_, err := Put(in, "b", false, write)
 			if in.Fired() == 0 {
@@ -141,9 +142,9 @@ func TestPutFailsAtEveryOperation(t *testing.T) {
 func TestPutCrashesAfterEveryOperation(t *testing.T) {
 	write := func(w io.Writer) error { return Write(w, header(7), stateOf(strings.Repeat("state ", 300))) }
 	for n := 0; ; n++ {
-		disk := vfs.NewCrashable()
-		in := vfs.NewInject(disk)
-		in.FailNthOf(n, func(op vfs.Op) bool { return op.Kind.Mutates() }, vfs.Fault{Dead: true, Apply: n%2 == 0, Short: true})
+		disk := vfstest.NewCrashable()
+		in := vfstest.NewInject(disk)
+		in.FailNthOf(n, func(op vfstest.Op) bool { return op.Kind.Mutates() }, vfstest.Fault{Dead: true, Apply: n%2 == 0, Short: true})
 		_, err := Put(in, "b", false, write)
 		done := in.Fired() == 0
 		if done && err != nil {
@@ -161,7 +162,7 @@ func TestPutCrashesAfterEveryOperation(t *testing.T) {
 }
 
 func TestPutKeepsWhatIsThere(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	write := func(w io.Writer) error { return Write(w, header(7), stateOf("new")) }
 	if err := vfs.WriteFile(disk, "b", []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
@@ -195,7 +196,7 @@ func TestPutKeepsWhatIsThere(t *testing.T) {
 }
 
 func TestKeeper(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	k := &Keeper{FS: disk, Cluster: header(1).Cluster, Keep: 3}
 	foreign := []string{
 		"notes.txt", "dfs-0123456789abcdef-1.backup",
@@ -275,7 +276,7 @@ func TestKeeperKeepsDays(t *testing.T) {
 			}
 		})
 	}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	k.FS = disk
 	for hour := range dfs.Index(100) {
 		if err := vfs.WriteFile(disk, nameOf(k.Cluster, hour, header(1).Time.Add(time.Duration(hour)*time.Hour)), nil, 0o600); err != nil {
@@ -307,7 +308,7 @@ func (a afterOpen) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 // TestPutJustAfterAnother: a backup that begins as another of the same name ends does not overwrite
 // it.
 func TestPutJustAfterAnother(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	writing, goOn, first := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	go func() {
 		_, err := Put(disk, "b", true, func(w io.Writer) error {
@@ -334,7 +335,7 @@ func TestPutJustAfterAnother(t *testing.T) {
 
 // TestKeeperOnAFullDisk: a new backup takes the place of old ones, but not of the last.
 func TestKeeperOnAFullDisk(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	k := &Keeper{FS: disk, Cluster: header(1).Cluster, Keep: 24}
 	disk.SetCapacity(64 << 10)
 	for i := range dfs.Index(9) {

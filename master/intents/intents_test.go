@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // intentsOf returns a session's intents.
@@ -38,7 +39,7 @@ func open(t *testing.T, fsys vfs.FS) *Log {
 func TestLogSurvivesReopen(t *testing.T) {
 	suite.Long(t)
 	r := rand.New(rand.NewPCG(1, 2))
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	l := open(t, disk)
 	want, next := map[dfs.SessionID][]uint64{}, uint64(0)
 	for range 1000 {
@@ -88,7 +89,7 @@ func last(numbers []uint64, next uint64) uint64 {
 // TestTornFile truncates the file at any offset, or changes a byte. The preceding records survive,
 // and more can be added.
 func TestTornFile(t *testing.T) {
-	whole := vfs.NewMem()
+	whole := vfstest.NewMem()
 	l := open(t, whole)
 	ends := []int64{0}
 	for n := uint64(1); n <= 5; n++ {
@@ -108,7 +109,7 @@ func TestTornFile(t *testing.T) {
 				torn = bytes.Clone(b)
 				torn[at]++
 			}
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			f, err := disk.OpenFile("intents", os.O_RDWR|os.O_CREATE, 0o600)
 			if err != nil {
 				t.Fatal(err)
@@ -132,7 +133,7 @@ func TestTornFile(t *testing.T) {
 }
 
 func TestFrozenSession(t *testing.T) {
-	l := open(t, vfs.NewMem())
+	l := open(t, vfstest.NewMem())
 	if err := l.Add(nil, Intent{Session: 1, Number: 5}); err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +182,7 @@ func TestFrozenSession(t *testing.T) {
 // TestContents checks that a file's content stays logged until it is stored, whichever requests the
 // session commits.
 func TestContents(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	l := open(t, disk)
 	for _, in := range []Intent{{Session: 1, Number: 1}, {Session: 1, Inode: 7, Data: []byte("seven")}, {Session: 1, Inode: 8}, {Session: 1, Number: 2}} {
 		if err := l.Add(nil, in); err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestBegin starts from a state at a high index, with a power loss at every disk operation. The
@@ -18,9 +18,9 @@ func TestBegin(t *testing.T) {
 	before.list = []applied{{index: index, data: "what was before"}}
 	state := func(w io.Writer) error { return before.WriteSnapshot(context.Background(), index, w) }
 	for i := 0; ; i++ {
-		disk := vfs.NewCrashable()
-		in := vfs.NewInject(disk)
-		in.FailNthOf(i, func(op vfs.Op) bool { return op.Kind.Mutates() }, vfs.Fault{Dead: true, Apply: i%2 == 0, Short: true})
+		disk := vfstest.NewCrashable()
+		in := vfstest.NewInject(disk)
+		in.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind.Mutates() }, vfstest.Fault{Dead: true, Apply: i%2 == 0, Short: true})
 		err := Begin(t.Context(), in, "log", "a", index, state)
 		if in.Fired() > 0 {
 			if err == nil {

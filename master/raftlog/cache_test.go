@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestLogAfterASnapshotFromTheLeader makes the calls that Raft makes on the log after it installs a
@@ -29,7 +29,7 @@ func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 		"contradicts, and ends": {first: 4, terms: []uint64{1, 1, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			segments, err := openLog(vfs.NewMem(), "", 1<<20, newLatch(testLogger()), testLogger())
+			segments, err := openLog(vfstest.NewMem(), "", 1<<20, newLatch(testLogger()), testLogger())
 			must(t, err)
 			log := &logCache{segmentLog: segments, snaps: &snapshotStore{records: []record{{index: 6, term: 2}}}}
 			defer log.close()
@@ -67,15 +67,15 @@ func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 func TestCrashWhileALogIsDropped(t *testing.T) {
 	const snapshot, last = 6, 60
 	for i := 0; ; i++ {
-		disk := vfs.NewCrashable()
-		inject := vfs.NewInject(disk)
+		disk := vfstest.NewCrashable()
+		inject := vfstest.NewInject(disk)
 		segments, err := openLog(inject, "", 600, newLatch(testLogger()), testLogger())
 		must(t, err)
 		log := &logCache{segmentLog: segments, snaps: &snapshotStore{records: []record{{index: snapshot, term: 2}}}}
 		for index := uint64(4); index <= last; index++ {
 			must(t, log.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 50)}))
 		}
-		inject.FailNthOf(i, func(op vfs.Op) bool { return op.Kind.Mutates() }, vfs.Fault{Dead: true})
+		inject.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind.Mutates() }, vfstest.Fault{Dead: true})
 		log.replaced.Store(true)
 		_ = log.DeleteRange(4, last)
 		done := inject.Fired() == 0

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // workload proposes, takes snapshots that truncate the log, and restarts, until it is done or the
@@ -105,12 +106,12 @@ func (w *workload) check(t *testing.T, what string, fsys vfs.FS, state *listStat
 func TestFailEveryOperation(t *testing.T) {
 	fired := 0
 	for i := 0; ; i++ {
-		inner := vfs.NewMem()
-		disk := vfs.NewInject(inner)
+		inner := vfstest.NewMem()
+		disk := vfstest.NewInject(inner)
 		state := newListState()
 		// Sometimes a quarter of a write succeeds, and sometimes the operation takes effect despite
 		// the error.
-		disk.FailNthOf(i, func(op vfs.Op) bool { return op.Kind != vfs.OpClose && op.Kind != vfs.OpLock }, vfs.Fault{Short: i%3 == 1, Apply: i%3 == 2})
+		disk.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind != vfstest.OpClose && op.Kind != vfstest.OpLock }, vfstest.Fault{Short: i%3 == 1, Apply: i%3 == 2})
 		var w workload
 		w.run(disk, state)
 		if disk.Fired() == 0 {
@@ -135,10 +136,10 @@ func TestCrashAfterEveryOperation(t *testing.T) {
 	crashes := 0
 	step := suite.Scale(7, 1)
 	for i := 0; ; i += step {
-		disk := vfs.NewCrashable()
-		inject := vfs.NewInject(disk)
+		disk := vfstest.NewCrashable()
+		inject := vfstest.NewInject(disk)
 		state := newListState()
-		inject.FailNthOf(i, func(op vfs.Op) bool { return op.Kind.Mutates() }, vfs.Fault{Dead: true, Short: i%2 == 0, Apply: i%4 == 1})
+		inject.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind.Mutates() }, vfstest.Fault{Dead: true, Short: i%2 == 0, Apply: i%4 == 1})
 		var w workload
 		w.run(inject, state)
 		if inject.Fired() == 0 {
@@ -149,7 +150,7 @@ func TestCrashAfterEveryOperation(t *testing.T) {
 		}
 		crashes++
 		rng := rand.New(rand.NewPCG(uint64(i), 7))
-		var after *vfs.Crashable
+		var after *vfstest.Crashable
 		if i%3 == 0 {
 			after = disk.CrashKeepNothing()
 		} else {
@@ -199,7 +200,7 @@ func TestFlippedBits(t *testing.T) {
 }
 
 func flipBits(t *testing.T, clean, lost bool) {
-	disk := vfs.NewCrashable()
+	disk := vfstest.NewCrashable()
 	state := newListState()
 	var w workload
 	cfg := config(disk, state, newPipes().host("a"))
@@ -294,9 +295,9 @@ func readAll(t *testing.T, fsys vfs.FS) map[string][]byte {
 	return out
 }
 
-func writeAll(t *testing.T, files map[string][]byte) *vfs.Mem {
+func writeAll(t *testing.T, files map[string][]byte) *vfstest.Mem {
 	t.Helper()
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	for _, dir := range []string{"log", "snap"} {
 		must(t, fsys.Mkdir(dir, 0o700))
 	}
@@ -312,13 +313,13 @@ func TestLostStateIsRebuilt(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		every   int64
-		prepare func(t *testing.T, fsys *vfs.Mem)
+		prepare func(t *testing.T, fsys *vfstest.Mem)
 		refused string
 	}{
-		{"checkpoint and log", 600, func(*testing.T, *vfs.Mem) {}, ""},
-		{"log alone", 1 << 40, func(*testing.T, *vfs.Mem) {}, ""},
-		{"neither", -1, func(*testing.T, *vfs.Mem) {}, "the raft log begins at"},
-		{"damaged checkpoint", 600, func(t *testing.T, fsys *vfs.Mem) {
+		{"checkpoint and log", 600, func(*testing.T, *vfstest.Mem) {}, ""},
+		{"log alone", 1 << 40, func(*testing.T, *vfstest.Mem) {}, ""},
+		{"neither", -1, func(*testing.T, *vfstest.Mem) {}, "the raft log begins at"},
+		{"damaged checkpoint", 600, func(t *testing.T, fsys *vfstest.Mem) {
 			for _, name := range listFiles(t, fsys, "snap") {
 				if strings.HasPrefix(path.Base(name), ckptPrefix) {
 					must(t, fsys.Corrupt(name, func(b []byte) { b[len(b)/2] ^= 4 }))
@@ -329,7 +330,7 @@ func TestLostStateIsRebuilt(t *testing.T) {
 		}, "checkpoint"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fsys, state := vfs.NewMem(), newListState()
+			fsys, state := vfstest.NewMem(), newListState()
 			cfg := config(fsys, state, newPipes().host("a"))
 			tune(&cfg)
 			cfg.CheckpointBytes = c.every
@@ -365,7 +366,7 @@ func TestLostStateIsRebuilt(t *testing.T) {
 
 // TestStateAheadOfTheLogIsRefused: acknowledged entries are missing in the log.
 func TestStateAheadOfTheLogIsRefused(t *testing.T) {
-	fsys, state := vfs.NewMem(), newListState()
+	fsys, state := vfstest.NewMem(), newListState()
 	cfg := config(fsys, state, newPipes().host("a"))
 	n := open(t, cfg)
 	for i := range 10 {
@@ -381,7 +382,7 @@ func TestStateAheadOfTheLogIsRefused(t *testing.T) {
 func TestLogLostIsRefused(t *testing.T) {
 	for _, what := range []string{"log", "stable", "snap"} {
 		t.Run(what, func(t *testing.T) {
-			fsys, state := vfs.NewMem(), newListState()
+			fsys, state := vfstest.NewMem(), newListState()
 			cfg := config(fsys, state, newPipes().host("a"))
 			tune(&cfg)
 			n := open(t, cfg)

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // newestOnly is a state whose snapshots hold only the newest entry, so they stay small.
@@ -56,7 +57,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 // TestLogStaysInProportion proposes a few large entries. Their size, not their number, triggers the
 // truncation of the log.
 func TestLogStaysInProportion(t *testing.T) {
-	fsys, state := vfs.NewMem(), newListState()
+	fsys, state := vfstest.NewMem(), newListState()
 	cfg := config(fsys, state, newPipes().host("a"))
 	cfg.State = newestOnly{state}
 	cfg.SnapshotInterval, cfg.CheckpointBytes, cfg.SegmentBytes = time.Millisecond, 4<<20, 1<<20
@@ -77,7 +78,7 @@ func TestLogStaysInProportion(t *testing.T) {
 
 // TestCheckpointOutgrown: a checkpoint comes only when the log has grown as large as the last one.
 func TestCheckpointOutgrown(t *testing.T) {
-	fsys, state := vfs.NewMem(), newListState()
+	fsys, state := vfstest.NewMem(), newListState()
 	cfg := config(fsys, state, newPipes().host("a"))
 	cfg.CheckpointBytes = 10 << 10
 	n := open(t, cfg)
@@ -102,7 +103,7 @@ func TestCheckpointOutgrown(t *testing.T) {
 func TestCheckpointWithoutSpace(t *testing.T) {
 	for _, where := range []string{"before", "create", "write", "sync"} {
 		t.Run(where, func(t *testing.T) {
-			disk, state := vfs.NewInject(vfs.NewMem()), newListState()
+			disk, state := vfstest.NewInject(vfstest.NewMem()), newListState()
 			cfg := config(disk, state, newPipes().host("a"))
 			tune(&cfg)
 			full := true
@@ -112,9 +113,9 @@ func TestCheckpointWithoutSpace(t *testing.T) {
 				}
 				return nil
 			}
-			disk.SetFaults(func(op vfs.Op) *vfs.Fault {
+			disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 				if strings.Contains(op.Name, ckptPrefix) && string(op.Kind) == where {
-					return &vfs.Fault{Err: vfs.NoSpace, Short: true}
+					return &vfstest.Fault{Err: vfstest.NoSpace, Short: true}
 				}
 				return nil
 			})
@@ -162,7 +163,7 @@ func (s slowState) WriteSnapshot(ctx context.Context, _ dfs.Index, _ io.Writer) 
 
 func TestCloseEndsACheckpoint(t *testing.T) {
 	state := slowState{newListState(), make(chan struct{})}
-	cfg := config(vfs.NewMem(), state.listState, newPipes().host("a"))
+	cfg := config(vfstest.NewMem(), state.listState, newPipes().host("a"))
 	tune(&cfg)
 	cfg.State, cfg.CheckpointBytes, cfg.SnapshotInterval = state, 1, time.Millisecond
 	n := open(t, cfg)
@@ -183,7 +184,7 @@ func TestCloseEndsACheckpoint(t *testing.T) {
 // lost data.
 func TestSnapshotDuringReplay(t *testing.T) {
 	state := newListState()
-	cfg := config(vfs.NewMem(), state, newPipes().host("a"))
+	cfg := config(vfstest.NewMem(), state, newPipes().host("a"))
 	n := open(t, cfg)
 	for i := range 9 {
 		propose(t, n, fmt.Sprint(i))
@@ -213,7 +214,7 @@ func TestSnapshotDuringReplay(t *testing.T) {
 }
 
 func TestNewestEntriesInMemory(t *testing.T) {
-	segments, err := openLog(vfs.NewMem(), "", 64<<20, newLatch(testLogger()), testLogger())
+	segments, err := openLog(vfstest.NewMem(), "", 64<<20, newLatch(testLogger()), testLogger())
 	must(t, err)
 	c := &logCache{segmentLog: segments}
 	defer c.close()
@@ -283,7 +284,7 @@ func TestUnfinished(t *testing.T) {
 // TestSnapshotWhileClosing checks that Snapshot may be called concurrently with Close.
 func TestSnapshotWhileClosing(t *testing.T) {
 	for range 20 {
-		n := open(t, config(vfs.NewMem(), newListState(), newPipes().host("a")))
+		n := open(t, config(vfstest.NewMem(), newListState(), newPipes().host("a")))
 		propose(t, n, "entry")
 		var asking sync.WaitGroup
 		for range 4 {

@@ -23,6 +23,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -185,7 +186,7 @@ func (s *listState) crash(keep func(n int) int) *listState {
 // copied returns a copy of a disk that is not in use.
 func copied(t *testing.T, from vfs.FS) vfs.FS {
 	t.Helper()
-	to := vfs.NewMem()
+	to := vfstest.NewMem()
 	for _, dir := range []string{".", "log", "snap"} {
 		entries, err := from.ReadDir(dir)
 		must(t, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/bubble"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // send delivers a request as if another node's Raft had sent it.
@@ -44,7 +44,7 @@ func TestDeposedLeaderStoresNothingInTheNewTerm(t *testing.T) {
 // A follower whose disk is slow still answers heartbeats, so the leader keeps its quorum.
 func TestHeartbeatsNeedNoDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		slow := &slowDisk{FS: vfs.NewMem()}
+		slow := &slowDisk{FS: vfstest.NewMem()}
 		g := newGroup(t, func(c *Config) {
 			if c.ID == "b" {
 				c.FS = slow
@@ -86,7 +86,7 @@ func TestCommitEndsWithTheMessage(t *testing.T) {
 // recorded that length as its progress, it would refuse to vote after the truncation.
 func TestProgressCountsOnlyMatchingEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		slow := &slowDisk{FS: vfs.NewMem()}
+		slow := &slowDisk{FS: vfstest.NewMem()}
 		g := newGroup(t, func(c *Config) {
 			if c.ID == "a" {
 				c.FS = slow

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master/kv"
 	"dfs/master/raftlog"
 )
@@ -84,7 +85,7 @@ func start(t *testing.T, fsys vfs.FS, fsm *setter) *raftlog.Node {
 // TestStateAndLogTogether kills a master with a real kv state. The recovered state has the same
 // hash, whether the state was lagging, damaged or missing.
 func TestStateAndLogTogether(t *testing.T) {
-	log, dir := vfs.NewCrashable(), t.TempDir()
+	log, dir := vfstest.NewCrashable(), t.TempDir()
 	db, err := kv.Open(dir, kv.Options{CacheBytes: 8 << 20})
 	must(t, err)
 	fsm := &setter{db: db}

@@ -17,6 +17,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 func mustLog(t testing.TB, fsys vfs.FS, segmentBytes int64) *segmentLog {
@@ -38,7 +39,7 @@ func entry(index uint64, size int) *raft.Log {
 func TestLogModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 3))
-		fsys := vfs.NewMem()
+		fsys := vfstest.NewMem()
 		l := mustLog(t, fsys, 500)
 		var model []*raft.Log // from first to last
 		next := uint64(1)
@@ -125,7 +126,7 @@ func TestLogKeepsEveryField(t *testing.T) {
 }
 
 func TestLogRefusesGaps(t *testing.T) {
-	l := mustLog(t, vfs.NewMem(), 1000)
+	l := mustLog(t, vfstest.NewMem(), 1000)
 	defer l.close()
 	must(t, l.StoreLog(entry(5, 1)))
 	for _, batch := range [][]*raft.Log{{entry(7, 1)}, {entry(5, 1)}, {entry(6, 1), entry(8, 1)}, {entry(0, 1)}} {
@@ -145,7 +146,7 @@ func TestLogRefusesGaps(t *testing.T) {
 // TestTornTailAndCorruptionAreToldApart damages each byte of a log of three appends: in the last
 // one it is a torn tail, before it corruption.
 func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	l := mustLog(t, fsys, 1<<20)
 	must(t, l.StoreLogs([]*raft.Log{entry(1, 30), entry(2, 30)}))
 	must(t, l.StoreLogs([]*raft.Log{entry(3, 30)}))
@@ -158,7 +159,7 @@ func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
 	whole, err := readSmall(fsys, name, 1<<20)
 	must(t, err)
 	reopen := func(content []byte) (*segmentLog, error) {
-		damaged := vfs.NewMem()
+		damaged := vfstest.NewMem()
 		must(t, damaged.Mkdir("log", 0o700))
 		must(t, writeDurable(damaged, "log", segmentName(1), content))
 		return openLog(damaged, "", 1<<20, newLatch(hclog.NewNullLogger()), hclog.NewNullLogger())
@@ -204,7 +205,7 @@ func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
 
 // TestBitRotWhileRunning: an entry goes bad under an open log.
 func TestBitRotWhileRunning(t *testing.T) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	l := mustLog(t, fsys, 1<<20)
 	defer l.close()
 	must(t, l.StoreLogs([]*raft.Log{entry(1, 30), entry(2, 30), entry(3, 30)}))
@@ -227,7 +228,7 @@ func TestBitRotWhileRunning(t *testing.T) {
 // TestOneAppendIsOneWriteAndOneSync pins the order of disk operations. The first append
 // preallocates the segment to its end, the second fits into that space, and the third does not.
 func TestOneAppendIsOneWriteAndOneSync(t *testing.T) {
-	disk := vfs.NewInject(vfs.NewMem())
+	disk := vfstest.NewInject(vfstest.NewMem())
 	l := mustLog(t, disk, 250)
 	defer l.close()
 	disk.Record()
@@ -297,7 +298,7 @@ func TestGoldenBytes(t *testing.T) {
 }
 
 func FuzzScanSegment(f *testing.F) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	l := mustLog(f, fsys, 1<<20)
 	must(f, l.StoreLogs([]*raft.Log{entry(1, 3), entry(2, 0)}))
 	must(f, l.StoreLogs([]*raft.Log{entry(3, 9)}))
@@ -307,7 +308,7 @@ func FuzzScanSegment(f *testing.F) {
 	f.Add(b, true)
 	f.Add(b[:60], false)
 	f.Fuzz(func(t *testing.T, b []byte, newest bool) {
-		file := vfs.NewMem()
+		file := vfstest.NewMem()
 		must(t, writeDurable(file, "", "f", b))
 		h, err := file.OpenFile("f", 2, 0)
 		must(t, err)

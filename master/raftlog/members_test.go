@@ -16,13 +16,14 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // grow starts a node that replicates from the leader, and waits until it has caught up.
 func (g *group) grow(leader *Node, id string) {
 	g.t.Helper()
 	if g.disks[id] == nil {
-		g.states[id], g.disks[id] = newListState(), vfs.NewMem()
+		g.states[id], g.disks[id] = newListState(), vfstest.NewMem()
 	}
 	g.start(id)
 	must(g.t, leader.Add(context.Background(), id))
@@ -37,7 +38,7 @@ func TestGroupGrows(t *testing.T) {
 	defer g.close()
 	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
-	g.disks["a"], g.states["a"] = vfs.NewMem(), newListState()
+	g.disks["a"], g.states["a"] = vfstest.NewMem(), newListState()
 	g.start("a")
 	first := g.nodes["a"]
 	must(t, first.WaitLeader(ctx))
@@ -82,7 +83,7 @@ func TestEmptiedVoter(t *testing.T) {
 	for _, other := range others {
 		g.stop(other)
 	}
-	cfg := config(vfs.NewMem(), newListState(), g.network.host(others[0]))
+	cfg := config(vfstest.NewMem(), newListState(), g.network.host(others[0]))
 	cfg.ID, cfg.Bind, cfg.Bootstrap, cfg.Heartbeat = "new", others[:1], false, 150*time.Millisecond
 	emptied, err := Open(context.Background(), cfg)
 	must(t, err)
@@ -173,7 +174,7 @@ func TestStalledSnapshotStream(t *testing.T) {
 // TestReadDuringAppend: a follower that catches up does not wait for the leader's disk to sync.
 func TestReadDuringAppend(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		disk := &slowDisk{FS: vfs.NewMem()}
+		disk := &slowDisk{FS: vfstest.NewMem()}
 		log, err := openLog(disk, ".", 1<<20, newLatch(testLogger()), testLogger())
 		must(t, err)
 		must(t, log.StoreLog(&raft.Log{Index: 1, Data: []byte("old")}))

@@ -14,13 +14,14 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // groupTimeout bounds every wait for a group.
 const groupTimeout = time.Minute
 
 func TestOneVoter(t *testing.T) {
-	fsys, state, network := vfs.NewMem(), newListState(), newPipes()
+	fsys, state, network := vfstest.NewMem(), newListState(), newPipes()
 	start := time.Now()
 	n := open(t, config(fsys, state, network.host("a")))
 	t.Logf("leading after %v", time.Since(start))
@@ -54,7 +55,7 @@ func TestOneVoter(t *testing.T) {
 }
 
 func TestRestartReplaysWhatTheStateLost(t *testing.T) {
-	fsys, state, network := vfs.NewMem(), newListState(), newPipes()
+	fsys, state, network := vfstest.NewMem(), newListState(), newPipes()
 	n := open(t, config(fsys, state, network.host("a")))
 	for i := range 20 {
 		propose(t, n, fmt.Sprint(i))
@@ -75,7 +76,7 @@ func TestRestartReplaysWhatTheStateLost(t *testing.T) {
 
 func TestLimits(t *testing.T) {
 	state := newListState()
-	cfg := config(vfs.NewMem(), state, newPipes().host("a"))
+	cfg := config(vfstest.NewMem(), state, newPipes().host("a"))
 	full := dfserr.Errorf(dfserr.ErrNoSpace, "disk")
 	var refuse error
 	cfg.Admit = func() error { return refuse }
@@ -114,7 +115,7 @@ func TestLimits(t *testing.T) {
 }
 
 func TestOnLead(t *testing.T) {
-	cfg := config(vfs.NewMem(), newListState(), newPipes().host("a"))
+	cfg := config(vfstest.NewMem(), newListState(), newPipes().host("a"))
 	began, ended := make(chan struct{}), make(chan struct{})
 	cfg.OnLead = func(ctx context.Context) {
 		close(began)
@@ -144,7 +145,7 @@ type group struct {
 func newGroup(t *testing.T, tune func(*Config)) *group {
 	g := &group{t: t, network: newPipes(), nodes: make(map[string]*Node), states: make(map[string]*listState), disks: make(map[string]vfs.FS), tune: tune}
 	for _, id := range []string{"a", "b", "c"} {
-		g.states[id], g.disks[id] = newListState(), vfs.NewMem()
+		g.states[id], g.disks[id] = newListState(), vfstest.NewMem()
 		g.start(id)
 	}
 	leader := g.nodes["a"]
@@ -301,13 +302,13 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 }
 
 func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {
-	disk := vfs.NewInject(vfs.NewMem())
+	disk := vfstest.NewInject(vfstest.NewMem())
 	disk.Record()
 	state := newListState()
 	n := open(t, config(disk, state, newPipes().host("a")))
 	defer n.Close()
 	propose(t, n, "before")
-	disk.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+	disk.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{})
 	if _, _, err := n.Propose(context.Background(), []byte("during")); err == nil {
 		t.Fatal("acknowledged an entry whose fsync failed")
 	}
@@ -345,7 +346,7 @@ func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {
 func TestNodeFailsForGoodWhenItsStateDoes(t *testing.T) {
 	state := newListState()
 	state.failAt = "bad"
-	n := open(t, config(vfs.NewMem(), state, newPipes().host("a")))
+	n := open(t, config(vfstest.NewMem(), state, newPipes().host("a")))
 	defer n.Close()
 	last := propose(t, n, "before")
 	if v, _, err := n.Propose(context.Background(), []byte("bad")); !errors.Is(err, dfserr.ErrCorrupt) {

@@ -14,7 +14,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // TestLateAnswers delays the replies to a leader while the other masters elect a new one. The old
@@ -103,7 +103,7 @@ func TestLongEntries(t *testing.T) {
 
 // TestHangingAppend hangs the leader's disk. Another master takes over if the others form a quorum.
 func TestHangingAppend(t *testing.T) {
-	slow := &slowDisk{FS: vfs.NewMem()}
+	slow := &slowDisk{FS: vfstest.NewMem()}
 	g := newGroup(t, func(c *Config) {
 		if c.ID == "a" {
 			c.FS = slow
@@ -160,7 +160,7 @@ func TestSnapshotEndsWithMembershipChange(t *testing.T) {
 // TestVoteIsOneWrite checks that a power loss between the two halves of a vote leaves both or
 // neither.
 func TestVoteIsOneWrite(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	l := newLatch(testLogger())
 	s, err := openStable(disk, "", l)
 	must(t, err)

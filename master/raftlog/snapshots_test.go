@@ -10,7 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // slowSync is a state whose SyncTo can be blocked.
@@ -75,7 +75,7 @@ func TestSnapshotFromTheLeaderDuringOwn(t *testing.T) {
 // TestOwnSnapshotDropsNoLog checks that only a snapshot from the leader can contradict the log. A
 // mismatched local snapshot causes no entry to be dropped.
 func TestOwnSnapshotDropsNoLog(t *testing.T) {
-	disk, state := vfs.NewMem(), newListState()
+	disk, state := vfstest.NewMem(), newListState()
 	n := open(t, config(disk, state, newPipes().host("a")))
 	propose(t, n, "first")
 	must(t, n.Snapshot(t.Context()))

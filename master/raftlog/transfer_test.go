@@ -9,7 +9,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // A transfer to a master that cannot take over fails, and holds up no proposal.
@@ -22,7 +22,7 @@ func TestTransferToAnUnfitMaster(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				disk := &slowDisk{FS: vfs.NewMem()}
+				disk := &slowDisk{FS: vfstest.NewMem()}
 				g := newGroup(t, func(c *Config) {
 					if c.ID == "b" {
 						c.FS = disk

@@ -1,5 +1,5 @@
 // Package fake is an in-memory cluster for the client's tests: one master and some chunkservers
-// that speak the real protocol over an rpc.Mem, without Raft, disks, leases, chains or permission
+// that speak the real protocol over an memnet.Mem, without Raft, disks, leases, chains or permission
 // checks. Hooks let a test make any call fail, stall or return wrong data. The package is
 // implementation and may change.
 //
@@ -17,12 +17,13 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Cluster is the whole cluster.
 type Cluster struct {
-	Net *rpc.Mem
+	Net *memnet.Mem
 
 	// Before and After, if set, run before and after the master handles each call. An error from
 	// either replaces the reply.
@@ -76,7 +77,7 @@ const MasterAddr = "master:1"
 func Start(t *testing.T, n int) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		Net: rpc.NewMem(), inodes: map[uint64]*inode{}, chunks: map[uint64]*chunk{}, sessions: map[uint64]bool{},
+		Net: memnet.New(), inodes: map[uint64]*inode{}, chunks: map[uint64]*chunk{}, sessions: map[uint64]bool{},
 		replies: map[[2]uint64]reply{}, opens: map[uint64]int{}, calls: map[string]int{}, next: 1,
 	}
 	c.inodes[1] = &inode{attr: &dfsv1.Attr{Inode: 1, Mode: 0o040755, Nlink: 2, MtimeNs: 1}, entries: map[string]uint64{}}

@@ -1,4 +1,4 @@
-// Package door holds what the gateway's front ends share: the principal of a request, HTTP ranges,
+// Package frontend holds what the gateway's front ends share: the principal of a request, HTTP ranges,
 // preconditions and digests, and transfers between HTTP bodies and files. It is part of the
 // gateway's implementation and may change.
 //
@@ -7,7 +7,7 @@
 // with one goroutine per piece, and each transfer has a timer that detects an idle connection.
 //
 // Lock order: upload.mu, then Scheduler.mu.
-package door
+package frontend
 
 import (
 	"context"

@@ -1,9 +1,11 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
 	"io"
 	"testing"
+
+	"dfs/internal/vfs"
 )
 
 func TestInjectKinds(t *testing.T) {
@@ -13,7 +15,7 @@ func TestInjectKinds(t *testing.T) {
 	write(t, f, 0, "12345678")
 
 	in.FailNth(in.Count(), Fault{})
-	if _, err := f.WriteAt([]byte("abcd"), 0); !errors.Is(err, ErrIO) {
+	if _, err := f.WriteAt([]byte("abcd"), 0); !errors.Is(err, vfs.ErrIO) {
 		t.Errorf("failed write returned %v", err)
 	}
 	if got := contents(t, fsys, "a"); got != "12345678" {
@@ -27,11 +29,11 @@ func TestInjectKinds(t *testing.T) {
 		t.Errorf("short write left %q", got)
 	}
 	in.FailNth(in.Count(), Fault{Err: NoSpace, Short: true})
-	if _, err := f.WriteAt([]byte("xxxx"), 0); !IsNoSpace(err) {
+	if _, err := f.WriteAt([]byte("xxxx"), 0); !vfs.IsNoSpace(err) {
 		t.Errorf("full disk returned %v", err)
 	}
 	in.FailNth(in.Count(), Fault{Apply: true})
-	if _, err := f.WriteAt([]byte("applied!"), 0); !errors.Is(err, ErrIO) {
+	if _, err := f.WriteAt([]byte("applied!"), 0); !errors.Is(err, vfs.ErrIO) {
 		t.Errorf("applied write returned %v", err)
 	}
 	if got := contents(t, fsys, "a"); got != "applied!" {
@@ -66,10 +68,10 @@ func TestInjectDeadDisk(t *testing.T) {
 	if _, err := f.WriteAt([]byte("two"), 0); err == nil {
 		t.Fatal("second write passed")
 	}
-	if _, err := f.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrIO) {
+	if _, err := f.ReadAt(make([]byte, 1), 0); !errors.Is(err, vfs.ErrIO) {
 		t.Errorf("a dead disk read: %v", err)
 	}
-	if _, err := in.Stat("a"); !errors.Is(err, ErrIO) {
+	if _, err := in.Stat("a"); !errors.Is(err, vfs.ErrIO) {
 		t.Errorf("a dead disk answered stat: %v", err)
 	}
 	in.SetFaults(nil)

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"bytes"
@@ -10,12 +10,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"dfs/internal/vfs"
 )
 
 // forEach runs a test on every implementation.
-func forEach(t *testing.T, test func(t *testing.T, fsys FS)) {
+func forEach(t *testing.T, test func(t *testing.T, fsys vfs.FS)) {
 	t.Run("OS", func(t *testing.T) {
-		d, err := OS(t.TempDir())
+		d, err := vfs.OS(t.TempDir())
 		must(t, err)
 		t.Cleanup(func() { must(t, d.Close()) })
 		test(t, d)
@@ -39,7 +41,7 @@ func wantErr(t *testing.T, err, want error) {
 	}
 }
 
-func create(t testing.TB, fsys FS, name string) File {
+func create(t testing.TB, fsys vfs.FS, name string) vfs.File {
 	t.Helper()
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
 	must(t, err)
@@ -47,7 +49,7 @@ func create(t testing.TB, fsys FS, name string) File {
 	return f
 }
 
-func write(t testing.TB, f File, off int64, data string) {
+func write(t testing.TB, f vfs.File, off int64, data string) {
 	t.Helper()
 	n, err := f.WriteAt([]byte(data), off)
 	must(t, err)
@@ -56,14 +58,14 @@ func write(t testing.TB, f File, off int64, data string) {
 	}
 }
 
-func contents(t testing.TB, fsys FS, name string) string {
+func contents(t testing.TB, fsys vfs.FS, name string) string {
 	t.Helper()
-	b, err := ReadFile(fsys, name, 1<<20)
+	b, err := vfs.ReadFile(fsys, name, 1<<20)
 	must(t, err)
 	return string(b)
 }
 
-func names(t testing.TB, fsys FS, dir string) []string {
+func names(t testing.TB, fsys vfs.FS, dir string) []string {
 	t.Helper()
 	entries, err := fsys.ReadDir(dir)
 	must(t, err)
@@ -75,7 +77,7 @@ func names(t testing.TB, fsys FS, dir string) []string {
 }
 
 func TestReadWrite(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		write(t, f, 0, "hello")
 		write(t, f, 10_000, "far")
@@ -108,7 +110,7 @@ func TestReadWrite(t *testing.T) {
 }
 
 func TestWriteVAt(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		var bufs [][]byte
 		var want []byte
@@ -138,7 +140,7 @@ func TestWriteVAt(t *testing.T) {
 }
 
 func TestTruncate(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		write(t, f, 0, "0123456789")
 		must(t, f.Truncate(4))
@@ -156,7 +158,7 @@ func TestTruncate(t *testing.T) {
 }
 
 func TestPunch(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		must(t, f.Punch(0, 1))
 		data := strings.Repeat("x", 5*pageSize+100)
@@ -182,7 +184,7 @@ func TestPunch(t *testing.T) {
 }
 
 func TestOpenFlags(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		_, err := fsys.OpenFile("a", os.O_RDWR, 0)
 		wantErr(t, err, fs.ErrNotExist)
 		write(t, create(t, fsys, "a"), 0, "data")
@@ -214,9 +216,9 @@ func TestOpenFlags(t *testing.T) {
 }
 
 func TestDirectories(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
-		must(t, MkdirAll(fsys, "a/b/c", 0o755))
-		must(t, MkdirAll(fsys, "a/b/c", 0o755))
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
+		must(t, vfs.MkdirAll(fsys, "a/b/c", 0o755))
+		must(t, vfs.MkdirAll(fsys, "a/b/c", 0o755))
 		wantErr(t, fsys.Mkdir("a/b", 0o755), fs.ErrExist)
 		wantErr(t, fsys.Mkdir("x/y", 0o755), fs.ErrNotExist)
 		for _, name := range []string{"a/3", "a/1", "a/2"} {
@@ -247,7 +249,7 @@ func TestDirectories(t *testing.T) {
 }
 
 func TestRename(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		must(t, fsys.Mkdir("d", 0o755))
 		old := create(t, fsys, "d/a")
 		write(t, old, 0, "old")
@@ -269,7 +271,7 @@ func TestRename(t *testing.T) {
 }
 
 func TestRemoveOpenFile(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		write(t, f, 0, "still here")
 		must(t, fsys.Remove("a"))
@@ -283,11 +285,11 @@ func TestRemoveOpenFile(t *testing.T) {
 }
 
 func TestLock(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		l, err := fsys.Lock("lock")
 		must(t, err)
 		_, err = fsys.Lock("lock")
-		wantErr(t, err, ErrLocked)
+		wantErr(t, err, vfs.ErrLocked)
 		must(t, l.Close())
 		l, err = fsys.Lock("lock")
 		must(t, err)
@@ -296,25 +298,25 @@ func TestLock(t *testing.T) {
 }
 
 func TestWriteFile(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		must(t, fsys.Mkdir("d", 0o755))
-		must(t, WriteFile(fsys, "d/f", []byte("one"), 0o644))
-		must(t, WriteFile(fsys, "d/f", []byte("two"), 0o644))
+		must(t, vfs.WriteFile(fsys, "d/f", []byte("one"), 0o644))
+		must(t, vfs.WriteFile(fsys, "d/f", []byte("two"), 0o644))
 		if got := contents(t, fsys, "d/f"); got != "two" {
 			t.Errorf("got %q", got)
 		}
 		if got := names(t, fsys, "d"); !slices.Equal(got, []string{"f"}) {
 			t.Errorf("d holds %q", got)
 		}
-		_, err := ReadFile(fsys, "d/f", 2)
-		wantErr(t, err, ErrTooLong)
-		_, err = ReadFile(fsys, "d/g", 2)
+		_, err := vfs.ReadFile(fsys, "d/f", 2)
+		wantErr(t, err, vfs.ErrTooLong)
+		_, err = vfs.ReadFile(fsys, "d/g", 2)
 		wantErr(t, err, fs.ErrNotExist)
 	})
 }
 
 func TestUsage(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		capacity, free, err := fsys.Usage()
 		must(t, err)
 		if capacity <= 0 || free < 0 || free > capacity {
@@ -324,7 +326,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestConcurrentUse(t *testing.T) {
-	forEach(t, func(t *testing.T, fsys FS) {
+	forEach(t, func(t *testing.T, fsys vfs.FS) {
 		f := create(t, fsys, "a")
 		var wg sync.WaitGroup
 		for i := range 8 {

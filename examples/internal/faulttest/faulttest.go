@@ -1,7 +1,7 @@
-// Package ordeal is the fault test of the examples. 100 writers use an in-memory cluster of three
+// Package faulttest is the fault test of the examples. 100 writers use an in-memory cluster of three
 // masters, on virtual time. Some writers are killed, or are partitioned or frozen for longer than
 // their sessions live, and the leader is replaced.
-package ordeal
+package faulttest
 
 import (
 	"context"

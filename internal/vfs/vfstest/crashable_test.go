@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"dfs/internal/vfs"
 )
 
 // outcomes collects what read returns over many crashes of what build makes.
@@ -21,8 +23,8 @@ func outcomes(t *testing.T, build func(fsys *Crashable), read func(fsys *Crashab
 	return got
 }
 
-func readOr(fsys FS, name string) string {
-	b, err := ReadFile(fsys, name, 1<<20)
+func readOr(fsys vfs.FS, name string) string {
+	b, err := vfs.ReadFile(fsys, name, 1<<20)
 	if err != nil {
 		return "gone"
 	}
@@ -111,7 +113,7 @@ func TestCrashTruncate(t *testing.T) {
 
 func TestCrashRename(t *testing.T) {
 	build := func(fsys *Crashable) {
-		must(t, WriteFile(fsys, "a", []byte("old"), 0o644))
+		must(t, vfs.WriteFile(fsys, "a", []byte("old"), 0o644))
 		f := create(t, fsys, "tmp")
 		write(t, f, 0, "new")
 		must(t, f.Sync())
@@ -125,9 +127,9 @@ func TestCrashRename(t *testing.T) {
 func TestCrashRenameBetweenDirectories(t *testing.T) {
 	build := func(sync ...string) func(fsys *Crashable) {
 		return func(fsys *Crashable) {
-			must(t, MkdirAll(fsys, "a", 0o755))
-			must(t, MkdirAll(fsys, "b", 0o755))
-			must(t, WriteFile(fsys, "a/f", []byte("x"), 0o644))
+			must(t, vfs.MkdirAll(fsys, "a", 0o755))
+			must(t, vfs.MkdirAll(fsys, "b", 0o755))
+			must(t, vfs.WriteFile(fsys, "a/f", []byte("x"), 0o644))
 			must(t, fsys.Rename("a/f", "b/f"))
 			for _, d := range sync {
 				must(t, fsys.SyncDir(d))
@@ -152,7 +154,7 @@ func TestCrashAfterSyncAll(t *testing.T) {
 
 func TestCrashRemove(t *testing.T) {
 	got := outcomes(t, func(fsys *Crashable) {
-		must(t, WriteFile(fsys, "a", []byte("x"), 0o644))
+		must(t, vfs.WriteFile(fsys, "a", []byte("x"), 0o644))
 		must(t, fsys.Remove("a"))
 	}, func(fsys *Crashable) string { return readOr(fsys, "a") })
 	checkOutcomes(t, got, "gone", "x")
@@ -162,10 +164,10 @@ func TestWriteFileIsAtomic(t *testing.T) {
 	// A crash, or a kill and then a crash, after each operation of WriteFile.
 	for i := 0; ; i++ {
 		fsys := NewCrashable()
-		must(t, WriteFile(fsys, "a", []byte("old"), 0o644))
+		must(t, vfs.WriteFile(fsys, "a", []byte("old"), 0o644))
 		in := NewInject(fsys)
 		in.FailNth(i, Fault{Dead: true})
-		err := WriteFile(in, "a", []byte("new"), 0o644)
+		err := vfs.WriteFile(in, "a", []byte("new"), 0o644)
 		for seed := range uint64(20) {
 			again := fsys.Kill()
 			fsys = again
@@ -230,14 +232,14 @@ func TestCrashEndsHandles(t *testing.T) {
 
 func TestCapacity(t *testing.T) {
 	for name, fsys := range map[string]interface {
-		FS
+		vfs.FS
 		SetCapacity(int64)
 	}{"Mem": NewMem(), "Crashable": NewCrashable()} {
 		t.Run(name, func(t *testing.T) {
 			fsys.SetCapacity(10 * pageSize)
 			f := create(t, fsys, "a")
 			n, err := f.WriteAt(make([]byte, 11*pageSize), 0)
-			if n != 10*pageSize || !IsNoSpace(err) {
+			if n != 10*pageSize || !vfs.IsNoSpace(err) {
 				t.Errorf("wrote %d bytes, %v", n, err)
 			}
 			if _, err := f.WriteAt([]byte("over"), 0); err != nil {

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"sync"
+
+	"dfs/internal/vfs"
 )
 
 // OpKind names an operation of FS or File.
@@ -83,14 +85,11 @@ type Fault struct {
 	Dead bool
 }
 
-// NoSpace is a Fault's Err for a full disk; IsNoSpace is true of it.
-var NoSpace = errNoSpace
-
 // Inject is a decorator that numbers the operations of an FS and of the Files opened through it,
 // keeps a log of them, and makes chosen ones fail. The numbers are reproducible when the caller's
 // operations are.
 type Inject struct {
-	inner FS
+	inner vfs.FS
 
 	mu     sync.Mutex
 	next   int
@@ -101,10 +100,10 @@ type Inject struct {
 	log    []Op
 }
 
-var _ FS = (*Inject)(nil)
+var _ vfs.FS = (*Inject)(nil)
 
 // NewInject returns a decorator of inner without faults.
-func NewInject(inner FS) *Inject { return &Inject{inner: inner} }
+func NewInject(inner vfs.FS) *Inject { return &Inject{inner: inner} }
 
 // SetFaults makes choose decide on every later operation: nil lets it pass. choose is called with
 // the Inject's lock held, one call at a time, and must not use the FS. A nil choose clears faults
@@ -222,7 +221,7 @@ func (in *Inject) do(op Op, run func() error) error {
 func (f *Fault) err(op Op) error {
 	err := f.Err
 	if err == nil {
-		err = ErrIO
+		err = vfs.ErrIO
 	}
 	return &fs.PathError{Op: string(op.Kind), Path: op.Name, Err: fmt.Errorf("injected: %w", err)}
 }
@@ -235,8 +234,8 @@ func (in *Inject) refuse(op Op) error {
 	return nil
 }
 
-// OpenFile implements FS.
-func (in *Inject) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+// OpenFile implements vfs.FS.
+func (in *Inject) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	kind := OpOpen
 	if flag&os.O_CREATE != 0 {
 		kind = OpCreate
@@ -251,22 +250,22 @@ func (in *Inject) OpenFile(name string, flag int, perm fs.FileMode) (File, error
 	return &injectFile{in: in, f: f, name: name}, nil
 }
 
-// Mkdir implements FS.
+// Mkdir implements vfs.FS.
 func (in *Inject) Mkdir(name string, perm fs.FileMode) error {
 	return in.do(Op{Kind: OpMkdir, Name: name}, func() error { return in.inner.Mkdir(name, perm) })
 }
 
-// Rename implements FS.
+// Rename implements vfs.FS.
 func (in *Inject) Rename(oldname, newname string) error {
 	return in.do(Op{Kind: OpRename, Name: oldname + " " + newname}, func() error { return in.inner.Rename(oldname, newname) })
 }
 
-// Remove implements FS.
+// Remove implements vfs.FS.
 func (in *Inject) Remove(name string) error {
 	return in.do(Op{Kind: OpRemove, Name: name}, func() error { return in.inner.Remove(name) })
 }
 
-// ReadDir implements FS.
+// ReadDir implements vfs.FS.
 func (in *Inject) ReadDir(name string) ([]fs.DirEntry, error) {
 	if err := in.refuse(Op{Kind: OpReadDir, Name: name}); err != nil {
 		return nil, err
@@ -274,7 +273,7 @@ func (in *Inject) ReadDir(name string) ([]fs.DirEntry, error) {
 	return in.inner.ReadDir(name)
 }
 
-// Stat implements FS.
+// Stat implements vfs.FS.
 func (in *Inject) Stat(name string) (fs.FileInfo, error) {
 	if err := in.refuse(Op{Kind: OpStat, Name: name}); err != nil {
 		return nil, err
@@ -282,17 +281,17 @@ func (in *Inject) Stat(name string) (fs.FileInfo, error) {
 	return in.inner.Stat(name)
 }
 
-// SyncDir implements FS.
+// SyncDir implements vfs.FS.
 func (in *Inject) SyncDir(name string) error {
 	return in.do(Op{Kind: OpSyncDir, Name: name}, func() error { return in.inner.SyncDir(name) })
 }
 
-// SyncAll implements FS.
+// SyncAll implements vfs.FS.
 func (in *Inject) SyncAll() error {
 	return in.do(Op{Kind: OpSyncAll, Name: "."}, in.inner.SyncAll)
 }
 
-// Usage implements FS.
+// Usage implements vfs.FS.
 func (in *Inject) Usage() (capacity, free int64, err error) {
 	if err := in.refuse(Op{Kind: OpUsage, Name: "."}); err != nil {
 		return 0, 0, err
@@ -300,8 +299,8 @@ func (in *Inject) Usage() (capacity, free int64, err error) {
 	return in.inner.Usage()
 }
 
-// Lock implements FS.
-func (in *Inject) Lock(name string) (Unlocker, error) {
+// Lock implements vfs.FS.
+func (in *Inject) Lock(name string) (vfs.Unlocker, error) {
 	if err := in.refuse(Op{Kind: OpLock, Name: name}); err != nil {
 		return nil, err
 	}
@@ -311,7 +310,7 @@ func (in *Inject) Lock(name string) (Unlocker, error) {
 // injectFile is a File opened through an Inject.
 type injectFile struct {
 	in   *Inject
-	f    File
+	f    vfs.File
 	name string
 }
 
@@ -396,3 +395,6 @@ func (f *injectFile) Close() error {
 	}
 	return err
 }
+
+// Boot implements vfs.FS.
+func (in *Inject) Boot() string { return in.inner.Boot() }

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"io/fs"
@@ -119,7 +119,7 @@ func (t *tree) writeLocked(n *node, name string, p []byte, off int64) (int, erro
 		n.recordWrite(p[:done], off)
 	}
 	if done < len(p) {
-		return done, pathErr("write", name, errNoSpace)
+		return done, pathErr("write", name, NoSpace)
 	}
 	return done, nil
 }

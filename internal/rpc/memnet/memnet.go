@@ -1,4 +1,8 @@
-package rpc
+// Package memnet is an in-memory implementation of rpc.Network for tests, with partitions, delays,
+// slow links, and hosts that pause or die. It starts no goroutines, only timers.
+//
+// Lock order: Mem.mu, pipe.mu, line.mu.
+package memnet
 
 import (
 	"cmp"
@@ -11,6 +15,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 )
 
 // Mem is an in-memory network for tests. It has named hosts, TCP-like connections (ordered,
@@ -47,15 +52,15 @@ type memHost struct {
 	down      bool // killed and not yet listening again
 }
 
-// NewMem returns a network without hosts; a host exists once it is named.
-func NewMem() *Mem {
+// New returns a network without hosts; a host exists once it is named.
+func New() *Mem {
 	m := &Mem{hosts: map[string]*memHost{}, links: map[memLink]*linkState{}, pipes: map[*pipe]struct{}{}}
 	m.cond.L = &m.mu
 	return m
 }
 
 // Host returns the named host's view of the network. It also revives a killed host.
-func (m *Mem) Host(name string) Network {
+func (m *Mem) Host(name string) rpc.Network {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hostLocked(name).down = false

@@ -1,4 +1,4 @@
-package door
+package frontend
 
 // Load is the current activity of one gateway.
 type Load struct {

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"io"
@@ -6,9 +6,12 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"dfs/internal/vfs"
 )
 
 // Mem is an FS in memory. Nothing outlives it; the Sync methods only check their operands. With a
@@ -128,14 +131,14 @@ func (t *tree) parentLocked(op, name string) (*node, string, error) {
 	return dir, path.Base(name), nil
 }
 
-// OpenFile implements FS.
-func (t *tree) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+// OpenFile implements vfs.FS.
+func (t *tree) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.openLocked(t.life, name, flag, perm)
 }
 
-func (t *tree) openLocked(l *life, name string, flag int, perm fs.FileMode) (File, error) {
+func (t *tree) openLocked(l *life, name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	clean, err := t.checkLocked(l, "open", name)
 	if err != nil {
 		return nil, err
@@ -164,7 +167,7 @@ func (t *tree) openLocked(l *life, name string, flag int, perm fs.FileMode) (Fil
 	return f, nil
 }
 
-// Mkdir implements FS.
+// Mkdir implements vfs.FS.
 func (t *tree) Mkdir(name string, perm fs.FileMode) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -183,7 +186,7 @@ func (t *tree) Mkdir(name string, perm fs.FileMode) error {
 	return nil
 }
 
-// Rename implements FS.
+// Rename implements vfs.FS.
 func (t *tree) Rename(oldname, newname string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -226,7 +229,7 @@ func (t *tree) Rename(oldname, newname string) error {
 	return nil
 }
 
-// Remove implements FS.
+// Remove implements vfs.FS.
 func (t *tree) Remove(name string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,7 +252,7 @@ func (t *tree) Remove(name string) error {
 	return nil
 }
 
-// ReadDir implements FS.
+// ReadDir implements vfs.FS.
 func (t *tree) ReadDir(name string) ([]fs.DirEntry, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -272,7 +275,7 @@ func (t *tree) ReadDir(name string) ([]fs.DirEntry, error) {
 	return entries, nil
 }
 
-// Stat implements FS.
+// Stat implements vfs.FS.
 func (t *tree) Stat(name string) (fs.FileInfo, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -287,7 +290,7 @@ func (t *tree) Stat(name string) (fs.FileInfo, error) {
 	return n.info(path.Base(clean)), nil
 }
 
-// SyncDir implements FS.
+// SyncDir implements vfs.FS.
 func (t *tree) SyncDir(name string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -306,7 +309,7 @@ func (t *tree) SyncDir(name string) error {
 	return nil
 }
 
-// SyncAll implements FS.
+// SyncAll implements vfs.FS.
 func (t *tree) SyncAll() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -330,7 +333,7 @@ func (t *tree) syncAllLocked(n *node) {
 	t.syncDirLocked(n)
 }
 
-// Usage implements FS. Without a capacity it reports one of 1 TiB.
+// Usage implements vfs.FS. Without a capacity it reports one of 1 TiB.
 func (t *tree) Usage() (capacity, free int64, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -350,8 +353,8 @@ type memLock struct {
 	name string
 }
 
-// Lock implements FS.
-func (t *tree) Lock(name string) (Unlocker, error) {
+// Lock implements vfs.FS.
+func (t *tree) Lock(name string) (vfs.Unlocker, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f, err := t.openLocked(t.life, name, os.O_RDWR|os.O_CREATE, 0o600)
@@ -361,7 +364,7 @@ func (t *tree) Lock(name string) (Unlocker, error) {
 	f.(*memFile).closeLocked()
 	clean := path.Clean(name)
 	if t.locks[clean] != nil {
-		return nil, pathErr("lock", name, ErrLocked)
+		return nil, pathErr("lock", name, vfs.ErrLocked)
 	}
 	l := &memLock{tree: t, name: clean}
 	t.locks[clean] = l
@@ -507,3 +510,6 @@ func (f *memFile) closeLocked() {
 	f.node.opens--
 	f.tree.releaseLocked(f.node)
 }
+
+// Boot implements vfs.FS. The boot id changes with each Crash.
+func (t *tree) Boot() string { return strconv.Itoa(t.boots) }

@@ -1,4 +1,4 @@
-package rpc_test
+package memnet_test
 
 import (
 	"bytes"
@@ -13,10 +13,11 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 )
 
 // pair connects host a to host b and returns a's end and b's end.
-func pair(t *testing.T, m *rpc.Mem) (net.Conn, net.Conn) {
+func pair(t *testing.T, m *memnet.Mem) (net.Conn, net.Conn) {
 	t.Helper()
 	l, err := m.Host("b").Listen(t.Context(), ":0")
 	if err != nil {
@@ -38,9 +39,9 @@ func pair(t *testing.T, m *rpc.Mem) (net.Conn, net.Conn) {
 }
 
 // onMem runs f on a new network in a synctest bubble.
-func onMem(t *testing.T, f func(t *testing.T, m *rpc.Mem)) {
+func onMem(t *testing.T, f func(t *testing.T, m *memnet.Mem)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) { f(t, rpc.NewMem()) })
+	bubble.Test(t, func(t *testing.T) { f(t, memnet.New()) })
 }
 
 func readN(t *testing.T, c net.Conn, n int) []byte {
@@ -53,7 +54,7 @@ func readN(t *testing.T, c net.Conn, n int) []byte {
 }
 
 func TestMemBytes(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		if a.RemoteAddr().String() != b.LocalAddr().String() || a.LocalAddr().String() != b.RemoteAddr().String() {
 			t.Errorf("addresses %v %v, %v %v", a.LocalAddr(), a.RemoteAddr(), b.LocalAddr(), b.RemoteAddr())
@@ -77,7 +78,7 @@ func TestMemBytes(t *testing.T) {
 }
 
 func TestMemWindowAndDeadlines(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		_ = a.SetWriteDeadline(time.Now().Add(3 * time.Second))
 		start := time.Now()
@@ -107,7 +108,7 @@ func TestMemWindowAndDeadlines(t *testing.T) {
 }
 
 func TestMemCutAndHeal(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		m.CutOneWay("a", "b")
 		if _, err := a.Write([]byte("held")); err != nil {
@@ -132,7 +133,7 @@ func TestMemCutAndHeal(t *testing.T) {
 }
 
 func TestMemDelay(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		m.SetDelay("a", "b", 100*time.Millisecond)
 		start := time.Now()
@@ -159,7 +160,7 @@ func TestMemDelay(t *testing.T) {
 }
 
 func TestMemPause(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		l, err := m.Host("b").Listen(t.Context(), "b:80")
 		if err != nil {
@@ -194,7 +195,7 @@ func TestMemPause(t *testing.T) {
 }
 
 func TestMemKill(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, b := pair(t, m)
 		l, err := m.Host("b").Listen(t.Context(), "b:80")
 		if err != nil {
@@ -242,7 +243,7 @@ func TestMemKill(t *testing.T) {
 
 // TestMemKillBehindCut: the reset from a killed host does not cross a partition.
 func TestMemKillBehindCut(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a, _ := pair(t, m)
 		m.Cut("a", "b")
 		m.Kill("b")
@@ -262,7 +263,7 @@ func TestMemKillBehindCut(t *testing.T) {
 }
 
 func TestMemDial(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		a := m.Host("a")
 		if _, err := a.Dial(t.Context(), "b:80"); !rpc.IsRefused(err) {
 			t.Errorf("nobody listens: %v", err)
@@ -316,7 +317,7 @@ func TestMemDial(t *testing.T) {
 
 // TestMemRate: connections share a host's line evenly, and all bytes are counted.
 func TestMemRate(t *testing.T) {
-	onMem(t, func(t *testing.T, m *rpc.Mem) {
+	onMem(t, func(t *testing.T, m *memnet.Mem) {
 		const size, rate = 1 << 20, 1 << 18
 		a, b := pair(t, m)
 		c, d := pair(t, m)
