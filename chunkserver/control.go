@@ -333,7 +333,7 @@ func (s *Server) discardReplica(id dfs.ChunkID, version dfs.Version, keep time.D
 	if err := s.store().Discard(id, version, keep); err != nil && !errors.Is(err, dfserr.ErrNotExist) {
 		return err
 	}
-	s.forgetCorrupt(id)
+	s.beats.forgetCorrupt(id)
 	return nil
 }
 
@@ -417,6 +417,6 @@ func (s *Server) deleteReplica(ctx context.Context, id dfs.ChunkID, version dfs.
 	if err := s.store().Delete(id, version); err != nil && !errors.Is(err, dfserr.ErrNotExist) {
 		return err
 	}
-	s.forgetCorrupt(id)
+	s.beats.forgetCorrupt(id)
 	return nil
 }

@@ -93,7 +93,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 		return nil, s.localError(err)
 	}
 	if p.whole {
-		s.forgetCorrupt(id)
+		s.beats.forgetCorrupt(id)
 	}
 	return rep, nil
 }

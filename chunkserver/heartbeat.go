@@ -177,11 +177,11 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 // requeueReleases queues the lease releases of unanswered heartbeats for the next stream.
 func (h *heartbeat) requeueReleases() {
 	s := h.srv
-	s.beatMu.Lock()
-	defer s.beatMu.Unlock()
+	s.beats.mu.Lock()
+	defer s.beats.mu.Unlock()
 	for n, b := range h.sent {
 		if n > h.answered {
-			s.released = append(s.released, b.released...)
+			s.beats.released = append(s.beats.released, b.released...)
 		}
 	}
 }
@@ -197,8 +197,8 @@ type heartbeat struct {
 	disksChecked bool               // the disks were checked against the master's record; owned by handleReply
 	granted      bool               // this stream has granted a serving lease; owned by handleReply
 
-	sent     map[uint64]beat // guarded by srv.beatMu: the last answered and all unanswered beats, by number
-	answered uint64          // guarded by srv.beatMu: number of the last answered beat
+	sent     map[uint64]beat // guarded by srv.beats.mu: the last answered and all unanswered beats, by number
+	answered uint64          // guarded by srv.beats.mu: number of the last answered beat
 }
 
 // send sends a heartbeat at each interval, and at once after beatNow.
@@ -209,20 +209,20 @@ func (h *heartbeat) send(ctx context.Context, cancel context.CancelCauseFunc) {
 	for number := uint64(1); ; number++ {
 		req, b := h.compose(number)
 		s := h.srv
-		s.beatMu.Lock()
+		s.beats.mu.Lock()
 		h.sent[number] = b
-		s.beatMu.Unlock()
+		s.beats.mu.Unlock()
 		if err := h.stream.Send(req); err != nil {
 			return // Recv returns the cause
 		}
 		select {
 		case <-tick.C:
-		case <-s.beatWake:
+		case <-s.beats.wake:
 		case every = <-h.interval:
 			tick.Reset(every)
 			select {
 			case <-tick.C:
-			case <-s.beatWake:
+			case <-s.beats.wake:
 			case <-ctx.Done():
 				return
 			}
@@ -265,19 +265,19 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	for _, c := range b.renewed {
 		req.RenewLeases = append(req.RenewLeases, uint64(c.id))
 	}
-	s.beatMu.Lock()
-	defer s.beatMu.Unlock()
-	for _, id := range s.released {
+	s.beats.mu.Lock()
+	defer s.beats.mu.Unlock()
+	for _, id := range s.beats.released {
 		// Do not release a lease that the server has acquired again since.
 		if !slices.ContainsFunc(b.renewed, func(c *chunk) bool { return c.id == id }) {
 			b.released = append(b.released, id)
 			req.ReleaseLeases = append(req.ReleaseLeases, uint64(id))
 		}
 	}
-	s.released = nil
-	for id, reported := range s.corrupt {
+	s.beats.released = nil
+	for id, reported := range s.beats.corrupt {
 		if reported && number == 1 { // this may be another master, or a restarted one
-			reported, s.corrupt[id] = false, false
+			reported, s.beats.corrupt[id] = false, false
 		}
 		if reported || len(b.corrupt) == reportBatch {
 			continue
@@ -292,7 +292,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
 	s := h.srv
 	s.recordClockOffset(reply)
-	s.beatMu.Lock()
+	s.beats.mu.Lock()
 	b, ok := h.sent[reply.GetNumber()]
 	for n := range h.sent { // keep the last one: the master may answer it again to push an update
 		if n < reply.GetNumber() {
@@ -302,19 +302,13 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	if ok {
 		h.answered = max(h.answered, reply.GetNumber())
 		for _, id := range b.corrupt {
-			if _, still := s.corrupt[id]; still {
-				s.corrupt[id] = true
+			if _, still := s.beats.corrupt[id]; still {
+				s.beats.corrupt[id] = true
 			}
 		}
 	}
-	if s.leader != h.addr {
-		if s.cancelLeaderCtx != nil {
-			s.cancelLeaderCtx()
-		}
-		s.leader = h.addr
-		s.leaderCtx, s.cancelLeaderCtx = context.WithCancel(s.ctx)
-	}
-	s.beatMu.Unlock()
+	s.beats.setLeaderLocked(s.ctx, h.addr)
+	s.beats.mu.Unlock()
 	if !ok {
 		return dfserr.Errorf(dfserr.ErrInvalid, "master %s answers heartbeat %d, which was not sent", h.addr, reply.GetNumber())
 	}
@@ -429,7 +423,7 @@ func (s *Server) unsyncedAsSecondary() (ids []uint64) {
 // beatNow triggers a heartbeat immediately.
 func (s *Server) beatNow() {
 	select {
-	case s.beatWake <- struct{}{}:
+	case s.beats.wake <- struct{}{}:
 	default:
 	}
 }
@@ -437,32 +431,21 @@ func (s *Server) beatNow() {
 // reportCorrupt queues a report of a corrupt replica. The server reports it again each time it
 // finds the corruption, and whenever it registers with a master.
 func (s *Server) reportCorrupt(id dfs.ChunkID, err error) {
-	s.beatMu.Lock()
-	_, known := s.corrupt[id]
-	s.corrupt[id] = false
-	s.beatMu.Unlock()
-	if !known {
+	if known := s.beats.queueCorrupt(id); !known {
 		s.log.Error("replica is corrupt", "chunk", id, "error", err)
 		s.store().ProbeDisks() // the whole disk may have failed
 		s.beatNow()
 	}
 }
 
-// forgetCorrupt removes a deleted or repaired replica from the list of corrupt ones.
-func (s *Server) forgetCorrupt(id dfs.ChunkID) {
-	s.beatMu.Lock()
-	defer s.beatMu.Unlock()
-	delete(s.corrupt, id)
-}
-
 // currentLeader returns the master that answered last, and a context that ends when another does.
 func (s *Server) currentLeader() (addr string, lead context.Context) {
-	s.beatMu.Lock()
-	defer s.beatMu.Unlock()
-	if s.leader == "" {
+	s.beats.mu.Lock()
+	defer s.beats.mu.Unlock()
+	if s.beats.leader == "" {
 		return s.masters.Choose().Addr(), s.ctx
 	}
-	return s.leader, s.leaderCtx
+	return s.beats.leader, s.beats.leaderCtx
 }
 
 // reportChunks sends a full chunk report. A report in progress does not replace it, because that

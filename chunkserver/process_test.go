@@ -206,11 +206,7 @@ func TestIdleLeaseIsReacquired(t *testing.T) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		w.retry(0, text(1, 5000), 9, 1)
 		s := w.nodes[0].srv()
-		idle := func() bool {
-			s.beatMu.Lock()
-			defer s.beatMu.Unlock()
-			return len(s.released) > 0
-		}
+		idle := s.beats.hasReleases
 		for !idle() {
 			time.Sleep(time.Millisecond)
 		}

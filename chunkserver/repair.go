@@ -46,7 +46,7 @@ func (c *chunk) repair(ctx context.Context) error {
 		return err
 	}
 	c.srv.log.Info("replica mended", "chunk", c.id, "version", v.version)
-	c.srv.forgetCorrupt(c.id)
+	c.srv.beats.forgetCorrupt(c.id)
 	return nil
 }
 
