@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
@@ -422,10 +423,7 @@ func (s *Server) unsyncedAsSecondary() (ids []uint64) {
 
 // beatNow triggers a heartbeat immediately.
 func (s *Server) beatNow() {
-	select {
-	case s.beats.wake <- struct{}{}:
-	default:
-	}
+	async.Wake(s.beats.wake)
 }
 
 // reportCorrupt queues a report of a corrupt replica. The server reports it again each time it

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/async"
 	"dfs/internal/dfserr"
 )
 
@@ -156,7 +157,7 @@ func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
 func (f *failover) leader(ctx context.Context) (Node, error) {
 	for {
 		all, err := f.c.ListMasters(ctx)
-		if err = errors.Join(err, pause(ctx, failoverQuiet)); err != nil {
+		if err = errors.Join(err, async.Sleep(ctx, failoverQuiet)); err != nil {
 			return Node{}, err
 		}
 		if slices.ContainsFunc(all, func(m client.MasterInfo) bool {
@@ -186,7 +187,7 @@ func (f *failover) change(name string) error {
 // inject injects the fault, and returns the time until a directory operation was committed. It
 // waits until writes are fast again.
 func (f *failover) inject(ctx context.Context, victim Node, programs ...*latencyTracker) (changed time.Duration, err error) {
-	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
+	if err := async.Sleep(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 		return 0, err
 	}
 	injectedAt := time.Now()
@@ -209,7 +210,7 @@ func (f *failover) inject(ctx context.Context, victim Node, programs ...*latency
 	changed = time.Since(injectedAt)
 	// A chunkserver that has not found the new leader stops when its lease ends, two seconds later.
 	for err == nil && slices.ContainsFunc(programs, func(p *latencyTracker) bool { return p.calmFor(injectedAt.Add(time.Second)) < stallCalm }) {
-		err = pause(ctx, 20*time.Millisecond)
+		err = async.Sleep(ctx, 20*time.Millisecond)
 	}
 	return changed, err
 }
@@ -222,7 +223,7 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 	case Frozen:
 		return syscall.Kill(victim.PID, syscall.SIGCONT)
 	case Vanished:
-		return errors.Join(syscall.Kill(victim.PID, syscall.SIGCONT), f.p.signal(f.server, syscall.SIGCONT, false), pause(ctx, 2*time.Second))
+		return errors.Join(syscall.Kill(victim.PID, syscall.SIGCONT), f.p.signal(f.server, syscall.SIGCONT, false), async.Sleep(ctx, 2*time.Second))
 	}
 	return nil
 }
@@ -231,7 +232,7 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 func watchClock(ctx context.Context, p *latencyTracker) {
 	for ctx.Err() == nil {
 		done := p.begin()
-		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
+		_ = async.Sleep(ctx, time.Millisecond) // the loop condition sees cancellation
 		done()
 	}
 }

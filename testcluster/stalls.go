@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -126,7 +127,7 @@ func (s *stallTrial) run(ctx context.Context) error {
 	wg.Go(func() { writeErr = s.write(running, c, written) })
 	wg.Go(func() { readErr = s.read(running, c, old, read) })
 	err = func() error {
-		if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
+		if err := async.Sleep(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 			return err
 		}
 		injectedAt := time.Now()
@@ -134,7 +135,7 @@ func (s *stallTrial) run(ctx context.Context) error {
 			return err
 		}
 		for {
-			if err := pause(ctx, 20*time.Millisecond); err != nil {
+			if err := async.Sleep(ctx, 20*time.Millisecond); err != nil {
 				return err
 			}
 			if written.calmFor(injectedAt) >= stallCalm && read.calmFor(injectedAt) >= stallCalm {
@@ -187,7 +188,7 @@ func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string,
 			return "", 0, err
 		}
 	}
-	return old, victim, pause(ctx, time.Second) // until every replica knows that it is committed
+	return old, victim, async.Sleep(ctx, time.Second) // until every replica knows that it is committed
 }
 
 // write writes to the file of the trial.
@@ -208,7 +209,7 @@ func writePieces(ctx context.Context, f io.WriterAt, p *latencyTracker) error {
 			return err
 		}
 		done()
-		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
+		_ = async.Sleep(ctx, time.Millisecond) // the loop condition sees cancellation
 	}
 	return nil
 }
@@ -226,7 +227,7 @@ func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p 
 			return errors.Join(err, f.Close())
 		}
 		done()
-		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
+		_ = async.Sleep(ctx, time.Millisecond) // the loop condition sees cancellation
 	}
 	return f.Close()
 }
@@ -245,22 +246,11 @@ func (s *stallTrial) inject(victim int) error {
 func (s *stallTrial) undo(ctx context.Context, victim int) error {
 	switch s.row.Blow {
 	case Frozen:
-		return errors.Join(s.p.signal(victim, syscall.SIGCONT, false), pause(ctx, 2*time.Second))
+		return errors.Join(s.p.signal(victim, syscall.SIGCONT, false), async.Sleep(ctx, 2*time.Second))
 	case Killed:
-		return errors.Join(s.p.StartChunkserver(ctx, victim), pause(ctx, time.Second))
+		return errors.Join(s.p.StartChunkserver(ctx, victim), async.Sleep(ctx, time.Second))
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // latencyTracker tracks the latency of one program's sequential operations.

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/chunkserver/store"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -55,7 +56,7 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 	if o.Delay == 0 {
 		o.Delay = o.Interval / 100
 	}
-	if !sleep(ctx, o.Delay) {
+	if !pause(ctx, o.Delay) {
 		return
 	}
 	for {
@@ -70,7 +71,7 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 			o.Logger.Warn("the disks are verified less often than scrub_interval says: scrub_rate is too low for them",
 				"took", took, "scrub_interval", o.Interval)
 		}
-		if !sleep(ctx, o.Interval-time.Since(begin)) {
+		if !pause(ctx, o.Interval-time.Since(begin)) {
 			return
 		}
 	}
@@ -158,23 +159,16 @@ func (p *pacer) pace(ctx context.Context, bytes int) error {
 		p.next = now
 	}
 	p.next = p.next.Add(time.Duration(float64(bytes) / float64(p.rate) * float64(time.Second)))
-	if ahead := p.next.Sub(now); ahead > slack && !sleep(ctx, ahead) {
+	if ahead := p.next.Sub(now); ahead > slack && async.Sleep(ctx, ahead) != nil {
 		return ctx.Err()
 	}
 	return ctx.Err()
 }
 
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
+// pause waits for d, if that is positive, and reports whether the scrubber should continue.
+func pause(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
 	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return async.Sleep(ctx, d) == nil
 }

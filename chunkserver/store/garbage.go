@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -229,7 +230,7 @@ func (s *Store) reclaimAndAllocate(d *disk, n int64) error {
 		if g != nil {
 			continue
 		}
-		if !sleep(s.background, spaceRetryInterval) {
+		if async.Sleep(s.background, spaceRetryInterval) != nil {
 			return dfserr.Errorf(dfserr.ErrClosed, "store")
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -253,7 +254,7 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 		}
 		moved = true
 		if share == lowSpaceShare {
-			sleep(s.background, time.Since(began))
+			_ = async.Sleep(s.background, time.Since(began)) // cancellation only shortens the pause
 		}
 	}
 	return moved

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -132,21 +133,9 @@ func (p *pace) step(ctx context.Context) bool {
 	if p.steps++; p.steps < stepsPerPause {
 		return false
 	}
-	sleep(ctx, time.Since(p.began))
+	_ = async.Sleep(ctx, time.Since(p.began)) // cancellation only shortens the pause
 	p.steps, p.began = 0, time.Now()
 	return true
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // packWriter writes one pack.

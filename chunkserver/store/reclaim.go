@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -78,7 +79,7 @@ func (s *Store) awaitSpace(until *time.Time, disks ...*disk) bool {
 	if !beforeDeadline(until) {
 		return false
 	}
-	return hope && sleep(s.background, spaceRetryInterval) || first
+	return hope && async.Sleep(s.background, spaceRetryInterval) == nil || first
 }
 
 // beforeDeadline reports whether a write that found no space may retry. It sets a zero *until.

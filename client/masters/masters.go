@@ -189,11 +189,3 @@ func (m *Conn) Close() {
 func (m *Conn) opContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, m.cfg.OpTimeout)
 }
-
-// poke signals a channel of capacity one without blocking.
-func poke(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}

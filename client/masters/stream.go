@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -15,7 +16,7 @@ import (
 )
 
 // Wake signals that the cache is about to be used, so that an idle client renews its trust.
-func (m *Conn) Wake() { poke(m.busy) }
+func (m *Conn) Wake() { async.Wake(m.busy) }
 
 // Stream returns the number of the stream on which leases and delegations are granted, or 0 if
 // there is none. It takes no lock.
@@ -211,7 +212,7 @@ func (k *stream) giveBack(r *dfsv1.BehindRight) {
 	k.mu.Lock()
 	k.ended = append(k.ended, r)
 	k.mu.Unlock()
-	poke(k.wake)
+	async.Wake(k.wake)
 }
 
 // send sends keep-alive messages until one fails or is unanswered for a third of the TTL.
@@ -412,7 +413,7 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	k.mu.Lock()
 	k.unlocked = append(k.unlocked, q.GetNumber())
 	k.mu.Unlock()
-	poke(k.wake)
+	async.Wake(k.wake)
 }
 
 // forgetName makes the kernel forget a directory's name, and reports success to the leader. It does
@@ -424,7 +425,7 @@ func (k *stream) forgetName(dir dfs.InodeID) {
 		k.names.forgotten = append(k.names.forgotten, dir)
 	}
 	k.mu.Unlock()
-	poke(k.wake)
+	async.Wake(k.wake)
 }
 
 // processRecalls drops the external copies of recalled inodes and confirms the recalls, in order.
@@ -435,6 +436,6 @@ func (k *stream) processRecalls() {
 		k.mu.Lock()
 		k.recalled, k.names.kept = r.number, append(k.names.kept, named...)
 		k.mu.Unlock()
-		poke(k.wake)
+		async.Wake(k.wake)
 	}
 }

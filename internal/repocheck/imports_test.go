@@ -21,6 +21,7 @@ func mayImport() map[string][]string {
 		"internal/vfs":          {},
 		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
+		"internal/async":        {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
@@ -42,7 +43,7 @@ func mayImport() map[string][]string {
 		"internal/meter":        {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
-		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
@@ -55,18 +56,18 @@ func mayImport() map[string][]string {
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/audit":     {"internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
+		"master/audit":     {"internal/async", "internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
-			"proto/…", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
+			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
 		"master/backup":  {"proto/…", "internal/…"},
 		"master/restore": {"master/fsm", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
-		"chunkserver/scrub": {"chunkserver/store", "internal/dfs", "internal/dfserr"},
+		"chunkserver/store": {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
+		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
@@ -81,7 +82,7 @@ func mayImport() map[string][]string {
 			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
 		},
 		"client/internal/task": {},
-		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
+		"client/masters":       {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
 		"client":               {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},

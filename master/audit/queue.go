@@ -1,6 +1,10 @@
 package audit
 
-import "sync"
+import (
+	"sync"
+
+	"dfs/internal/async"
+)
 
 const (
 	// queueBytes bounds the memory of queued events. It holds about 50,000 events with typical
@@ -66,9 +70,9 @@ func (q *queue) add(events []Event) {
 		q.next.add(e)
 		q.bytes += size
 	}
-	poke(q.nonEmpty)
+	async.Wake(q.nonEmpty)
 	if q.bytes > q.limit/2 {
-		poke(q.urgent)
+		async.Wake(q.urgent)
 	}
 }
 
@@ -77,8 +81,8 @@ func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.next.last = true
-	poke(q.nonEmpty)
-	poke(q.urgent)
+	async.Wake(q.nonEmpty)
+	async.Wake(q.urgent)
 }
 
 // take removes and returns all queued events.
@@ -88,12 +92,4 @@ func (q *queue) take() batch {
 	b := q.next
 	q.next, q.bytes = batch{last: b.last}, 0
 	return b
-}
-
-// poke signals a channel of capacity one without blocking.
-func poke(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/table"
 
+	"dfs/internal/async"
 	"dfs/internal/dfserr"
 )
 
@@ -30,7 +31,7 @@ const (
 // Open also fails with ErrCorrupt. The call must return before Close is called.
 func (db *DB) Scrub(ctx context.Context) {
 	hashed := time.Now()
-	for sleep(ctx, scrubPause) == nil && db.Err() == nil {
+	for async.Sleep(ctx, scrubPause) == nil && db.Err() == nil {
 		if err := db.verifyLiveTables(ctx); err != nil {
 			return // the DB has reported the error, or ctx has ended
 		}
@@ -65,7 +66,7 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 			return db.fail(errors.Join(err, writeMark(gen.path, damagedFile, *db.visible.Load())))
 		}
 		took := time.Since(began)
-		if err := sleep(ctx, max(took*scrubSleepRatio, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
+		if err := async.Sleep(ctx, max(took*scrubSleepRatio, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,8 @@ package kv
 import (
 	"context"
 	"time"
+
+	"dfs/internal/async"
 )
 
 // throttle slows down a long scan, and stops it when its context ends. After each slice of work it
@@ -33,21 +35,9 @@ func (p *throttle) step(ctx context.Context) error {
 	if worked < workSlice {
 		return nil
 	}
-	if err := sleep(ctx, worked*time.Duration(p.sleepRatio)); err != nil {
+	if err := async.Sleep(ctx, worked*time.Duration(p.sleepRatio)); err != nil {
 		return err
 	}
 	p.since = time.Now()
 	return nil
-}
-
-// sleep waits for d, or returns ctx's error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
@@ -143,10 +144,10 @@ func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (fai
 		failed := do(ctx)
 		c.failed.Store(failed)
 		c.busy.Store(false)
-		if failed > 0 && sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
+		if failed > 0 && async.Sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
 			c.failed.Store(0)
 		}
-		poke(r.trigger) // also picks up work that was found meanwhile
+		async.Wake(r.trigger) // also picks up work that was found meanwhile
 	})
 }
 
@@ -166,18 +167,6 @@ const (
 	jobRetryDelay  = time.Minute
 	jobRetryFactor = 10
 )
-
-// sleep waits for pause, or returns the context's error if it ends first.
-func sleep(ctx context.Context, pause time.Duration) error {
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
 
 // synchronize makes the replicas of a chunk equal, by an activation or by adoptCopies.
 func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
@@ -35,7 +36,7 @@ func (r *repairs) executeLoop(ctx context.Context) {
 			idle := r.changes == r.scanned
 			r.mu.Unlock()
 			if !idle {
-				poke(r.trigger)
+				async.Wake(r.trigger)
 			}
 			continue
 		}

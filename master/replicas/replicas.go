@@ -45,6 +45,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -160,7 +161,7 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	}
 	rs.beganAt = v.Index()
 	rs.detector = rpc.NewFailureDetector(rs.ping)
-	poke(rs.repairs.trigger)
+	async.Wake(rs.repairs.trigger)
 	return rs, nil
 }
 
@@ -293,12 +294,4 @@ func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
 	}
 	return r, err
-}
-
-// poke signals a channel of capacity 1 without blocking.
-func poke(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

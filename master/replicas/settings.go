@@ -3,6 +3,7 @@ package replicas
 import (
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/master/cluster"
 	"dfs/master/repair"
@@ -33,7 +34,7 @@ func (r *repairs) adopt(l repair.Limits) {
 	r.mu.Lock()
 	r.planner.SetLimits(l)
 	r.mu.Unlock()
-	poke(r.act)
+	async.Wake(r.act)
 }
 
 // clusterConfig derives the configuration of package cluster from the settings.
