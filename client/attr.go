@@ -94,7 +94,7 @@ func infoOf(p string, a *dfsv1.Attr) *FileInfo {
 
 func attrOf(a metacache.Attr) Attr {
 	return Attr{
-		Inode: a.ID, Mode: fileMode(a.Mode), UID: a.UID, GID: a.GID, Nlink: a.Nlink, Rdev: a.Rdev, Size: a.Length,
+		Inode: a.ID, Mode: namespace.FileMode(a.Mode), UID: a.UID, GID: a.GID, Nlink: a.Nlink, Rdev: a.Rdev, Size: a.Length,
 		Atime: time.Unix(0, a.Atime), Mtime: time.Unix(0, a.Mtime), Ctime: time.Unix(0, a.Ctime), Btime: time.Unix(0, a.Btime),
 		Target: string(a.Target), ChunkSize: a.ChunkSize(), Replication: int(a.Replication), Inline: a.InInode(),
 		Chunks: a.Chunks, Version: a.Version, Xattrs: int(a.Xattrs), Holes: a.Holes, SizeIsBound: a.LengthIsBound, permit: a.Permit,
@@ -118,70 +118,4 @@ func (a *Attr) Allocated() int64 {
 		n = min(a.Size, dfs.BlockSize) // an existing chunk may hold writes that are not counted yet
 	}
 	return max(0, n)
-}
-
-// fileMode turns st_mode into Go's form.
-func fileMode(m uint32) fs.FileMode {
-	out := fs.FileMode(m & 0o777)
-	switch m & namespace.TypeMask {
-	case namespace.TypeDir:
-		out |= fs.ModeDir
-	case namespace.TypeSymlink:
-		out |= fs.ModeSymlink
-	case namespace.TypeFifo:
-		out |= fs.ModeNamedPipe
-	case namespace.TypeSocket:
-		out |= fs.ModeSocket
-	case namespace.TypeChar:
-		out |= fs.ModeDevice | fs.ModeCharDevice
-	case namespace.TypeBlock:
-		out |= fs.ModeDevice
-	}
-	if m&namespace.SetUID != 0 {
-		out |= fs.ModeSetuid
-	}
-	if m&namespace.SetGID != 0 {
-		out |= fs.ModeSetgid
-	}
-	if m&namespace.Sticky != 0 {
-		out |= fs.ModeSticky
-	}
-	return out
-}
-
-// statMode turns Go's form into st_mode.
-func statMode(m fs.FileMode) uint32 {
-	out := permBits(m)
-	switch {
-	case m&fs.ModeDir != 0:
-		out |= namespace.TypeDir
-	case m&fs.ModeSymlink != 0:
-		out |= namespace.TypeSymlink
-	case m&fs.ModeNamedPipe != 0:
-		out |= namespace.TypeFifo
-	case m&fs.ModeSocket != 0:
-		out |= namespace.TypeSocket
-	case m&fs.ModeCharDevice != 0:
-		out |= namespace.TypeChar
-	case m&fs.ModeDevice != 0:
-		out |= namespace.TypeBlock
-	default:
-		out |= namespace.TypeRegular
-	}
-	return out
-}
-
-// permBits returns permission, setuid, setgid and sticky bits of st_mode.
-func permBits(m fs.FileMode) uint32 {
-	out := uint32(m.Perm())
-	if m&fs.ModeSetuid != 0 {
-		out |= namespace.SetUID
-	}
-	if m&fs.ModeSetgid != 0 {
-		out |= namespace.SetGID
-	}
-	if m&fs.ModeSticky != 0 {
-		out |= namespace.Sticky
-	}
-	return out
 }

@@ -85,7 +85,7 @@ func (b *Batch) create(op, path string, mode uint32, fill func(*dfsv1.BatchChang
 // (ErrFileTooLarge). A fifo, a socket or a device gives ErrInvalid.
 func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	data = bytes.Clone(data)
-	b.create("write", path, namespace.TypeRegular|permBits(perm), func(c *dfsv1.BatchChange) error {
+	b.create("write", path, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
 		r := c.GetCreate()
 		if r.Exclusive, r.Truncate, r.Data = false, true, data; len(data) > MaxSmallFile {
 			return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes, and a batch writes %d to a file at most: publish a larger one", len(data), MaxSmallFile)
@@ -96,7 +96,7 @@ func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 
 // Mkdir creates a directory.
 func (b *Batch) Mkdir(path string, perm fs.FileMode) {
-	b.create("mkdir", path, namespace.TypeDir|permBits(perm), func(*dfsv1.BatchChange) error { return nil })
+	b.create("mkdir", path, namespace.TypeDir|namespace.PermBits(perm), func(*dfsv1.BatchChange) error { return nil })
 }
 
 // Symlink creates path as a symbolic link to target.
@@ -127,7 +127,7 @@ func (b *Batch) Chmod(path string, mode fs.FileMode) {
 	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
 		r, err := ref(ctx, path, false)
 		return &dfsv1.BatchChange{
-			Change: &dfsv1.BatchChange_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: r, Mode: new(permBits(mode))}},
+			Change: &dfsv1.BatchChange_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: r, Mode: new(namespace.PermBits(mode))}},
 		}, pathErr("chmod", path, err)
 	})
 }
@@ -195,7 +195,7 @@ func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.File
 	if err = cmp.Or(err, o.check()); err != nil {
 		return nil, pathErr("create", dir, err)
 	}
-	r := c.createRequest(parent, nil, namespace.TypeRegular|permBits(perm))
+	r := c.createRequest(parent, nil, namespace.TypeRegular|namespace.PermBits(perm))
 	c.layOut(r, o)
 	f, _, err := c.createUnnamed(ctx, c.caller, dir, r)
 	return f, pathErr("create", dir, err)
@@ -231,7 +231,7 @@ func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.
 	}
 	var b Batch
 	if err == io.EOF {
-		b.create("put", name, namespace.TypeRegular|permBits(perm), func(c *dfsv1.BatchChange) error {
+		b.create("put", name, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
 			c.Replace, c.GetCreate().Data = true, head.Bytes()
 			return nil
 		})

@@ -165,7 +165,7 @@ func (f *File) ReadFrom(r io.Reader) (int64, error) {
 // gives ErrInvalid.
 func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
-		reply, err := c.create(ctx, path, namespace.TypeRegular|permBits(perm), func(r *dfsv1.CreateRequest) {
+		reply, err := c.create(ctx, path, namespace.TypeRegular|namespace.PermBits(perm), func(r *dfsv1.CreateRequest) {
 			r.Exclusive, r.Truncate, r.Data = false, true, data
 		})
 		if err == nil {
@@ -188,7 +188,7 @@ func errNotRegular() error { return dfserr.Errorf(dfserr.ErrInvalid, "not a regu
 // single, atomic operation. Other clients may see a larger file while it grows.
 func (c *Client) WriteNewFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
-		_, err := c.create(ctx, path, namespace.TypeRegular|permBits(perm), func(r *dfsv1.CreateRequest) { r.Data = data })
+		_, err := c.create(ctx, path, namespace.TypeRegular|namespace.PermBits(perm), func(r *dfsv1.CreateRequest) { r.Data = data })
 		return pathErr("open", path, err)
 	}
 	return c.writeOpened(ctx, path, os.O_EXCL, data, perm)

@@ -191,7 +191,7 @@ func (c *Client) Mkdir(ctx context.Context, path string, perm fs.FileMode) error
 
 // NewDir is Mkdir, and also describes the new directory.
 func (c *Client) NewDir(ctx context.Context, path string, perm fs.FileMode) (*FileInfo, error) {
-	reply, err := c.create(ctx, path, namespace.TypeDir|permBits(perm), nil)
+	reply, err := c.create(ctx, path, namespace.TypeDir|namespace.PermBits(perm), nil)
 	if err != nil {
 		return nil, pathErr("mkdir", path, err)
 	}
@@ -203,14 +203,14 @@ func (c *Client) MkdirAll(ctx context.Context, path string, perm fs.FileMode) er
 	if names, err := dfs.SplitPath([]byte(path)); err == nil && len(names) == 0 && checkPath(path) == nil {
 		return nil // "/"
 	}
-	_, err := c.create(ctx, path, namespace.TypeDir|permBits(perm), func(r *dfsv1.CreateRequest) { r.Exclusive, r.MakeParents = false, true })
+	_, err := c.create(ctx, path, namespace.TypeDir|namespace.PermBits(perm), func(r *dfsv1.CreateRequest) { r.Exclusive, r.MakeParents = false, true })
 	return pathErr("mkdir", path, err)
 }
 
 // Mknod creates a special file: a named pipe, a socket, or a device with number rdev. mode holds
 // the type and the permission bits.
 func (c *Client) Mknod(ctx context.Context, path string, mode fs.FileMode, rdev uint32) error {
-	_, err := c.create(ctx, path, statMode(mode), func(r *dfsv1.CreateRequest) { r.Rdev = rdev })
+	_, err := c.create(ctx, path, namespace.StatMode(mode), func(r *dfsv1.CreateRequest) { r.Rdev = rdev })
 	return pathErr("mknod", path, err)
 }
 
@@ -456,7 +456,7 @@ func (c *Client) setAttr(ctx context.Context, op, path string, noFollow bool, fi
 
 // Chmod sets permission, setuid, setgid and sticky bits.
 func (c *Client) Chmod(ctx context.Context, path string, mode fs.FileMode) error {
-	bits := permBits(mode)
+	bits := namespace.PermBits(mode)
 	return c.setAttr(ctx, "chmod", path, false, func(r *dfsv1.SetAttrRequest) { r.Mode = &bits })
 }
 

@@ -10,6 +10,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/internal/namespace"
 )
 
 // accessLogLines is how many lines a reader of the access log may lag before it loses the oldest.
@@ -160,9 +161,9 @@ func describe(kind opKind, r fuse.Request) string {
 	case *fuse.SetattrRequest:
 		return fmt.Sprintf("%s (%d, %v)", name, node, r.Valid)
 	case *fuse.MkdirRequest:
-		return fmt.Sprintf("%s (%d, %q, %#o)", name, node, r.Name, permBits(r.Mode))
+		return fmt.Sprintf("%s (%d, %q, %#o)", name, node, r.Name, namespace.PermBits(r.Mode))
 	case *fuse.MknodRequest:
-		return fmt.Sprintf("%s (%d, %q, %#o, %d)", name, node, r.Name, typeBits(r.Mode)|permBits(r.Mode), r.Rdev)
+		return fmt.Sprintf("%s (%d, %q, %#o, %d)", name, node, r.Name, namespace.StatMode(r.Mode), r.Rdev)
 	case *fuse.SymlinkRequest:
 		return fmt.Sprintf("%s (%d, %q, %q)", name, node, r.NewName, r.Target)
 	case *fuse.LinkRequest:
@@ -178,7 +179,7 @@ func describe(kind opKind, r fuse.Request) string {
 	case *fuse.OpenRequest:
 		return fmt.Sprintf("%s (%d, %#x)", name, node, uint32(r.Flags))
 	case *fuse.CreateRequest:
-		return fmt.Sprintf("%s (%d, %q, %#x, %#o)", name, node, r.Name, uint32(r.Flags), permBits(r.Mode))
+		return fmt.Sprintf("%s (%d, %q, %#x, %#o)", name, node, r.Name, uint32(r.Flags), namespace.PermBits(r.Mode))
 	case *fuse.ReadRequest:
 		return fmt.Sprintf("%s (%d, %d, %d)", name, node, r.Size, r.Offset)
 	case *fuse.WriteRequest:

@@ -10,7 +10,7 @@ import (
 
 	"bazil.org/fuse"
 
-	"dfs/client"
+	"dfs/internal/namespace"
 )
 
 // Opcodes that are newer than bazil (linux/include/uapi/linux/fuse.h). It passes these requests on
@@ -67,7 +67,7 @@ func decode(request fuse.Request) fuse.Request {
 	case r.Opcode == codeIoctl && len(in) >= 32:
 		return &ioctlRequest{r.Header, ne.Uint32(in[12:]), ne.Uint32(in[28:]), in[32:]}
 	case r.Opcode == codeTmpfile && len(in) >= 12: // a CREATE without a name
-		mode := client.FileMode(syscall.S_IFREG | ne.Uint32(in[4:])&0o7777)
+		mode := namespace.FileMode(syscall.S_IFREG | ne.Uint32(in[4:])&0o7777)
 		return &fuse.CreateRequest{Header: r.Header, Flags: fuse.OpenFlags(ne.Uint32(in)), Mode: mode, Umask: fs.FileMode(ne.Uint32(in[8:])).Perm()}
 	case r.Opcode == codeStatx:
 		return &fuse.GetattrRequest{Header: r.Header, Flags: getattrStatx}
