@@ -135,7 +135,8 @@ func (m *Membership) Relocate(masters []string) error {
 	return os.Remove(old)
 }
 
-// writeDurably atomically replaces a file with a synced one that only its owner may read.
+// writeDurably atomically replaces a file with a synced one that only its owner may read. Unlike
+// vfs.WriteFile it uses a unique temporary name, because no lock keeps other processes out.
 func writeDurably(path string, text []byte) error {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -121,8 +121,8 @@ func MkdirAll(fsys FS, name string, perm fs.FileMode) error {
 
 // WriteFile durably replaces file name by data: it writes name+".tmp", syncs it, renames it and
 // syncs the directory, so that after a crash at any point the file holds the old contents or the
-// new. Leftovers of earlier attempts are overwritten. It is the one place where a small file is
-// replaced.
+// new. Leftovers of earlier attempts are overwritten, so the caller must be the file's only
+// writer.
 func WriteFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	tmp := name + ".tmp"
 	f, err := fsys.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm)

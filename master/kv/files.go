@@ -15,6 +15,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 )
 
 // Names in a metadata directory and in a generation (docs/format/metadata.md).
@@ -91,22 +92,14 @@ func readSmall(name string) ([]byte, error) {
 
 // writeDurable replaces file dir/name by content, atomically and durably.
 func writeDurable(dir, name string, content []byte) error {
-	tmp := filepath.Join(dir, name+".tmp")
-	f, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	_, err = f.Write(content)
+	disk, err := vfs.OS(dir)
 	if err == nil {
-		err = f.Sync()
+		err = errors.Join(vfs.WriteFile(disk, name, content, 0o600), disk.Close())
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", tmp, err)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", filepath.Join(dir, name), err)
 	}
-	if err := os.Rename(tmp, filepath.Join(dir, name)); err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	return syncPath(dir)
+	return nil
 }
 
 // syncPath fsyncs a file or a directory.

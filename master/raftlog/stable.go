@@ -259,23 +259,9 @@ func readSmall(fsys vfs.FS, name string, limit int64) ([]byte, error) {
 
 // writeDurable replaces file dir/name by content, atomically and durably.
 func writeDurable(fsys vfs.FS, dir, name string, content []byte) error {
-	tmp := path.Join(dir, name+".tmp")
-	f, err := fsys.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err == nil {
-		_, err = f.WriteAt(content, 0)
-		if err == nil {
-			err = f.Sync()
-		}
-		err = errors.Join(err, f.Close())
-	}
-	if err == nil {
-		err = fsys.Rename(tmp, path.Join(dir, name))
-	}
-	if err == nil {
-		err = fsys.SyncDir(dirName(dir))
-	}
-	if err != nil {
-		return dfserr.Errorf(dfserr.ErrDiskFailed, "write %s: %v", path.Join(dir, name), err)
+	name = path.Join(dir, name)
+	if err := vfs.WriteFile(fsys, name, content, 0o600); err != nil {
+		return dfserr.Errorf(dfserr.ErrDiskFailed, "write %s: %v", name, err)
 	}
 	return nil
 }
