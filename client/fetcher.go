@@ -11,8 +11,7 @@ import (
 // fetcher adapts the client for package ahead. It implements ahead.Dirs and ahead.Files.
 type fetcher struct{ c *Client }
 
-func (f fetcher) Go(do func())                         { f.c.tasks.Go(do) }
-func (f fetcher) DataVersion(inode dfs.InodeID) uint64 { return f.c.tree.DataVersion(inode) }
+func (f fetcher) Go(do func()) { f.c.tasks.Go(do) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {
 	return !f.c.tree.Listed(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)

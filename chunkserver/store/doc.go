@@ -20,7 +20,8 @@
 // Failure model: a disk may fail any operation, lose unsynced data in a power failure, and return
 // wrong bytes later. The first failed write or sync marks the disk as failed. It then accepts no
 // writes, but the store still tries reads. A marker file keeps it failed across restarts, until
-// Readmit. A full disk is not a failure: it refuses new data (ErrNoSpace), and all else continues.
+// an operator removes it. A full disk is not a failure: it refuses new data (ErrNoSpace), and all
+// else continues.
 //
 // Concurrency: all exported types except LogReader and Receiver are safe for concurrent use. A
 // replica has one writer at a time and any number of readers, which the writer's disk I/O never

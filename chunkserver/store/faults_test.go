@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"testing"
 
@@ -527,7 +528,7 @@ func failOne(t *testing.T, i int, name string, fault vfstest.Fault) {
 	killed := fsys.Kill()
 	reopen := func(disk vfs.FS, label string) *Store {
 		t.Helper()
-		must(t, Readmit(Disk{Name: "/disk", FS: disk}))
+		must(t, readmit(Disk{Name: "/disk", FS: disk}))
 		s, err := Open(context.Background(), []Disk{{Name: "/disk", FS: disk}}, testOptions())
 		if err != nil {
 			t.Fatalf("%s: %v", label, err)
@@ -631,7 +632,7 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 }
 
 // TestFailedDiskStaysFailed checks that after one failed sync nothing more is acknowledged,
-// reads go on, a restart remembers, and Readmit forgets.
+// reads go on, a restart remembers, and readmit forgets.
 func TestFailedDiskStaysFailed(t *testing.T) {
 	fsys := formattedDisk(t)
 	in := vfstest.NewInject(fsys)
@@ -678,9 +679,9 @@ func TestFailedDiskStaysFailed(t *testing.T) {
 	if got := readAll(t, r); !bytes.Equal(got, fill(1, 1000)) {
 		t.Error("a condemned disk reads wrong bytes after a restart")
 	}
-	wantErr(t, Readmit(Disk{Name: "/disk", FS: in}), dfserr.ErrInUse)
+	wantErr(t, readmit(Disk{Name: "/disk", FS: in}), dfserr.ErrInUse)
 	s.Kill()
-	must(t, Readmit(Disk{Name: "/disk", FS: in}))
+	must(t, readmit(Disk{Name: "/disk", FS: in}))
 	s = openStore(t, in, testOptions())
 	must(t, replica(t, s, testChunk).Sync())
 }
@@ -725,4 +726,22 @@ func TestLyingSync(t *testing.T) {
 	if noticed == 0 {
 		t.Error("no lost write was ever noticed")
 	}
+}
+
+// readmit clears a disk's failure marker. The operator must first repair or check the disk and
+// remount it, so that the page cache holds no data that is missing on the disk. readmit returns
+// ErrInUse while a Store has the disk open.
+func readmit(disk Disk) error {
+	unlock, err := lockDisk(disk)
+	if err != nil {
+		return err
+	}
+	defer unlock.Close()
+	if err := disk.FS.Remove(failedFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return diskError(disk, "re-admit", err)
+	}
+	if err := disk.FS.SyncDir("."); err != nil {
+		return diskError(disk, "re-admit", err)
+	}
+	return nil
 }

@@ -164,24 +164,6 @@ func ReadIdentity(disk Disk) (Identity, error) {
 	return id, nil
 }
 
-// Readmit clears a disk's failure marker. The operator must first repair or check the disk and
-// remount it, so that the page cache holds no data that is missing on the disk. Readmit returns
-// ErrInUse while a Store has the disk open.
-func Readmit(disk Disk) error {
-	unlock, err := lockDisk(disk)
-	if err != nil {
-		return err
-	}
-	defer unlock.Close()
-	if err := disk.FS.Remove(failedFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return diskError(disk, "re-admit", err)
-	}
-	if err := disk.FS.SyncDir("."); err != nil {
-		return diskError(disk, "re-admit", err)
-	}
-	return nil
-}
-
 // CheckWritable checks that an unformatted disk could be formatted and used. It creates only the
 // lock file, and not even that with ErrNotEmpty. Its other errors are ErrInUse, ErrPermission,
 // ErrNoSpace and ErrDiskFailed. Each names the directory and what to do.

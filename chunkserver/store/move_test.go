@@ -284,7 +284,7 @@ func TestCopyBesideFailedDisk(t *testing.T) {
 		}
 		st.Kill()
 		s.faults[0].SetFaults(nil)
-		must(t, Readmit(Disk{Name: "/disk0", FS: s.disks[0]}))
+		must(t, readmit(Disk{Name: "/disk0", FS: s.disks[0]}))
 		for _, order := range [][]int{{0, 1}, {1, 0}} {
 			st = s.open(t, order...)
 			st.CollectGarbage()

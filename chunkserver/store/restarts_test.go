@@ -39,7 +39,7 @@ type restarts struct {
 // runProcess runs one process, and returns the disk that it leaves.
 func (l *restarts) runProcess(fsys *vfstest.Crashable, label string) *vfstest.Crashable {
 	t, in := l.t, vfstest.NewInject(fsys)
-	must(t, Readmit(Disk{Name: "/disk", FS: fsys}))
+	must(t, readmit(Disk{Name: "/disk", FS: fsys}))
 	l.fsys, l.failed = in, ""
 	l.s, l.err = l.open()
 	must(t, l.err)
@@ -124,7 +124,7 @@ func (l *restarts) refused(label string) {
 }
 
 func (l *restarts) reopened(fsys vfs.FS, check func(s *Store)) {
-	must(l.t, Readmit(Disk{Name: "/disk", FS: fsys}))
+	must(l.t, readmit(Disk{Name: "/disk", FS: fsys}))
 	s := openStore(l.t, fsys, testOptions())
 	check(s)
 	s.Kill()

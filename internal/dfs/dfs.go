@@ -190,28 +190,6 @@ func CheckRange(off, length, limit int64) bool {
 	return off >= 0 && length >= 0 && off <= limit && length <= limit-off
 }
 
-// ChunkSpan is the part of a byte range that lies in one chunk.
-type ChunkSpan struct {
-	Index      int64 // index of the chunk in the file
-	OffInChunk int64
-	Len        int64
-	OffInRange int64 // where this part begins, counted from the start of the split range
-}
-
-// SplitRange splits a legal file range (see CheckRange) at chunk boundaries, in ascending order. An
-// empty range gives no spans.
-func SplitRange(off, length, chunkSize int64) []ChunkSpan {
-	var spans []ChunkSpan
-	for done := int64(0); done < length; {
-		index := (off + done) / chunkSize
-		offInChunk := (off + done) % chunkSize
-		n := min(chunkSize-offInChunk, length-done)
-		spans = append(spans, ChunkSpan{Index: index, OffInChunk: offInChunk, Len: n, OffInRange: done})
-		done += n
-	}
-	return spans
-}
-
 // UnixNano is t.UnixNano(), but clamps times before 1677 or after 2262 to the range of int64.
 func UnixNano(t time.Time) int64 {
 	switch first, last := time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64); {

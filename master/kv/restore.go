@@ -14,31 +14,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Restore loads a snapshot stream into dir, which must not be open. It replaces an existing state
-// atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat for a
-// bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
-func Restore(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
-	opts = opts.withDefaults()
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return SnapshotInfo{}, fmt.Errorf("metadata directory %s: %w", dir, err)
-	}
-	lock, err := lockDir(dir)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	info, name, err := buildGeneration(ctx, dir, opts, r)
-	if err == nil {
-		err = writeCurrent(dir, name)
-	}
-	if err == nil {
-		err = removeOtherGenerations(dir, name)
-	}
-	return info, errors.Join(err, lock.release())
-}
-
 // InstallSnapshot atomically replaces the state of an open DB with a snapshot stream. Only the
 // writer's goroutine may call it, between batches. Views opened earlier keep the old state, which
-// is removed when they are closed. Errors are those of Restore.
+// is removed when they are closed. Errors wrap ErrCorrupt or ErrFormat for a bad stream, and
+// ErrWrongCluster for another cluster's; the old state is then untouched.
 func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	if err := db.Flush(); err != nil {
 		return err

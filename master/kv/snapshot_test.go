@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"strings"
 	"testing"
 
@@ -36,7 +37,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	want := dump(t, db, 3001)
 
 	dir := t.TempDir()
-	info, err := Restore(context.Background(), dir, opts, bytes.NewReader(stream))
+	info, err := restoreClosed(context.Background(), dir, opts, bytes.NewReader(stream))
 	must(t, err)
 	if info.Index != 3001 || info.Cluster != 7 || int(info.Keys) != len(want) {
 		t.Fatalf("%+v", info)
@@ -55,7 +56,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		t.Fatal("the restored state goes another way")
 	}
 	must(t, restored.VerifyHash(context.Background()))
-	if _, err := Restore(context.Background(), t.TempDir(), Options{Cluster: 8}, bytes.NewReader(stream)); !errors.Is(err, dfserr.ErrWrongCluster) {
+	if _, err := restoreClosed(context.Background(), t.TempDir(), Options{Cluster: 8}, bytes.NewReader(stream)); !errors.Is(err, dfserr.ErrWrongCluster) {
 		t.Fatalf("restore into another cluster: %v", err)
 	}
 }
@@ -64,13 +65,13 @@ func TestSnapshotOfNothing(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
 	dir := t.TempDir()
-	_, err := Restore(context.Background(), dir, small, bytes.NewReader(snapshotOf(t, db, 0)))
+	_, err := restoreClosed(context.Background(), dir, small, bytes.NewReader(snapshotOf(t, db, 0)))
 	must(t, err)
 	must(t, mustOpen(t, dir, small).Close())
 	put(t, db, 4, "a", "1")
 	put(t, db, 5, "a", "")
 	must(t, db.Flush())
-	_, err = Restore(context.Background(), dir, small, bytes.NewReader(snapshotOf(t, db, 5)))
+	_, err = restoreClosed(context.Background(), dir, small, bytes.NewReader(snapshotOf(t, db, 5)))
 	must(t, err)
 	again := mustOpen(t, dir, small)
 	defer again.Close()
@@ -235,4 +236,26 @@ func FuzzDecode(f *testing.F) {
 		_, _, _ = decodeMark("x", b)
 		_, _, _, _ = cutPair(b)
 	})
+}
+
+// restoreClosed loads a snapshot stream into dir, which must not be open. It replaces an existing state
+// atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat for a
+// bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
+func restoreClosed(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
+	opts = opts.withDefaults()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return SnapshotInfo{}, fmt.Errorf("metadata directory %s: %w", dir, err)
+	}
+	lock, err := lockDir(dir)
+	if err != nil {
+		return SnapshotInfo{}, err
+	}
+	info, name, err := buildGeneration(ctx, dir, opts, r)
+	if err == nil {
+		err = writeCurrent(dir, name)
+	}
+	if err == nil {
+		err = removeOtherGenerations(dir, name)
+	}
+	return info, errors.Join(err, lock.release())
 }

@@ -342,12 +342,6 @@ func insertMerged(list []Lock, want Lock) []Lock {
 	return slices.Insert(list, i, want)
 }
 
-// Release releases all of an owner's locks of one kind on a file, and succeeds if there are none.
-func Release(tx Txn, inode dfs.InodeID, k Kind, o Owner) error {
-	_, err := Unlock(tx, inode, k, o, 0, End)
-	return err
-}
-
 // EndSession releases a session's locks file by file, until none is left or, after at least one
 // file, enough reports that the command has done enough work. It reports whether locks remain;
 // another call continues. The caller deletes the session's own record.

@@ -156,7 +156,7 @@ func TestAgainstBytes(t *testing.T) {
 				b.clear(o, first, last)
 				outcomes["unlocked"]++
 			case op < 19:
-				if err := Release(m, inode, kind, o); err != nil {
+				if _, err := Unlock(m, inode, kind, o, 0, End); err != nil {
 					t.Fatal(err)
 				}
 				b.clear(o, 0, len(b)-1)

@@ -247,7 +247,7 @@ func TestMoves(t *testing.T) {
 				nodes := cluster(n+1, n+1, equal)
 				small, large := NewRing(nodes[:n], Options{}), NewRing(nodes, Options{})
 				least := 1 / float64(n+1) // of all replicas, when they follow the weights
-				join, leave := Share(small, large, replicas), Share(large, small, replicas)
+				join, leave := movedShare(small, large, replicas), movedShare(large, small, replicas)
 				t.Logf("join moves %.4f, leave %.4f, the least is %.4f", join, leave, least)
 				if join > 1.2*least || leave > 1.2*least {
 					t.Errorf("join moves %.4f, leave %.4f, the least is %.4f", join, leave, least)
@@ -276,7 +276,7 @@ func TestMovesProperty(t *testing.T) {
 		}
 		small, large := NewRing(nodes[:n-1], Options{}), NewRing(nodes, Options{})
 		share := float64(nodes[n-1].Weight) / total
-		if moved := Share(small, large, 1); moved > 1.2*share {
+		if moved := movedShare(small, large, 1); moved > 1.2*share {
 			t.Fatalf("join moves %.4f of first replicas, the server's share is %.4f", moved, share)
 		}
 		chunks := make([]dfs.ChunkID, 200)
@@ -285,7 +285,7 @@ func TestMovesProperty(t *testing.T) {
 		}
 		for _, c := range chunks {
 			before, after := small.Ideal(c, 3), large.Ideal(c, 3)
-			if moved, _ := Moves(small, large, []dfs.ChunkID{c}, 3); moved > 0 && !slices.Contains(after, nodes[n-1].ID) {
+			if moved, _ := movedReplicas(small, large, []dfs.ChunkID{c}, 3); moved > 0 && !slices.Contains(after, nodes[n-1].ID) {
 				t.Fatalf("chunk %s moves although the new server does not get it: %v, %v", c, before, after)
 			}
 		}
@@ -426,8 +426,49 @@ func BenchmarkJoin(b *testing.B) {
 			for b.Loop() {
 				large = small.with(sortedNodes(nodes), Options{})
 			}
-			b.ReportMetric(Share(small, large, 3)*float64(n+1), "moved/least")
+			b.ReportMetric(movedShare(small, large, 3)*float64(n+1), "moved/least")
 			b.ReportMetric(float64(large.Points())/float64(n+1), "points/server")
 		})
 	}
+}
+
+// movedReplicas returns how many of the chunks' replicas the updated ring assigns to other servers than the
+// old ring, and the total number of replicas: n per chunk, or fewer if the ring has fewer servers.
+func movedReplicas(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
+	for _, c := range chunks {
+		before, after := old.Ideal(c, n), updated.Ideal(c, n)
+		total += len(after)
+		for _, id := range after {
+			if !slices.Contains(before, id) {
+				moved++
+			}
+		}
+	}
+	return moved, total
+}
+
+// movedShare returns the exact fraction of replicas, over the whole hash space, that a change of rings
+// moves. It is the limit of Moves as the number of chunks grows. The time taken is proportional to
+// the number of virtual nodes in both rings.
+func movedShare(old, updated *Ring, n int) float64 {
+	if len(old.hashes) == 0 || len(updated.hashes) == 0 || n <= 0 {
+		return 0
+	}
+	edges := slices.Concat(old.hashes, updated.hashes)
+	slices.Sort(edges)
+	edges = slices.Compact(edges)
+	var moved, total float64
+	previous := edges[len(edges)-1]
+	for _, e := range edges {
+		width := float64(e - previous) // wraps around zero for the first edge
+		previous = e
+		before, after := old.ideal(e, n), updated.ideal(e, n)
+		total += width * float64(len(after))
+		for _, i := range after {
+			if j, ok := old.index(updated.nodes[i].ID); !ok || !slices.Contains(before, j) {
+				moved += width
+			}
+		}
+	}
+	return moved / total
 }

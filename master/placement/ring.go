@@ -292,47 +292,6 @@ func (r *Ring) index(id dfs.ServerID) (int, bool) {
 	return slices.BinarySearchFunc(r.nodes, id, func(n Node, id dfs.ServerID) int { return cmp.Compare(n.ID, id) })
 }
 
-// Moves returns how many of the chunks' replicas the updated ring assigns to other servers than the
-// old ring, and the total number of replicas: n per chunk, or fewer if the ring has fewer servers.
-func Moves(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
-	for _, c := range chunks {
-		before, after := old.Ideal(c, n), updated.Ideal(c, n)
-		total += len(after)
-		for _, id := range after {
-			if !slices.Contains(before, id) {
-				moved++
-			}
-		}
-	}
-	return moved, total
-}
-
-// Share returns the exact fraction of replicas, over the whole hash space, that a change of rings
-// moves. It is the limit of Moves as the number of chunks grows. The time taken is proportional to
-// the number of virtual nodes in both rings.
-func Share(old, updated *Ring, n int) float64 {
-	if len(old.hashes) == 0 || len(updated.hashes) == 0 || n <= 0 {
-		return 0
-	}
-	edges := slices.Concat(old.hashes, updated.hashes)
-	slices.Sort(edges)
-	edges = slices.Compact(edges)
-	var moved, total float64
-	previous := edges[len(edges)-1]
-	for _, e := range edges {
-		width := float64(e - previous) // wraps around zero for the first edge
-		previous = e
-		before, after := old.ideal(e, n), updated.ideal(e, n)
-		total += width * float64(len(after))
-		for _, i := range after {
-			if j, ok := old.index(updated.nodes[i].ID); !ok || !slices.Contains(before, j) {
-				moved += width
-			}
-		}
-	}
-	return moved / total
-}
-
 // The hash functions must be the same in every process. Changing them changes the ideal location of
 // nearly every replica.
 
