@@ -10,6 +10,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/namespace"
 )
 
@@ -172,10 +173,10 @@ func describe(kind opKind, r fuse.Request) string {
 		return fmt.Sprintf("%s (%d, %q)", name, node, r.Name)
 	case *fuse.RenameRequest:
 		return fmt.Sprintf("%s (%d, %q, %d, %q)", name, node, r.OldName, uint64(r.NewDir), r.NewName)
-	case *rename2Request:
-		return fmt.Sprintf("%s (%d, %q, %d, %q, %#x)", name, node, r.OldName, uint64(r.NewDir), r.NewName, r.flags)
-	case *lseekRequest:
-		return fmt.Sprintf("%s (%d, %d, %d)", name, node, r.offset, r.whence)
+	case *wire.Rename2Request:
+		return fmt.Sprintf("%s (%d, %q, %d, %q, %#x)", name, node, r.OldName, uint64(r.NewDir), r.NewName, r.Flags)
+	case *wire.LseekRequest:
+		return fmt.Sprintf("%s (%d, %d, %d)", name, node, r.Offset, r.Whence)
 	case *fuse.OpenRequest:
 		return fmt.Sprintf("%s (%d, %#x)", name, node, uint32(r.Flags))
 	case *fuse.CreateRequest:

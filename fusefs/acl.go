@@ -50,7 +50,7 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	} else {
 		a, err = ask(ctx)
 	}
-	if removed, ok := s.attrs.removedAttr(err, s.inodeOf(r.Node)); ok {
+	if removed, ok := s.removedAttr(err, s.inodeOf(r.Node)); ok {
 		a, err = removed, nil
 	}
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"dfs/client"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
 
@@ -130,22 +131,14 @@ type File interface {
 	UnderLocks(ctx context.Context, change func(context.Context) error) error
 }
 
-// Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type
-// bits.
-type Attr struct {
-	Inode                     dfs.InodeID
-	Mode, UID, GID            uint32
-	Nlink, Rdev               uint32
-	Length                    int64
-	AtimeNS, MtimeNS, CtimeNS int64
-	BtimeNS                   int64  // birth time; 0 if unknown
-	Allocated                 int64  // bytes that the content takes
-	Target                    []byte // of a symbolic link
-	ACL, DefaultACL           client.ACL
-	Flags                     client.Flags
-	Xattrs                    int    // number of extended attributes, not counting ACLs
-	Version                   uint64 // changes with every attribute change that the backend knows of
-}
+// Attr is what stat(2) reports: Inode, Mode (st_mode, with type bits), UID, GID, Nlink, Rdev,
+// Length, Allocated, and the times AtimeNS, MtimeNS, CtimeNS and BtimeNS in nanoseconds since the
+// epoch. It also has a link's Target, ACL, DefaultACL, Flags, the number of Xattrs, and a Version
+// that changes with every attribute change that the backend knows of.
+type Attr wire.Attr
+
+// raw returns the same attributes as the type that the internal packages take.
+func (a *Attr) raw() *wire.Attr { return (*wire.Attr)(a) }
 
 // same reports whether the attributes are equal in everything that the kernel caches.
 func (a *Attr) same(b *Attr) bool {

@@ -16,6 +16,7 @@ import (
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfserr"
 )
 
@@ -65,17 +66,8 @@ func connect(dir string, opts Options) (c connection, err error) {
 		return c, errors.Join(fmt.Errorf("/dev/fuse: %w", err), Unmount(dir, true), c.conn.Close())
 	}
 	c.dev = os.NewFile(uintptr(dup), "/dev/fuse")
-	c.device, _ = deviceOf(unix.AT_FDCWD, dir) // Only tuning needs it.
+	c.device, _ = wire.DeviceOf(unix.AT_FDCWD, dir) // Only tuning needs it.
 	return c, nil
-}
-
-// deviceOf returns st_dev of a path relative to a descriptor, or of the descriptor itself if the
-// path is empty. It sends no request to the mount, because a process that is killed while it waits
-// for itself never exits.
-func deviceOf(at int, path string) (uint64, error) {
-	var st unix.Statx_t
-	err := unix.Statx(at, path, unix.AT_STATX_DONT_SYNC|unix.AT_EMPTY_PATH, 0, &st)
-	return unix.Mkdev(st.Dev_major, st.Dev_minor), err
 }
 
 // wantedFlags returns the flags in the first word that the mount requests.
@@ -131,12 +123,12 @@ func (c *connection) answerInit(opts *Options) error {
 		return fmt.Errorf("reading from /dev/fuse: %w", err)
 	}
 	ne := binary.NativeEndian
-	minor, offered := min(ne.Uint32(in[inHeaderSize+4:]), newest), ne.Uint32(in[inHeaderSize+12:])
+	minor, offered := min(ne.Uint32(in[wire.InHeaderSize+4:]), newest), ne.Uint32(in[wire.InHeaderSize+12:])
 	flags, more := wantedFlags(opts)&fuse.InitFlags(offered), uint32(directMmap)
 	if opts.Mapped {
 		more |= allowIDMap
 	}
-	c.flags = more & ne.Uint32(in[inHeaderSize+16:])
+	c.flags = more & ne.Uint32(in[wire.InHeaderSize+16:])
 	switch {
 	case minor < oldest:
 		return dfserr.Errorf(dfserr.ErrUnsupported, "the kernel speaks FUSE 7.%d, and 7.%d is needed", minor, oldest)
@@ -145,20 +137,20 @@ func (c *connection) answerInit(opts *Options) error {
 	}
 	conn := reflect.ValueOf(c.conn)
 	*field[fuse.Protocol](conn, "proto"), *field[fuse.InitFlags](conn, "flags") = fuse.Protocol{Major: 7, Minor: minor}, flags
-	out := newReply(64)
-	out.u32(7)
-	out.u32(minor)
-	out.u32(opts.MaxReadahead)
-	out.u32(uint32(flags) | offered&initExt)
-	out.b = ne.AppendUint16(ne.AppendUint16(out.b, maxBackground), congestion)
-	out.u32(blksize) // max_write: the most that bazil accepts
-	out.u32(0)       // time_gran: nanoseconds
-	out.u32(0)
-	out.u32(c.flags)
-	out.b = append(out.b, make([]byte, 28)...)
-	ne.PutUint32(out.b, uint32(len(out.b)))
-	copy(out.b[8:16], in[8:16])
-	_, err := unix.Write(c.fd, out.b)
+	out := wire.NewReply(64)
+	out.U32(7)
+	out.U32(minor)
+	out.U32(opts.MaxReadahead)
+	out.U32(uint32(flags) | offered&initExt)
+	out.Bytes = ne.AppendUint16(ne.AppendUint16(out.Bytes, maxBackground), congestion)
+	out.U32(blksize) // max_write: the most that bazil accepts
+	out.U32(0)       // time_gran: nanoseconds
+	out.U32(0)
+	out.U32(c.flags)
+	out.Bytes = append(out.Bytes, make([]byte, 28)...)
+	ne.PutUint32(out.Bytes, uint32(len(out.Bytes)))
+	copy(out.Bytes[8:16], in[8:16])
+	_, err := unix.Write(c.fd, out.Bytes)
 	return err
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 )
@@ -129,9 +130,9 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 		r.RespondError(errno(refusal.why))
 		return false
 	case <-ctx.Done():
-	case <-s.attrs.done:
+	case <-s.attrs.Done():
 	}
-	r.RespondError(interrupted)
+	r.RespondError(wire.Interrupted)
 	return false
 }
 
@@ -143,7 +144,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 	}
 	switch r := r.(type) {
 	case *fuse.UnrecognizedRequest: // as with a backend
-		r.RespondError(notImplemented)
+		r.RespondError(wire.NotImplemented)
 	case *fuse.OpenRequest: // df(1) opens a mount point before it calls statfs
 		s.openDir(r)
 	case *fuse.ReleaseRequest:

@@ -6,6 +6,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -20,8 +21,8 @@ const maxFastWrite = 16 * dfs.KiB
 // fastPath never blocks. It returns false for requests that need the slow path, which all of these
 // do while the access log is open.
 func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
-	if i, ok := r.(*ioctlRequest); ok && (!i.aboutFlags() || dfs.InodeID(i.Node) >= virtualDir) { // Python checks whether each file that it opens is a terminal
-		r.RespondError(noIoctl)
+	if i, ok := r.(*wire.IoctlRequest); ok && (!aboutFlags(i) || dfs.InodeID(i.Node) >= virtualDir) { // Python checks whether each file that it opens is a terminal
+		r.RespondError(wire.NoIoctl)
 		return true
 	}
 	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir {
@@ -35,12 +36,12 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		a, absent, ok := s.backend.LookupKnown(r.Uid, s.inodeOf(r.Node), []byte(r.Name))
-		if !ok || s.moved.elsewhere(r, &a) || s.dentries.elsewhere(r, &a) {
+		if !ok || s.moved.Elsewhere(r, a.raw()) || s.dentries.Elsewhere(r, a.raw()) {
 			return false
 		}
 		kind = opLookup
 		if absent {
-			s.moved.absent(r)
+			s.moved.Absent(r)
 			err = dfserr.ErrNotExist
 			r.RespondError(errno(err))
 		} else {
@@ -50,7 +51,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok || reads && s.pages.mustDrop(&a) {
+		if !ok || reads && s.pages.MustDrop(a.raw()) {
 			return false
 		}
 		if reads {

@@ -6,6 +6,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -45,11 +46,11 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	if a.Nlink == 0 {
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d has been deleted", a.Inode)
 	}
-	s.attrs.ref(a.Inode)
-	s.pages.recordAttr(&a)
+	s.attrs.Ref(a.Inode)
+	s.pages.RecordAttr(a.raw())
 	s.show.apply(&a)
-	out := newReply(entrySize)
-	out.entry(&a, 0, 0, blksize) // no validity: there is no name, and no lease was recorded
+	out := wire.NewReply(wire.EntrySize)
+	out.Entry(a.raw(), 0, 0, blksize) // no validity: there is no name, and no lease was recorded
 	s.sendReference(&r.Header, a.Inode, out)
 	return nil
 }

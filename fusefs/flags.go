@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfserr"
 )
 
@@ -23,19 +24,19 @@ func xflags() map[client.Flags]uint32 {
 }
 
 // aboutFlags reports whether an ioctl is one of the four that get or set flags.
-func (r *ioctlRequest) aboutFlags() bool {
-	return r.cmd == unix.FS_IOC_GETFLAGS || r.cmd == ioctlGetXflags || (r.cmd == unix.FS_IOC_SETFLAGS || r.cmd == ioctlSetXflags) && len(r.in) >= 4
+func aboutFlags(r *wire.IoctlRequest) bool {
+	return r.Cmd == unix.FS_IOC_GETFLAGS || r.Cmd == ioctlGetXflags || (r.Cmd == unix.FS_IOC_SETFLAGS || r.Cmd == ioctlSetXflags) && len(r.In) >= 4
 }
 
 // ioctl answers an ioctl that gets or sets flags.
-func (s *Server) ioctl(ctx context.Context, r *ioctlRequest) error {
-	out := newReply(16 + int(r.outSize))
-	out.b = append(out.b, make([]byte, 16+r.outSize)...) // struct fuse_ioctl_out: success
+func (s *Server) ioctl(ctx context.Context, r *wire.IoctlRequest) error {
+	out := wire.NewReply(16 + int(r.OutSize))
+	out.Bytes = append(out.Bytes, make([]byte, 16+r.OutSize)...) // struct fuse_ioctl_out: success
 	var err error
-	if r.cmd == unix.FS_IOC_SETFLAGS || r.cmd == ioctlSetXflags {
+	if r.Cmd == unix.FS_IOC_SETFLAGS || r.Cmd == ioctlSetXflags {
 		err = s.setFlags(ctx, r)
 	} else {
-		err = s.getFlags(ctx, r, out.b[outHeaderSize+16:])
+		err = s.getFlags(ctx, r, out.Bytes[wire.OutHeaderSize+16:])
 	}
 	if err == nil {
 		s.send(&r.Header, out)
@@ -43,10 +44,10 @@ func (s *Server) ioctl(ctx context.Context, r *ioctlRequest) error {
 	return err
 }
 
-func (s *Server) getFlags(ctx context.Context, r *ioctlRequest, out []byte) error {
+func (s *Server) getFlags(ctx context.Context, r *wire.IoctlRequest, out []byte) error {
 	a, err := s.backend.GetAttr(ctx, s.inodeOf(r.Node))
 	bits := uint32(a.Flags)
-	if r.cmd == ioctlGetXflags {
+	if r.Cmd == ioctlGetXflags {
 		bits = 0
 		for flag, bit := range xflags() {
 			if a.Flags&flag != 0 {
@@ -58,10 +59,10 @@ func (s *Server) getFlags(ctx context.Context, r *ioctlRequest, out []byte) erro
 	return err
 }
 
-func (s *Server) setFlags(ctx context.Context, r *ioctlRequest) error {
-	bits := binary.NativeEndian.Uint32(r.in)
+func (s *Server) setFlags(ctx context.Context, r *wire.IoctlRequest) error {
+	bits := binary.NativeEndian.Uint32(r.In)
 	flags := client.Flags(bits)
-	if r.cmd == ioctlSetXflags {
+	if r.Cmd == ioctlSetXflags {
 		flags = 0
 		for flag, bit := range xflags() {
 			if bits&bit != 0 {
@@ -73,7 +74,7 @@ func (s *Server) setFlags(ctx context.Context, r *ioctlRequest) error {
 		}
 	}
 	inode := s.inodeOf(r.Node)
-	if s.pages.mappable(inode) {
+	if s.pages.Mappable(inode) {
 		if err := s.awaitStores(ctx, inode); err != nil { // write dirty pages before the new flags can forbid it
 			return err
 		}

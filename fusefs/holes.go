@@ -9,6 +9,7 @@ import (
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -17,12 +18,12 @@ import (
 // not read holes.
 
 // lseek answers LSEEK. It may wait for other requests.
-func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
-	h, err := s.file(r.handle)
+func (s *Server) lseek(ctx context.Context, r *wire.LseekRequest) error {
+	h, err := s.file(r.Handle)
 	if err != nil {
 		return err
 	}
-	if s.pages.mappable(h.inode) { // the kernel does not write dirty mapped pages before LSEEK
+	if s.pages.Mappable(h.inode) { // the kernel does not write dirty mapped pages before LSEEK
 		if err := s.awaitStores(ctx, h.inode); err != nil {
 			return err
 		}
@@ -37,12 +38,12 @@ func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
 	if a.Allocated >= a.Length {
 		search = func(_ context.Context, off, end int64, each func(from, to int64) error) error { return each(off, end) }
 	}
-	off, err := h.extents.seek(ctx, state, search, r.offset, r.whence == unix.SEEK_DATA)
+	off, err := h.extents.seek(ctx, state, search, r.Offset, r.Whence == unix.SEEK_DATA)
 	if err != nil {
 		return err
 	}
-	out := newReply(8)
-	out.u64(uint64(off))
+	out := wire.NewReply(8)
+	out.U64(uint64(off))
 	s.send(&r.Header, out)
 	return nil
 }
@@ -134,14 +135,6 @@ func (e *extents) searchLocked(ctx context.Context, search eachData, off int64) 
 	}
 	e.part = extent{off, end}
 	return nil
-}
-
-// mappable reports whether a file has a handle on this mount through which a mapping can change it.
-func (p *pages) mappable(inode dfs.InodeID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[inode]
-	return f != nil && f.mapping > 0
 }
 
 // awaitStores waits until the dirty mapped pages of a file are written. Before Linux 6.16 a page

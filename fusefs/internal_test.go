@@ -2,7 +2,6 @@ package fusefs
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -12,11 +11,11 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/kcache"
 	"dfs/internal/dfs"
 )
 
@@ -67,189 +66,6 @@ func TestAbortConnectionLate(t *testing.T) {
 	}
 }
 
-// TestReplyLayout pins the kernel's structures: every field where linux/fuse.h has it.
-func TestReplyLayout(t *testing.T) {
-	a := Attr{
-		Inode: 0x1122334455667788, Mode: syscall.S_IFDIR | 0o1777, UID: 11, GID: 12, Nlink: 13, Rdev: 14, Length: 1025, Allocated: 1025,
-		AtimeNS: -1, MtimeNS: 2_000_000_003, CtimeNS: 4_000_000_005,
-	}
-	u32 := func(b []byte, at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
-	u64 := func(b []byte, at int) uint64 { return binary.NativeEndian.Uint64(b[at:]) }
-	check := func(name string, got, want uint64) {
-		t.Helper()
-		if got != want {
-			t.Errorf("%s: %#x, want %#x", name, got, want)
-		}
-	}
-	r := newReply(entrySize + 16)
-	r.entry(&a, 2250*time.Millisecond, 1500*time.Millisecond, 4096)
-	r.openOut(77, 1)
-	b := r.b[outHeaderSize:]
-	check("size", uint64(len(b)), 128+16)
-	check("nodeid", u64(b, 0), uint64(a.Inode))
-	check("generation", u64(b, 8), 0)
-	check("entry_valid", u64(b, 16), 2)
-	check("attr_valid", u64(b, 24), 1)
-	check("entry_valid_nsec", u32(b, 32), 250_000_000)
-	check("attr_valid_nsec", u32(b, 36), 500_000_000)
-	at := b[40:]
-	check("ino", u64(at, 0), uint64(a.Inode))
-	check("length", u64(at, 8), 1025)
-	check("blocks", u64(at, 16), 3)
-	check("atime", u64(at, 24), 1<<64-1)
-	check("mtime", u64(at, 32), 2)
-	check("ctime", u64(at, 40), 4)
-	check("atimensec", u32(at, 48), 999_999_999)
-	check("mtimensec", u32(at, 52), 3)
-	check("ctimensec", u32(at, 56), 5)
-	check("mode", u32(at, 60), syscall.S_IFDIR|0o1777)
-	check("nlink", u32(at, 64), 13)
-	check("uid", u32(at, 68), 11)
-	check("gid", u32(at, 72), 12)
-	check("rdev", u32(at, 76), 14)
-	check("blksize", u32(at, 80), 4096)
-	check("fh", u64(b, 128), 77)
-	check("open_flags", u32(b, 136), 1)
-
-	r = newReply(16 + attrSize)
-	r.attrOut(&a, 0, 512)
-	check("attr_out size", uint64(len(r.b)-outHeaderSize), 104)
-	check("attr_out ino", u64(r.b[outHeaderSize:], 16), uint64(a.Inode))
-
-	for _, name := range []string{"x", "12345678", "a name of some length"} {
-		d := appendDirent(nil, 5, 6, syscall.S_IFLNK|0o777, []byte(name))
-		if len(d) != direntSize([]byte(name)) || len(d)%8 != 0 {
-			t.Errorf("dirent of %q has %d bytes", name, len(d))
-		}
-		check("dirent ino", u64(d, 0), 5)
-		check("dirent off", u64(d, 8), 6)
-		check("dirent namelen", u32(d, 16), uint64(len(name)))
-		check("dirent type", u32(d, 20), syscall.DT_LNK)
-		if string(d[24:24+len(name)]) != name {
-			t.Errorf("dirent name %q", d[24:])
-		}
-	}
-}
-
-// TestPages checks when the kernel gets a new mtime.
-func TestPages(t *testing.T) {
-	p := newPages()
-	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	p.opened(9, 0)
-	p.recordAttr(&truth)
-	ask := func(shared bool) int64 {
-		a := truth
-		p.beforeRead(&a, shared, 0)
-		return a.MtimeNS
-	}
-	first := ask(false)
-	if first != 100 || ask(false) != first {
-		t.Error("unchanged attributes were told as changed")
-	}
-	truth.MtimeNS = 200 // own writes, not recorded: the version is the same
-	if ask(false) != first {
-		t.Error("the mount's own writes drop its pages")
-	}
-	one, two := ask(true), ask(true)
-	if one == first || two == one {
-		t.Error("pages are kept while others write")
-	}
-	three := ask(false)
-	if three == two {
-		t.Error("pages are kept after others have written")
-	}
-	if ask(false) != three {
-		t.Error("pages are dropped though nobody writes any more")
-	}
-	truth.Version++
-	if four := ask(false); four == three || ask(false) != four {
-		t.Error("a new version must drop the pages once")
-	}
-	p.closed(9)
-	if len(p.files) != 0 {
-		t.Error("a closed file is remembered without a lease")
-	}
-}
-
-// TestPagesOwnVersions checks that a new attribute version under the same lease keeps the pages,
-// unless a write has bypassed the page cache.
-func TestPagesOwnVersions(t *testing.T) {
-	p := newPages()
-	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	p.opened(9, 5)
-	ask := func(lease uint64) int64 {
-		truth.Version++
-		truth.MtimeNS += 10
-		a := truth
-		p.beforeRead(&a, false, lease)
-		return a.MtimeNS
-	}
-	first := ask(5)
-	if ask(5) != first {
-		t.Error("the mount's own changes drop its pages")
-	}
-	second := ask(6)
-	if second == first || ask(6) != second {
-		t.Error("a new lease must drop the pages once")
-	}
-	p.bypassed(9)
-	if ask(6) == second {
-		t.Error("bytes went around the pages, which are kept")
-	}
-	p.closed(9)
-}
-
-// TestPagesKept checks when pages outlive the last close.
-func TestPagesKept(t *testing.T) {
-	const inode = 9
-	for name, c := range map[string]struct {
-		before, after  uint64 // leases
-		shared, unread bool
-		around         bool
-		keep           bool
-	}{
-		"the same lease":                {before: 5, after: 5, keep: true},
-		"another lease":                 {before: 5, after: 6},
-		"no lease any more":             {before: 5, after: 0},
-		"no lease at all":               {},
-		"a lease that came late":        {before: 0, after: 5},
-		"others wrote":                  {before: 5, after: 5, shared: true},
-		"nothing was read":              {before: 5, after: 5, unread: true},
-		"written around the page cache": {before: 5, after: 5, around: true},
-	} {
-		p := newPages()
-		if p.opened(inode, c.before) {
-			t.Errorf("%s: pages are kept at the first open", name)
-		}
-		if !c.unread {
-			p.beforeRead(&Attr{Inode: inode, Version: 1, MtimeNS: 100}, c.shared, c.before)
-		}
-		if c.around {
-			p.bypassed(inode)
-		}
-		p.closed(inode)
-		if got := p.opened(inode, c.after); got != c.keep {
-			t.Errorf("%s: kept: %v", name, got)
-		}
-		// If the lease was lost meanwhile, the next read must drop the kept pages.
-		a := Attr{Inode: inode, Version: 1, MtimeNS: 100}
-		p.beforeRead(&a, false, c.after+1)
-		if c.keep && a.MtimeNS == 100 {
-			t.Errorf("%s: pages outlive the lease", name)
-		}
-		p.closed(inode)
-	}
-	p := newPages()
-	for i := range dfs.InodeID(idleFiles + 100) {
-		p.opened(i+1, 5)
-		p.beforeRead(&Attr{Inode: i + 1}, false, 5)
-		p.closed(i + 1)
-	}
-	if len(p.files) != idleFiles || p.idle != idleFiles {
-		t.Errorf("%d files are remembered, %d idle", len(p.files), p.idle)
-	}
-}
-
 // listBackend is a Backend that can only list.
 type listBackend struct {
 	Backend
@@ -280,30 +96,6 @@ func (l *listBackend) ReadDir(_ context.Context, _ client.Caller, _ dfs.InodeID,
 		out = append(out, DirEntry{Name: []byte(l.names[i]), Inode: 3, Mode: syscall.S_IFREG})
 	}
 	return DirPage{Parent: 1, Entries: out, End: i == len(l.names)}, nil
-}
-
-// TestProcesses inspects this process and an invisible one, which counts as alive with unknown
-// groups.
-func TestProcesses(t *testing.T) {
-	self := uint32(os.Getpid())
-	want, err := os.Getgroups()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, seen := newProcesses().groups(self); !seen || len(got) != len(want) {
-		t.Errorf("groups %v (seen: %v), want %v", got, seen, want)
-	}
-	if newProcesses().dying(self) {
-		t.Error("this process is not being killed")
-	}
-	for name, c := range map[string]struct {
-		p   processes
-		pid uint32
-	}{"outside of the namespace": {newProcesses(), 0}, "hidden or gone": {newProcesses(), 1<<31 - 1}, "with a strange /proc": {processes{hidden: true}, self}} {
-		if _, seen := c.p.groups(c.pid); seen || c.p.dying(c.pid) {
-			t.Errorf("a process %s: its groups count as known, or it as dying", name)
-		}
-	}
 }
 
 // TestAccessLogBounded has a reader that is too slow: it loses the oldest lines and is told how
@@ -366,7 +158,7 @@ func TestOpNames(t *testing.T) {
 // TestFlushOfKilledProcess checks that a FLUSH is not refused because its process was killed, since
 // it must release the process's locks.
 func TestFlushOfKilledProcess(t *testing.T) {
-	s := &Server{begun: make(chan struct{}), attrs: &attrTracker{done: make(chan struct{})}}
+	s := &Server{begun: make(chan struct{}), attrs: kcache.NewAttrTracker(0, nil, nil)}
 	s.refusal.Store(&refusal{given: make(chan struct{})})
 	close(s.begun)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -8,6 +8,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/guard"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -231,8 +232,8 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	lease := s.backend.Lease(h.inode)
 	// With attr_timeout the kernel may have cached a length from before the open, which must be
 	// invalidated too.
-	unchanged := s.attrValid == 0 && !shared && s.pages.unchanged(h.inode, lease)
-	if err != nil || !unchanged && !s.pages.upToDate(&a, shared, lease) {
+	unchanged := s.attrValid == 0 && !shared && s.pages.Unchanged(h.inode, lease)
+	if err != nil || !unchanged && !s.pages.UpToDate(a.raw(), shared, lease) {
 		s.dropPages(r.Node, h.inode)
 	}
 	r.Respond()
@@ -243,12 +244,12 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 // pages. It waits for the file's READ and WRITE requests.
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	var err error
-	if s.pages.unreachable(inode) { // typical of a log to which several mounts append
+	if s.pages.Unreachable(inode) { // typical of a log to which several mounts append
 		err = s.invalidateAttrs(inode)
 	} else {
-		err = s.notifier.dropPages(node)
+		err = s.notifier.DropPages(node)
 	}
-	if errors.Is(err, errNoGuard) { // Stale pages would be worse than the risk.
+	if errors.Is(err, guard.ErrUnavailable) { // Stale pages would be worse than the risk.
 		s.unguarded.Do(func() {
 			s.log.Warn("the mount invalidates cached pages itself; if it is killed meanwhile, programs hang until umount -f", "error", err)
 		})

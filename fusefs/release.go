@@ -9,6 +9,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/kcache"
 	"dfs/internal/dfs"
 )
 
@@ -176,8 +177,8 @@ func (s *Server) awaitRunning(ctx context.Context, match func(request any) bool)
 // holder receives the backend's callbacks: invalidations of attributes and names, and queries about
 // locks.
 type holder struct {
-	*attrTracker
-	*nameTracker
+	*kcache.AttrTracker
+	*kcache.NameTracker
 	s *Server
 }
 

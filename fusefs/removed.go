@@ -6,6 +6,8 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/kcache"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -26,39 +28,22 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 		}
 	}
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
-		s.invalidateIfAborted(ctx, location{r.Node, r.Name})
+		s.invalidateIfAborted(ctx, kcache.Location{Parent: r.Node, Name: r.Name})
 		return err
 	}
 	if a.Inode != 0 {
-		s.attrs.markRemoved(a)
+		s.attrs.MarkRemoved(wire.Attr(a))
 	}
 	r.Respond()
 	return nil
 }
 
-// markRemoved keeps the attributes of a removed directory, if the kernel references it.
-func (h *attrTracker) markRemoved(a Attr) {
-	s := h.shard(a.Inode)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if e, ok := s.inodes[a.Inode]; ok {
-		a.Nlink = 0
-		e.removed = &a
-		s.inodes[a.Inode] = e
-	}
-}
-
 // removedAttr returns the attributes of a directory that this mount has removed, if err says that
 // the cluster does not know the inode.
-func (h *attrTracker) removedAttr(err error, inode dfs.InodeID) (a Attr, ok bool) {
+func (s *Server) removedAttr(err error, inode dfs.InodeID) (Attr, bool) {
 	if !errors.Is(err, dfserr.ErrStaleInode) {
 		return Attr{}, false
 	}
-	s := h.shard(inode)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if e := s.inodes[inode]; e.removed != nil {
-		return *e.removed, true
-	}
-	return Attr{}, false
+	a, ok := s.attrs.RemovedAttr(inode)
+	return Attr(a), ok
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -26,7 +27,7 @@ const (
 
 // openKillsPriv reports whether an OPEN has openKillPriv, in a field that bazil does not decode.
 func openKillsPriv(r *fuse.OpenRequest) bool {
-	return binary.NativeEndian.Uint32(bodyOf(&r.Header)[4:])&openKillPriv != 0
+	return binary.NativeEndian.Uint32(wire.BodyOf(&r.Header)[4:])&openKillPriv != 0
 }
 
 // killPriv clears the bits for such a request.
@@ -55,7 +56,7 @@ func (s *Server) losesPriv(h *fuse.Header, a *Attr) bool {
 // keepsPriv reports whether the requesting process has CAP_FSETID. If /proc does not show that, it
 // assumes that only root has it.
 func (s *Server) keepsPriv(h *fuse.Header) bool {
-	if c := s.processes.capabilities(h.Pid, h.Uid, h.Gid); c != nil {
+	if c := s.processes.Capabilities(h.Pid, h.Uid, h.Gid); c != nil {
 		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
 	}
 	return h.Uid == 0 && !s.idmapped

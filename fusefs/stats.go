@@ -6,6 +6,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/meter"
 )
 
@@ -83,11 +84,11 @@ func kindOf(r fuse.Request) opKind {
 		return opLink
 	case *fuse.RemoveRequest:
 		return either(r.Dir, opUnlink, opRmdir)
-	case *ioctlRequest:
+	case *wire.IoctlRequest:
 		return opIoctl
-	case *lseekRequest:
+	case *wire.LseekRequest:
 		return opLseek
-	case *fuse.RenameRequest, *rename2Request:
+	case *fuse.RenameRequest, *wire.Rename2Request:
 		return opRename
 	case *fuse.OpenRequest:
 		return either(r.Dir, opOpen, opOpendir)

@@ -8,6 +8,7 @@ import (
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfserr"
 )
 
@@ -40,7 +41,7 @@ func Status(dir string) ([]byte, error) {
 // flushing.
 func Flush(path string) error {
 	_, err := unix.Getxattr(path, flushName, nil)
-	if unknownAttribute(err) {
+	if wire.UnknownAttribute(err) {
 		return dfserr.ErrUnsupported
 	}
 	return err

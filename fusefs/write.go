@@ -78,7 +78,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 	}
 	w := s.rulesFor(h, r)
 	if w.append || w.direct {
-		s.pages.bypassed(h.inode)
+		s.pages.Bypassed(h.inode)
 	}
 	if w.append && w.direct {
 		if err := s.awaitEarlierParts(ctx, r); err != nil {
@@ -95,7 +95,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 	}
 	if err == nil && r.Flags&fuse.WriteCache != 0 {
 		// After a write-back the kernel still accepts attribute replies that were sent before it.
-		s.attrs.invalidate(h.inode)
+		s.attrs.Invalidate(h.inode)
 	}
 	return at, err
 }
@@ -126,15 +126,6 @@ func (s *Server) discardWritten(r *fuse.WriteRequest) {
 		return
 	}
 	node, inode := r.Node, s.inodeOf(r.Node)
-	s.pages.distrust(inode)
+	s.pages.Distrust(inode)
 	s.wg.Go(func() { s.dropPages(node, inode) })
-}
-
-// distrust makes the next open or read of a file drop its pages, as after another mount's write.
-func (p *pages) distrust(inode dfs.InodeID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		f.read, f.shared = true, true
-	}
 }

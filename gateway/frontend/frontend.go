@@ -1,5 +1,5 @@
-// Package frontend holds what the gateway's front ends share: the principal of a request, HTTP ranges,
-// preconditions and digests, and transfers between HTTP bodies and files. It is part of the
+// Package frontend holds what the gateway's front ends share: the principal of a request, HTTP
+// ranges, preconditions and digests, and transfers between HTTP bodies and files. It is part of the
 // gateway's implementation and may change.
 //
 // Package gateway authenticates the principal. A front end calls the cluster as that user and has

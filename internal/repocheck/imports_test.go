@@ -92,7 +92,12 @@ func mayImport() map[string][]string {
 		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
 		"gateway":          {"gateway/…", "client", "internal/…"},
 
-		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
+		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},
+		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/proc":   {"client"},
+
+		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
 		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},

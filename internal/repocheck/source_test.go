@@ -141,8 +141,8 @@ func receiverName(d *ast.FuncDecl) string {
 }
 
 // checkErrorTable finds gRPC codes and errnos outside the one table. It exempts internal/vfs, which
-// passes on the disk's errors; fusefs/kernel.go, which names the errnos of /dev/fuse; and generated
-// stubs, which return Unimplemented.
+// passes on the disk's errors; errno.go of fusefs/internal/wire, which names the errnos of
+// /dev/fuse; and generated stubs, which return Unimplemented.
 func checkErrorTable(s *source) (found []finding) {
 	if s.test || s.generated || s.path == "internal/dfserr/table.go" {
 		return nil
@@ -154,7 +154,7 @@ func checkErrorTable(s *source) (found []finding) {
 		case "google.golang.org/grpc/codes":
 			found = append(found, finding{s.at(n), "codes." + name})
 		case "syscall", "golang.org/x/sys/unix":
-			if !strings.HasPrefix(s.dir, "internal/vfs") && s.path != "fusefs/kernel.go" && errno.MatchString(name) && !notErrno.MatchString(name) {
+			if !strings.HasPrefix(s.dir, "internal/vfs") && s.path != "fusefs/internal/wire/errno.go" && errno.MatchString(name) && !notErrno.MatchString(name) {
 				found = append(found, finding{s.at(n), p + "." + name})
 			}
 		}

@@ -238,9 +238,9 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// restoreClosed loads a snapshot stream into dir, which must not be open. It replaces an existing state
-// atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat for a
-// bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
+// restoreClosed loads a snapshot stream into dir, which must not be open. It replaces an existing
+// state atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat
+// for a bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
 func restoreClosed(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
 	opts = opts.withDefaults()
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -432,8 +432,9 @@ func BenchmarkJoin(b *testing.B) {
 	}
 }
 
-// movedReplicas returns how many of the chunks' replicas the updated ring assigns to other servers than the
-// old ring, and the total number of replicas: n per chunk, or fewer if the ring has fewer servers.
+// movedReplicas returns how many of the chunks' replicas the updated ring assigns to other servers
+// than the old ring, and the total number of replicas: n per chunk, or fewer if the ring has fewer
+// servers.
 func movedReplicas(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
 	for _, c := range chunks {
 		before, after := old.Ideal(c, n), updated.Ideal(c, n)
@@ -447,9 +448,9 @@ func movedReplicas(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, tota
 	return moved, total
 }
 
-// movedShare returns the exact fraction of replicas, over the whole hash space, that a change of rings
-// moves. It is the limit of Moves as the number of chunks grows. The time taken is proportional to
-// the number of virtual nodes in both rings.
+// movedShare returns the exact fraction of replicas, over the whole hash space, that a change of
+// rings moves. It is the limit of Moves as the number of chunks grows. The time taken is
+// proportional to the number of virtual nodes in both rings.
 func movedShare(old, updated *Ring, n int) float64 {
 	if len(old.hashes) == 0 || len(updated.hashes) == 0 || n <= 0 {
 		return 0

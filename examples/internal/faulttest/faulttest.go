@@ -1,6 +1,6 @@
-// Package faulttest is the fault test of the examples. 100 writers use an in-memory cluster of three
-// masters, on virtual time. Some writers are killed, or are partitioned or frozen for longer than
-// their sessions live, and the leader is replaced.
+// Package faulttest is the fault test of the examples. 100 writers use an in-memory cluster of
+// three masters, on virtual time. Some writers are killed, or are partitioned or frozen for longer
+// than their sessions live, and the leader is replaced.
 package faulttest
 
 import (

@@ -1,4 +1,4 @@
-package fusefs
+package kcache
 
 import (
 	"slices"
@@ -13,40 +13,35 @@ import (
 	"dfs/internal/dfs"
 )
 
-// PretendOldKernel replaces FUSE_NOTIFY_PRUNE by a notification that no kernel knows.
-func (m *Mount) PretendOldKernel() {
-	m.server.evictor.prune = func([]dfs.InodeID) error { return m.server.notifier.notify(1000, newReply(0)) }
-}
-
 // modelKernel caches inodes for an evictor with a limit of 1000.
 type modelKernel struct {
-	*evictor
+	*Evictor
 
 	rounds, wipes int
 }
 
 // newModelKernel returns one in which pruning does not evict the pinned inodes.
 func newModelKernel(t *testing.T, pinned func(dfs.InodeID) bool) *modelKernel {
-	k := &modelKernel{evictor: &evictor{limit: 1000, pages: newPages(), log: hclog.NewNullLogger(), wake: make(chan struct{}, 1)}}
-	k.attrs = newAttrTracker(1, nil, func(dfs.InodeID, bool) { k.check() })
-	k.prune = func(inodes []dfs.InodeID) error {
+	k := &modelKernel{Evictor: NewEvictor(EvictorConfig{Limit: 1000, Pages: NewPages(), Log: hclog.NewNullLogger()})}
+	k.Attrs = NewAttrTracker(1, nil, func(dfs.InodeID, bool) { k.Check() })
+	k.Prune = func(inodes []dfs.InodeID) error {
 		k.rounds++
 		for _, inode := range slices.DeleteFunc(inodes, pinned) {
-			k.attrs.unref(inode, 1<<30)
+			k.Attrs.Unref(inode, 1<<30)
 		}
 		return nil
 	}
-	k.evictUnused = func() error {
+	k.EvictUnused = func() error {
 		k.wipes++
 		return syscall.EPERM
 	}
-	go k.run()
-	t.Cleanup(func() { close(k.attrs.done) })
+	go k.Run()
+	t.Cleanup(func() { close(k.Attrs.done) })
 	return k
 }
 
 func (k *modelKernel) lookUp(inode dfs.InodeID) {
-	k.attrs.ref(inode)
+	k.Attrs.Ref(inode)
 	synctest.Wait()
 }
 
@@ -54,21 +49,21 @@ func TestEvictorKeepsWhatIsUsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const hot, cached, lastPinned = 400, 401, 300
 		k := newModelKernel(t, func(inode dfs.InodeID) bool { return inode <= lastPinned })
-		k.pages.opened(cached, 5)
-		k.pages.filling(cached)
-		k.pages.closed(cached)
+		k.Pages.Opened(cached, 5)
+		k.Pages.Filling(cached)
+		k.Pages.Closed(cached)
 		for inode := dfs.InodeID(2); inode < 5000; inode++ {
 			if k.lookUp(inode); inode > hot {
-				if !k.attrs.referenced(hot) {
+				if !k.Attrs.Referenced(hot) {
 					t.Fatal("an inode that is looked up all the time was evicted")
 				}
 				k.lookUp(hot)
 			}
-			if n := k.attrs.count.Load(); n > 1300 {
+			if n := k.Attrs.count.Load(); n > 1300 {
 				t.Fatalf("%d inodes are cached, because the oldest cannot be evicted", n)
 			}
 		}
-		if !k.attrs.referenced(cached) {
+		if !k.Attrs.Referenced(cached) {
 			t.Error("a file with cached pages was evicted before others")
 		}
 		if k.wipes > 0 {
@@ -98,10 +93,10 @@ func TestForgetAllSkipsExpiredValidity(t *testing.T) {
 			notified = append(notified, inode)
 			return nil
 		}, old, recent, 3)
-		h.grant(old, 7, false)
-		h.grant(3, 7, false)
+		h.Grant(old, 7, false)
+		h.Grant(3, 7, false)
 		time.Sleep(time.Second)
-		h.grant(recent, 7, false)
+		h.Grant(recent, 7, false)
 		time.Sleep(time.Second)
 		if h.ForgetAll(); !slices.Equal(notified, []dfs.InodeID{recent}) {
 			t.Errorf("notified of %v, want only %d", notified, recent)

@@ -1,15 +1,14 @@
-package fusefs
+package kcache
 
 import (
 	"sync"
 	"time"
 
-	"bazil.org/fuse"
-
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
 
-// pages keeps the kernel's page cache coherent. Before a read the kernel sends a GETATTR, and it
+// Pages keeps the kernel's page cache coherent. Before a read the kernel sends a GETATTR, and it
 // drops a file's pages if the mtime has changed. pages chooses that mtime. It need not be the one
 // that stat(2) shows: stat sends its own GETATTR and gets the real one. The kernel may skip the
 // GETATTR for a while only if both would get the same reply (stable).
@@ -19,10 +18,10 @@ import (
 // writing, every read must see their writes, so it gets a new mtime each time. Otherwise, a change
 // of the attributes in the cluster drops the pages once.
 //
-// pages remembers a file after its last close. If the lease is the same at the next open, no other
+// Pages remembers a file after its last close. If the lease is the same at the next open, no other
 // client has had the file open for writing, and the kernel keeps its pages. The kernel does not
 // always send a GETATTR before a read, so a READ request also counts as a read (filling).
-type pages struct {
+type Pages struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]*pageFile // guarded by mu: the open files, and at most idleFiles others
 	idle  int                       // guarded by mu: number of files without handles
@@ -37,7 +36,7 @@ type pageFile struct {
 	handles      int
 	mtime        int64  // as last sent to the kernel
 	length       int64  // sent with that mtime
-	shortRead    bool   // a READ has revealed a shorter length since the last read (shortread.go)
+	shortRead    bool   // a READ has revealed a shorter length since the last read (fusefs/shortread.go)
 	shortAt      int64  // that length
 	version      uint64 // of the attributes at the last read
 	read         bool   // there was a read, so version is set
@@ -50,11 +49,12 @@ type pageFile struct {
 	atimeReaders int    // handles whose reads update the access time
 }
 
-func newPages() *pages { return &pages{files: map[dfs.InodeID]*pageFile{}} }
+// NewPages returns an empty record.
+func NewPages() *Pages { return &Pages{files: map[dfs.InodeID]*pageFile{}} }
 
-// opened counts a handle. keep means that the pages of earlier opens are still valid; otherwise the
+// Opened counts a handle. keep means that the pages of earlier opens are still valid; otherwise the
 // kernel drops them.
-func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
+func (p *Pages) Opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
@@ -81,8 +81,8 @@ func (f *pageFile) unchangedUnder(lease uint64) bool {
 // and a second open could overtake that.
 func (f *pageFile) keepable() bool { return (f.read || f.filled) && f.unchangedUnder(f.lease) }
 
-// filling records that the mount is about to serve a READ.
-func (p *pages) filling(inode dfs.InodeID) {
+// Filling records that the mount is about to serve a READ.
+func (p *Pages) Filling(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil {
@@ -90,36 +90,44 @@ func (p *pages) filling(inode dfs.InodeID) {
 	}
 }
 
-// unchanged reports whether an open file has been under this lease since its pages were last known
+// Unchanged reports whether an open file has been under this lease since its pages were last known
 // to be valid.
-func (p *pages) unchanged(inode dfs.InodeID, lease uint64) bool {
+func (p *Pages) Unchanged(inode dfs.InodeID, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
 	return f != nil && f.unchangedUnder(lease)
 }
 
-// count adds n to the counters of readers, atime readers and mappers that a handle belongs to.
-func (p *pages) count(h *fileHandle, n int) {
-	if h.writes && !h.mapping { // It is write-only.
+// Handle describes an open file for Count.
+type Handle struct {
+	Inode   dfs.InodeID
+	Atime   bool // reads change the access time
+	Writes  bool
+	Mapping bool // O_RDWR: a mapping can change the file
+}
+
+// Count adds n to the counters of readers, atime readers and mappers that a handle belongs to.
+func (p *Pages) Count(h Handle, n int) {
+	if h.Writes && !h.Mapping { // It is write-only.
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	f := p.files[h.inode]
+	f := p.files[h.Inode]
 	if f != nil {
 		f.readers += n
 	}
-	if f != nil && h.atime {
+	if f != nil && h.Atime {
 		f.atimeReaders += n
 	}
-	if f != nil && h.mapping {
+	if f != nil && h.Mapping {
 		f.mapping += n
 	}
 }
 
-// bypassed records a write that bypasses the page cache.
-func (p *pages) bypassed(inode dfs.InodeID) {
+// Bypassed records a write that bypasses the page cache.
+func (p *Pages) Bypassed(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil {
@@ -127,16 +135,17 @@ func (p *pages) bypassed(inode dfs.InodeID) {
 	}
 }
 
-// unreachable reports whether no program can see a file's currently cached pages: no handle can
+// Unreachable reports whether no program can see a file's currently cached pages: no handle can
 // read them, and the next open drops them.
-func (p *pages) unreachable(inode dfs.InodeID) bool {
+func (p *Pages) Unreachable(inode dfs.InodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
 	return f != nil && f.bypassed && f.readers == 0
 }
 
-func (p *pages) closed(inode dfs.InodeID) {
+// Closed records that a handle was released.
+func (p *Pages) Closed(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil {
@@ -149,7 +158,7 @@ func (p *pages) closed(inode dfs.InodeID) {
 
 // forgetIdleLocked forgets a file without handles if its pages cannot be kept, and evicts another
 // if there are too many.
-func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
+func (p *Pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	if !f.keepable() {
 		delete(p.files, inode)
 		p.idle--
@@ -166,18 +175,18 @@ func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	}
 }
 
-// stable reports whether reads need no GETATTR while the file stays under a lease: the file is not
+// Stable reports whether reads need no GETATTR while the file stays under a lease: the file is not
 // open, or cannot have changed since the last GETATTR or the open. atime means that a read would
 // update the access time, which needs a GETATTR if any handle tracks that time.
-func (p *pages) stable(inode dfs.InodeID, lease uint64, atime bool) bool {
+func (p *Pages) Stable(inode dfs.InodeID, lease uint64, atime bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
 	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.bypassed && (!atime || f.atimeReaders == 0)
 }
 
-// recordAttr records that the kernel gets a file's real attributes.
-func (p *pages) recordAttr(a *Attr) {
+// RecordAttr records that the kernel gets a file's real attributes.
+func (p *Pages) RecordAttr(a *wire.Attr) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The version stays: only the GETATTR before a read takes a new one into account.
@@ -186,9 +195,9 @@ func (p *pages) recordAttr(a *Attr) {
 	}
 }
 
-// upToDate reports whether the kernel's pages of a file are certainly valid, given freshly fetched
+// UpToDate reports whether the kernel's pages of a file are certainly valid, given freshly fetched
 // attributes.
-func (p *pages) upToDate(a *Attr, shared bool, lease uint64) bool {
+func (p *Pages) UpToDate(a *wire.Attr, shared bool, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
@@ -198,15 +207,15 @@ func (p *pages) upToDate(a *Attr, shared bool, lease uint64) bool {
 // upToDateLocked reports whether only this mount has written the file since the last read, and
 // through the page cache. Under an unchanged lease, a new version also comes from this mount, and
 // the kernel has already truncated or punched the pages itself.
-func (f *pageFile) upToDateLocked(a *Attr, shared bool, lease uint64) bool {
+func (f *pageFile) upToDateLocked(a *wire.Attr, shared bool, lease uint64) bool {
 	if shared || f.shared || !f.read {
 		return false
 	}
 	return f.lease != 0 && f.lease == lease && !f.bypassed || f.version == a.Version && (f.lease == 0 || f.lease == lease)
 }
 
-// beforeRead sets a's mtime to the value that the kernel must see before it reads.
-func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
+// BeforeRead sets a's mtime to the value that the kernel must see before it reads.
+func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
@@ -227,7 +236,49 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 	f.shortRead = false
 }
 
-// handleOf returns the handle of a GETATTR that comes before a read; ok is false for stat(2).
-func handleOf(r *fuse.GetattrRequest) (id fuse.HandleID, ok bool) {
-	return r.Handle, r.Flags&fuse.GetattrFh != 0
+// Mappable reports whether a file has a handle on this mount through which a mapping can change it.
+func (p *Pages) Mappable(inode dfs.InodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.files[inode]
+	return f != nil && f.mapping > 0
+}
+
+// Distrust makes the next open or read of a file drop its pages, as after another mount's write.
+func (p *Pages) Distrust(inode dfs.InodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.files[inode]; f != nil {
+		f.read, f.shared = true, true
+	}
+}
+
+// Length returns the length of an open file as last sent to the kernel.
+func (p *Pages) Length(inode dfs.InodeID) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.files[inode]; f != nil {
+		return f.length
+	}
+	return 0
+}
+
+// RecordShortRead records that a READ is about to show the kernel an earlier end of file than it
+// knows.
+func (p *Pages) RecordShortRead(inode dfs.InodeID, end int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.files[inode]; f != nil && (!f.shortRead || end < f.shortAt) {
+		f.shortRead, f.shortAt = true, end
+	}
+}
+
+// MustDrop reports whether a file's pages must be dropped before the kernel gets these attributes
+// for a read. Dropping makes the kernel discard the attributes for certain. So it is skipped if the
+// file has grown again, which the kernel can learn only from them.
+func (p *Pages) MustDrop(a *wire.Attr) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.files[a.Inode]
+	return f != nil && f.shortRead && a.Length <= f.shortAt
 }

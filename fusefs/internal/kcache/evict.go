@@ -1,4 +1,4 @@
-package fusefs
+package kcache
 
 import (
 	"cmp"
@@ -8,60 +8,66 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
-// DefaultMaxInodes is the default of Options.MaxInodes.
-const DefaultMaxInodes = 500_000
-
-// evictor bounds the inodes that the kernel caches. The mount needs memory for each of them, and by
+// Evictor bounds the inodes that the kernel caches. The mount needs memory for each of them, and by
 // itself the kernel evicts only when the whole machine runs short.
 //
 // The kernel decides which inodes are in use, and reports evictions later, by FORGET. So the
-// evictor waits for no result. It runs a round whenever the count is above the limit and has had a
+// Evictor waits for no result. It runs a round whenever the count is above the limit and has had a
 // tenth of new inodes since the last round, which keeps the work per lookup constant even if
 // nothing can be evicted.
-type evictor struct {
-	limit int64
-	attrs *attrTracker
-	pages *pages
-	log   hclog.Logger
-	// prune evicts those of the given inodes that are unused. evictUnused evicts all unused inodes,
-	// and so loses all cached pages of closed files.
-	prune       func([]dfs.InodeID) error
-	evictUnused func() error
+type Evictor struct {
+	EvictorConfig
 
 	wake chan struct{} // holds one token
 	next atomic.Uint64 // no round starts before attrs.added has reached it
 
-	// Only run uses these.
+	// Only Run uses these.
 	lastRound uint64 // attrs.added at the start of the last round, or 0
 	oldKernel bool   // the kernel does not support prune
 	warned    bool
 }
 
-// due reports whether a round should run.
-func (e *evictor) due() bool {
-	return e.attrs.count.Load() > e.limit && e.attrs.added.Load() >= e.next.Load()
+// EvictorConfig is what an Evictor works with.
+type EvictorConfig struct {
+	Limit int64 // number of inodes
+	Attrs *AttrTracker
+	Pages *Pages
+	Log   hclog.Logger
+	// Prune evicts those of the given inodes that are unused. EvictUnused evicts all unused inodes,
+	// and so loses all cached pages of closed files.
+	Prune       func([]dfs.InodeID) error
+	EvictUnused func() error
 }
 
-// check wakes the evictor if a round is due. It is called for each new inode, and never blocks.
-func (e *evictor) check() {
+// NewEvictor returns an Evictor. The caller runs it.
+func NewEvictor(cfg EvictorConfig) *Evictor {
+	return &Evictor{EvictorConfig: cfg, wake: make(chan struct{}, 1)}
+}
+
+// due reports whether a round should run.
+func (e *Evictor) due() bool {
+	return e.Attrs.count.Load() > e.Limit && e.Attrs.added.Load() >= e.next.Load()
+}
+
+// Check wakes the evictor if a round is due. It is called for each new inode, and never blocks.
+func (e *Evictor) Check() {
 	if e.due() {
-		select {
-		case e.wake <- struct{}{}:
-		default:
-		}
+		async.Wake(e.wake)
 	}
 }
 
-// run evicts until serving has ended.
-func (e *evictor) run() {
+// Run evicts until serving has ended.
+func (e *Evictor) Run() {
 	for {
 		select {
 		case <-e.wake:
-		case <-e.attrs.done:
+		case <-e.Attrs.done:
 			return
 		}
 		if !e.due() {
@@ -69,35 +75,35 @@ func (e *evictor) run() {
 		}
 		if err := e.round(); err != nil && !errors.Is(err, dfserr.ErrClosed) && !e.warned {
 			e.warned = true
-			e.log.Warn("the kernel caches more inodes than max_inodes, and the mount's memory may keep growing: evicting them needs Linux 6.18, or a mount by root", "error", err)
+			e.Log.Warn("the kernel caches more inodes than max_inodes, and the mount's memory may keep growing: evicting them needs Linux 6.18, or a mount by root", "error", err)
 		}
 	}
 }
 
 // round brings the count down to nine tenths of the limit.
-func (e *evictor) round() error {
-	count, added := e.attrs.count.Load(), e.attrs.added.Load()
+func (e *Evictor) round() error {
+	count, added := e.Attrs.count.Load(), e.Attrs.added.Load()
 	survivors := count - int64(added-e.lastRound)
 	e.lastRound = added
-	step := e.limit / 10
-	if survivors > e.limit {
+	step := e.Limit / 10
+	if survivors > e.Limit {
 		step = survivors / 10
 	}
-	defer func() { e.next.Store(e.attrs.added.Load() + uint64(step)) }()
+	defer func() { e.next.Store(e.Attrs.added.Load() + uint64(step)) }()
 	if !e.oldKernel {
-		err := e.prune(e.attrs.leastRecentlyUsed(count-e.limit+e.limit/10, e.pages.inodes()))
-		e.oldKernel = unknownNotification(err)
+		err := e.Prune(e.Attrs.leastRecentlyUsed(count-e.Limit+e.Limit/10, e.Pages.inodes()))
+		e.oldKernel = wire.UnknownNotification(err)
 		// Pruning cannot evict a directory that has negative dentries.
-		if !e.oldKernel && (err != nil || survivors < e.limit+e.limit/2) {
+		if !e.oldKernel && (err != nil || survivors < e.Limit+e.Limit/2) {
 			return err
 		}
 	}
-	return e.evictUnused()
+	return e.EvictUnused()
 }
 
 // leastRecentlyUsed returns the n inodes that should be evicted first; those in spared come last.
 // It marks them as used, so that inodes that the kernel keeps do not block the next round.
-func (h *attrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
+func (h *AttrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
 	type candidate struct {
 		inode dfs.InodeID
 		rank  uint64
@@ -134,7 +140,7 @@ func (h *attrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []
 }
 
 // inodes returns the files that are open, or whose cached pages the next open may keep.
-func (p *pages) inodes() map[dfs.InodeID]bool {
+func (p *Pages) inodes() map[dfs.InodeID]bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	set := make(map[dfs.InodeID]bool, len(p.files))
@@ -144,8 +150,8 @@ func (p *pages) inodes() map[dfs.InodeID]bool {
 	return set
 }
 
-// evicted forgets a file that the kernel has evicted with its pages, unless it is open again.
-func (p *pages) evicted(inode dfs.InodeID) {
+// Evicted forgets a file that the kernel has evicted with its pages, unless it is open again.
+func (p *Pages) Evicted(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil && f.handles == 0 {

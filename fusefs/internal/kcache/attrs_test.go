@@ -1,4 +1,4 @@
-package fusefs
+package kcache
 
 import (
 	"slices"
@@ -9,18 +9,19 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 )
 
-// readyTracker returns an attrTracker on virtual time, with inodes that the kernel references and
+// readyTracker returns an AttrTracker on virtual time, with inodes that the kernel references and
 // that may get validity under lease 7.
-func readyTracker(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *attrTracker {
+func readyTracker(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *AttrTracker {
 	t.Helper()
-	h := newAttrTracker(1, notify, func(dfs.InodeID, bool) {})
+	h := NewAttrTracker(1, notify, func(dfs.InodeID, bool) {})
 	for _, inode := range inodes {
-		h.ref(inode)
-		if h.grant(inode, 7, false) {
+		h.Ref(inode)
+		if h.Grant(inode, 7, false) {
 			t.Errorf("inode %d has validity at once", inode)
 		}
 	}
@@ -32,39 +33,39 @@ func TestAttrTrackerGrants(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := readyTracker(t, nil, 1, 2)
 		for _, inode := range []dfs.InodeID{1, 2} {
-			if !h.grant(inode, 7, false) {
+			if !h.Grant(inode, 7, false) {
 				t.Errorf("inode %d has no validity under a lease that has lasted", inode)
 			}
 		}
-		if h.grant(2, 8, false) {
+		if h.Grant(2, 8, false) {
 			t.Error("validity under a new lease at once")
 		}
 		time.Sleep(minLeaseAge - time.Nanosecond)
-		if h.grant(2, 8, false) {
+		if h.Grant(2, 8, false) {
 			t.Error("validity under a new lease too soon")
 		}
 		time.Sleep(time.Nanosecond)
-		if !h.grant(2, 8, false) {
+		if !h.Grant(2, 8, false) {
 			t.Error("no validity under the new lease")
 		}
-		h.unref(2, 1)
-		if h.grant(2, 8, false) {
+		h.Unref(2, 1)
+		if h.Grant(2, 8, false) {
 			t.Error("validity of an inode that the kernel does not refer to")
 		}
-		if h.unref(1, 5); !h.grant(1, 7, false) { // the kernel always references the root
+		if h.Unref(1, 5); !h.Grant(1, 7, false) { // the kernel always references the root
 			t.Error("no validity of the root")
 		}
-		if !h.ref(2) || !h.grant(2, 9, true) || !h.grant(2, 9, false) {
+		if !h.Ref(2) || !h.Grant(2, 9, true) || !h.Grant(2, 9, false) {
 			t.Error("no validity of what the kernel knows nothing of")
 		}
-		if h.ref(2) {
+		if h.Ref(2) {
 			t.Error("the second reference counts as the first")
 		}
-		h.ref(3)
-		if h.created(3, 7); !h.grant(3, 7, false) {
+		h.Ref(3)
+		if h.Created(3, 7); !h.Grant(3, 7, false) {
 			t.Error("no validity of what the kernel was told when it was made")
 		}
-		if h.grant(3, 8, false) {
+		if h.Grant(3, 8, false) {
 			t.Error("validity under a lease that is not that of its making")
 		}
 	})
@@ -78,7 +79,7 @@ func TestAttrTrackerInvalidates(t *testing.T) {
 			return nil
 		}, 2, 3, 4, 40)
 		for _, inode := range []dfs.InodeID{2, 4, 40} {
-			h.grant(inode, 7, false)
+			h.Grant(inode, 7, false)
 		}
 		h.Forget(2, 3, 5) // 3 has no grant, 5 is unknown
 		if !slices.Equal(notified, []dfs.InodeID{2}) {
@@ -89,7 +90,7 @@ func TestAttrTrackerInvalidates(t *testing.T) {
 		if notified != nil {
 			t.Errorf("notified of %v, which was told nothing since", notified)
 		}
-		h.grant(2, 7, false)
+		h.Grant(2, 7, false)
 		h.ForgetAll()
 		slices.Sort(notified)
 		if !slices.Equal(notified, []dfs.InodeID{2, 4, 40}) {
@@ -103,11 +104,11 @@ func TestAttrTrackerInvalidates(t *testing.T) {
 func TestAttrTrackerWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		ends func(h *attrTracker, cached *atomic.Bool)
+		ends func(h *AttrTracker, cached *atomic.Bool)
 	}{
-		{"until it has arrived", func(h *attrTracker, cached *atomic.Bool) { cached.Store(true) }},
-		{"until it was given back", func(h *attrTracker, _ *atomic.Bool) { h.unref(2, 1) }},
-		{"until the mount ends", func(h *attrTracker, _ *atomic.Bool) { close(h.done) }},
+		{"until it has arrived", func(h *AttrTracker, cached *atomic.Bool) { cached.Store(true) }},
+		{"until it was given back", func(h *AttrTracker, _ *atomic.Bool) { h.Unref(2, 1) }},
+		{"until the mount ends", func(h *AttrTracker, _ *atomic.Bool) { close(h.done) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestAttrTrackerWaits(t *testing.T) {
 					}
 					return fuse.ErrNotCached
 				}, 2)
-				h.grant(2, 7, false)
+				h.Grant(2, 7, false)
 				go func() {
 					h.Forget(2)
 					forgotten.Store(true)
@@ -146,7 +147,7 @@ func TestConcurrentInvalidations(t *testing.T) {
 			<-release
 			return nil
 		}, 2)
-		h.grant(2, 7, false)
+		h.Grant(2, 7, false)
 		done := make(chan struct{}, 2)
 		for range 2 {
 			go func() {
@@ -158,7 +159,7 @@ func TestConcurrentInvalidations(t *testing.T) {
 		if len(done) != 0 {
 			t.Error("one is done before the kernel knows")
 		}
-		h.grant(2, 7, false) // a new grant meanwhile
+		h.Grant(2, 7, false) // a new grant meanwhile
 		close(release)
 		synctest.Wait()
 		if len(done) != 2 {
@@ -178,34 +179,34 @@ func TestConcurrentInvalidations(t *testing.T) {
 
 // TestStablePages checks when reads need no GETATTR.
 func TestStablePages(t *testing.T) {
-	p := newPages()
+	p := NewPages()
 	check := func(what string, lease uint64, noted, want bool) {
 		t.Helper()
-		if got := p.stable(9, lease, noted); got != want {
+		if got := p.Stable(9, lease, noted); got != want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}
 	check("nobody has it open", 5, true, true)
-	p.opened(9, 5)
+	p.Opened(9, 5)
 	check("open, and not read", 5, false, true)
 	check("reads are to be noted, but nobody may read", 5, true, true)
-	p.count(&fileHandle{inode: 9, atime: true}, 1)
+	p.Count(Handle{Inode: 9, Atime: true}, 1)
 	check("reads are to be noted", 5, true, false)
 	check("another lease", 6, false, false)
-	a := Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	if p.beforeRead(&a, false, 6); a.MtimeNS == 100 {
+	a := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
+	if p.BeforeRead(&a, false, 6); a.MtimeNS == 100 {
 		t.Error("pages that may have been read without a question under another lease are kept")
 	}
 	check("read since", 6, false, true)
 	check("no more under the first", 5, false, false)
-	p.beforeRead(&a, true, 6)
+	p.BeforeRead(&a, true, 6)
 	check("shared", 6, false, false)
-	p.closed(9)
+	p.Closed(9)
 	check("closed", 6, true, true)
-	p.opened(9, 0)
+	p.Opened(9, 0)
 	check("opened without a lease", 6, false, false)
-	p.bypassed(9)
+	p.Bypassed(9)
 	a.MtimeNS = 100
-	p.beforeRead(&a, false, 6)
+	p.BeforeRead(&a, false, 6)
 	check("written around", 6, false, false)
 }

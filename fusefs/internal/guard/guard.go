@@ -1,4 +1,15 @@
-package fusefs
+// Package guard runs the calls that can block on the mount in a separate process. It is part of the
+// implementation of fusefs.
+//
+// Some notifications wait uninterruptibly in the kernel: invalidating a name waits for the
+// directory's lock, and invalidating pages waits for their reads and writes. These in turn wait for
+// the mount. A mount that was killed in such a wait could never exit, and neither could its
+// programs. So another process, the guard, makes every call that can wait for the mount
+// (docs/adr/0052-names-in-the-kernel.md). Run is that process, and Notifier is the mount's side.
+//
+// Goroutines: the guard has one per job. For each guard, a Notifier has one that reads its answers
+// and one that waits for its exit. Notifier.mu and guardConn.mu are never held together.
+package guard
 
 import (
 	"bytes"
@@ -12,18 +23,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
 
-// Some notifications wait uninterruptibly in the kernel: invalidating a name waits for the
-// directory's lock, and invalidating pages waits for their reads and writes. These in turn wait for
-// the mount. A mount that was killed in such a wait could never exit, and neither could its
-// programs. So another process, the guard, makes every call that can wait for the mount
-// (docs/adr/0052-names-in-the-kernel.md). This file implements that process; notifier.go is the
-// mount's side.
-
-// GuardName is the program name under which a mount starts its own binary to run Guard.
-const GuardName = "dfs-guard"
+// Name is the program name under which a mount starts its own binary to call Run.
+const Name = "dfs-guard"
 
 // The descriptors that a guard is started with.
 const (
@@ -66,12 +71,12 @@ func readAnswer(sock *os.File) (a guardAnswer, err error) {
 	return a, nil
 }
 
-// Guard runs a mount's jobs, each in its own thread, until the mount has ended. If jobs are still
+// Run runs a mount's jobs, each in its own thread, until the mount has ended. If jobs are still
 // blocked then, it fails requests in the mount's place, which releases the locks that they wait
-// for. A program that mounts must call Guard when it is started under the name GuardName.
-func Guard() error {
+// for.
+func Run() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
-	_ = os.WriteFile("/proc/self/comm", []byte(GuardName), 0) // else ps shows "exe"
+	_ = os.WriteFile("/proc/self/comm", []byte(Name), 0) // else ps shows "exe"
 	sock := os.NewFile(guardSocket, "mount")
 	dev, err := cloneDevice(guardDevice)
 	if writeAnswer(sock, guardAnswer{result: err}); err != nil {
@@ -107,9 +112,9 @@ func reconfigure(dir string, device uint64) error {
 		return err
 	}
 	config := -1
-	found, err := deviceOf(root, "")
+	found, err := wire.DeviceOf(root, "")
 	if err == nil && found != device {
-		err = notMounted
+		err = wire.NotMounted
 	}
 	if err == nil {
 		config, err = unix.Fspick(root, "", unix.FSPICK_EMPTY_PATH|unix.FSPICK_CLOEXEC)
@@ -142,13 +147,13 @@ func cloneDevice(fd uint32) (int, error) {
 func refuseRequests(dev int) {
 	request := make([]byte, 2*dfs.MiB) // the kernel requires space for the largest write
 	for {
-		if _, err := unix.Read(dev, request); readAgain(err) {
+		if _, err := unix.Read(dev, request); wire.ReadAgain(err) {
 			continue
 		} else if err != nil {
 			return
 		}
-		answer := binary.NativeEndian.AppendUint32(nil, outHeaderSize)
-		answer = binary.NativeEndian.AppendUint32(answer, ^uint32(dead-1)) // negated
-		_, _ = unix.Write(dev, append(answer, request[8:16]...))           // some requests take no reply
+		answer := binary.NativeEndian.AppendUint32(nil, wire.OutHeaderSize)
+		answer = binary.NativeEndian.AppendUint32(answer, ^uint32(wire.Dead-1)) // negated
+		_, _ = unix.Write(dev, append(answer, request[8:16]...))                // some requests take no reply
 	}
 }

@@ -1,4 +1,4 @@
-package fusefs
+package guard
 
 import (
 	"encoding/binary"
@@ -13,6 +13,7 @@ import (
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -36,13 +37,13 @@ const (
 	pruneBatch = 512
 )
 
-// errNoGuard means that the guard cannot be started, or keeps exiting.
-var errNoGuard = errors.New(GuardName + " does not run")
+// ErrUnavailable means that the guard cannot be started, or keeps exiting.
+var ErrUnavailable = errors.New(Name + " does not run")
 
-// notifier is the mount's side of the guard (guard.go). It starts the guard on first use, and
+// Notifier is the mount's side of the guard. It starts the guard on first use, and
 // replaces one that has died. Its methods are safe for concurrent use, and do not wait for one
-// another. They return dfserr.ErrClosed after close, errNoGuard, or the kernel's error.
-type notifier struct {
+// another. They return dfserr.ErrClosed after close, ErrUnavailable, or the kernel's error.
+type Notifier struct {
 	dev   *os.File
 	slots chan struct{}
 	wg    sync.WaitGroup
@@ -54,42 +55,43 @@ type notifier struct {
 	closed  bool       // guarded by mu
 }
 
-func newNotifier(dev *os.File) *notifier {
-	return &notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
+// NewNotifier returns a Notifier for the connection dev. It starts no guard yet.
+func NewNotifier(dev *os.File) *Notifier {
+	return &Notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
 }
 
-// forget returns once the kernel has invalidated a name.
-func (n *notifier) forget(p location) error {
-	out := newReply(16 + len(p.name) + 1)
-	out.u64(uint64(p.parent))
-	out.u32(uint32(len(p.name)))
-	out.u32(0) // flags
-	out.b = append(append(out.b, p.name...), 0)
-	return n.notify(notifyInvalEntry, out)
+// Forget returns once the kernel has invalidated a name.
+func (n *Notifier) Forget(parent fuse.NodeID, name string) error {
+	out := wire.NewReply(16 + len(name) + 1)
+	out.U64(uint64(parent))
+	out.U32(uint32(len(name)))
+	out.U32(0) // flags
+	out.Bytes = append(append(out.Bytes, name...), 0)
+	return n.Notify(notifyInvalEntry, out)
 }
 
-// dropPages returns once the kernel has written back and dropped the cached pages of a file.
-func (n *notifier) dropPages(node fuse.NodeID) error {
-	out := newReply(24)
-	out.u64(uint64(node))
-	out.u64(0) // from the start
-	out.u64(0) // to the end
-	return n.notify(notifyInvalInode, out)
+// DropPages returns once the kernel has written back and dropped the cached pages of a file.
+func (n *Notifier) DropPages(node fuse.NodeID) error {
+	out := wire.NewReply(24)
+	out.U64(uint64(node))
+	out.U64(0) // from the start
+	out.U64(0) // to the end
+	return n.Notify(notifyInvalInode, out)
 }
 
-// prune makes the kernel evict those of the inodes that are not in use. An older kernel returns an
-// error that unknownNotification recognizes.
-func (n *notifier) prune(inodes []dfs.InodeID) error {
+// Prune makes the kernel evict those of the inodes that are not in use. An older kernel returns an
+// error that wire.UnknownNotification recognizes.
+func (n *Notifier) Prune(inodes []dfs.InodeID) error {
 	for len(inodes) > 0 {
 		count := min(len(inodes), pruneBatch)
-		out := newReply(16 + 8*count)
-		out.u32(uint32(count))
-		out.u32(0) // padding
-		out.u64(0) // spare
+		out := wire.NewReply(16 + 8*count)
+		out.U32(uint32(count))
+		out.U32(0) // padding
+		out.U64(0) // spare
 		for _, inode := range inodes[:count] {
-			out.u64(uint64(inode))
+			out.U64(uint64(inode))
 		}
-		if err := n.notify(notifyPrune, out); err != nil {
+		if err := n.Notify(notifyPrune, out); err != nil {
 			return err
 		}
 		inodes = inodes[count:]
@@ -97,24 +99,24 @@ func (n *notifier) prune(inodes []dfs.InodeID) error {
 	return nil
 }
 
-// evictUnused makes the kernel evict all unused inodes of the file system with a device number,
+// EvictUnused makes the kernel evict all unused inodes of the file system with a device number,
 // which must still be mounted on dir. It needs root.
-func (n *notifier) evictUnused(dir string, device uint64) error {
+func (n *Notifier) EvictUnused(dir string, device uint64) error {
 	return n.run(jobEvictUnused, append(binary.NativeEndian.AppendUint64(nil, device), dir...))
 }
 
-// notify sends a notification. It is no error if the kernel does not have what it names.
-func (n *notifier) notify(code uint32, out *reply) error {
-	binary.NativeEndian.PutUint32(out.b[0:], uint32(len(out.b)))
-	binary.NativeEndian.PutUint32(out.b[4:], code)
-	if err := n.run(jobNotify, out.b); !notCached(err) {
+// Notify sends a notification. It is no error if the kernel does not have what it names.
+func (n *Notifier) Notify(code uint32, out *wire.Reply) error {
+	binary.NativeEndian.PutUint32(out.Bytes[0:], uint32(len(out.Bytes)))
+	binary.NativeEndian.PutUint32(out.Bytes[4:], code)
+	if err := n.run(jobNotify, out.Bytes); !wire.NotCached(err) {
 		return err
 	}
 	return nil
 }
 
 // run sends a job to the guard and waits for the result. All jobs are idempotent.
-func (n *notifier) run(kind byte, body []byte) error {
+func (n *Notifier) run(kind byte, body []byte) error {
 	n.slots <- struct{}{}
 	defer func() { <-n.slots }()
 	for range 3 {
@@ -126,11 +128,11 @@ func (n *notifier) run(kind byte, body []byte) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: it keeps ending", errNoGuard)
+	return fmt.Errorf("%w: it keeps ending", ErrUnavailable)
 }
 
 // connect returns the connection to a guard, and starts one if none runs.
-func (n *notifier) connect() (*guardConn, error) {
+func (n *Notifier) connect() (*guardConn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
@@ -144,7 +146,7 @@ func (n *notifier) connect() (*guardConn, error) {
 	sock, err := n.start()
 	if err != nil {
 		// The cause is not wrapped, so that callers do not mistake it for the kernel's answer.
-		n.failure, n.retryAt = fmt.Errorf("%w: %v", errNoGuard, err), time.Now().Add(guardRetryDelay)
+		n.failure, n.retryAt = fmt.Errorf("%w: %v", ErrUnavailable, err), time.Now().Add(guardRetryDelay)
 		return nil, n.failure
 	}
 	n.guard = &guardConn{sock: sock, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
@@ -153,15 +155,15 @@ func (n *notifier) connect() (*guardConn, error) {
 }
 
 // start starts a guard, and returns the socket to it once it is ready.
-func (n *notifier) start() (*os.File, error) {
+func (n *Notifier) start() (*os.File, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	ours, its := os.NewFile(uintptr(ends[0]), GuardName), os.NewFile(uintptr(ends[1]), GuardName)
+	ours, its := os.NewFile(uintptr(ends[0]), Name), os.NewFile(uintptr(ends[1]), Name)
 	// The guard gets a session of its own, so that a signal to the mount's process group spares it.
 	cmd := &exec.Cmd{
-		Path: "/proc/self/exe", Args: []string{GuardName}, Dir: "/", ExtraFiles: []*os.File{n.dev, its},
+		Path: "/proc/self/exe", Args: []string{Name}, Dir: "/", ExtraFiles: []*os.File{n.dev, its},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	err = cmd.Start()
@@ -189,8 +191,8 @@ func awaitGuard(sock *os.File) error {
 	return errors.Join(a.result, sock.SetReadDeadline(time.Time{}))
 }
 
-// close stops the guard, as the death of the mount would, and prevents a restart.
-func (n *notifier) close() {
+// Close stops the guard, as the death of the mount would, and prevents a restart.
+func (n *Notifier) Close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.closed = true
@@ -198,6 +200,9 @@ func (n *notifier) close() {
 		n.guard.sock.Close()
 	}
 }
+
+// Wait returns when every guard has exited. It must follow Close.
+func (n *Notifier) Wait() { n.wg.Wait() }
 
 // guardConn is the connection to one guard. A guard interprets a closed socket as the death of the
 // mount and starts to fail requests, so a failed call must not close it.
@@ -224,8 +229,8 @@ func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
 		delete(g.waiting, id)
 	}()
 	job := append(binary.NativeEndian.AppendUint64(make([]byte, 0, jobHeaderSize+len(body)), id), kind)
-	if _, err := g.sock.Write(append(job, body...)); err != nil && !peerGone(err) && !errors.Is(err, os.ErrClosed) {
-		return true, fmt.Errorf("%w: %v", errNoGuard, err)
+	if _, err := g.sock.Write(append(job, body...)); err != nil && !wire.PeerGone(err) && !errors.Is(err, os.ErrClosed) {
+		return true, fmt.Errorf("%w: %v", ErrUnavailable, err)
 	}
 	select {
 	case err := <-result:

@@ -1,0 +1,158 @@
+// Package proc reads from /proc what a FUSE request does not say about its process. It has no locks
+// or goroutines, and is part of the implementation of fusefs.
+//
+// A request identifies its process (strictly, its thread), but not the supplementary groups or
+// pending signals. The mount reads both from /proc. It caches nothing, so setgroups(2) takes effect
+// with the next call.
+//
+// Some processes are invisible there. The kernel reports PID 0 for a process outside the mount's
+// pid namespace, which for a mount in a container means all other processes, and /proc may hide
+// other users' processes. The mount assumes nothing about these. It treats them as alive, and so
+// never aborts their calls. It infers their groups from what the kernel, which checks permissions
+// first (default_permissions), has allowed them to do.
+package proc
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Processes inspects the processes that use the mount.
+type Processes struct {
+	hidden bool // /proc belongs to another pid namespace than the PIDs in requests
+}
+
+// New checks whether /proc belongs to this process's pid namespace, to which the PIDs in
+// requests refer.
+func New() Processes {
+	self, err := os.Readlink("/proc/self")
+	return Processes{hidden: err != nil || self != strconv.Itoa(os.Getpid())}
+}
+
+// hostNamespace is the target of /proc/self/ns/pid in the initial pid namespace (PROC_PID_INIT_INO
+// in linux/proc_ns.h).
+const hostNamespace = "pid:[4026531836]"
+
+// WhyInvisible says why some processes that use the mount may be invisible, or returns "" if all
+// are visible.
+func (p Processes) WhyInvisible() string {
+	namespace, err := os.Readlink("/proc/self/ns/pid")
+	_, first := p.status(1, "Groups:")
+	switch {
+	case p.hidden:
+		return "/proc is not that of this pid namespace"
+	case err != nil || namespace != hostNamespace:
+		return "it is in a pid namespace of its own, as in a container without the host's (hostPID: true in Kubernetes, --pid=host in Docker)"
+	case !first:
+		return "/proc hides those of other users (hidepid)"
+	}
+	return ""
+}
+
+// Groups returns the supplementary groups of a process; seen is false when they are not known.
+func (p Processes) Groups(pid uint32) (groups []uint32, seen bool) {
+	lines, ok := p.status(pid, "Groups:")
+	if !ok {
+		return nil, false
+	}
+	for _, s := range strings.Fields(lines[0]) {
+		if n, err := strconv.ParseUint(s, 10, 32); err == nil {
+			groups = append(groups, uint32(n))
+		}
+	}
+	return groups, true
+}
+
+// MayRename reports whether a requesting thread is, or might be, in rename(2) or a variant of it.
+func (p Processes) MayRename(pid uint32) bool {
+	renames, known := p.Renames(pid)
+	return renames || !known
+}
+
+// Renames is like MayRename, but distinguishes "yes" from "unknown".
+func (p Processes) Renames(pid uint32) (yes, known bool) {
+	// The system call numbers of rename, renameat and renameat2, where the architecture has them.
+	renames := map[string][]string{"amd64": {"82", "264", "316"}, "arm64": {"38", "276"}}[runtime.GOARCH]
+	if pid == 0 || p.hidden || renames == nil {
+		return false, false
+	}
+	for range 1000 {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
+		if number, _, _ := strings.Cut(strings.TrimSpace(string(text)), " "); number != "running" {
+			return slices.Contains(renames, number), err == nil && number != "-1"
+		}
+		<-time.After(time.Millisecond) // the thread has not yet blocked on the reply
+	}
+	return false, false
+}
+
+// Signals as bits of the masks in /proc.
+const (
+	sigkill = 1 << (syscall.SIGKILL - 1)
+	// cores are the signals whose default action terminates a process with a core dump. The kernel
+	// turns all other fatal signals into SIGKILL.
+	cores = 1<<(syscall.SIGQUIT-1) | 1<<(syscall.SIGILL-1) | 1<<(syscall.SIGTRAP-1) | 1<<(syscall.SIGABRT-1) | 1<<(syscall.SIGBUS-1) |
+		1<<(syscall.SIGFPE-1) | 1<<(syscall.SIGSEGV-1) | 1<<(syscall.SIGSYS-1) | 1<<(syscall.SIGXCPU-1) | 1<<(syscall.SIGXFSZ-1)
+)
+
+// Dying reports whether a process has a fatal signal pending, or is exiting because of one.
+func (p Processes) Dying(pid uint32) bool {
+	lines, ok := p.status(pid, "SigPnd:", "ShdPnd:", "SigBlk:", "SigIgn:", "SigCgt:")
+	if !ok {
+		return false
+	}
+	var masks [5]uint64
+	for i, s := range lines {
+		masks[i], _ = strconv.ParseUint(strings.TrimSpace(s), 16, 64) // 0 if missing
+	}
+	pending, handled := masks[0]|masks[1], masks[2]|masks[3]|masks[4]
+	return pending&(sigkill|cores&^handled) != 0 || killed(pid)
+}
+
+// killed reports whether a process is exiting because of a signal. The signal is no longer pending
+// while the process closes its files.
+func killed(pid uint32) bool {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return false
+	}
+	// The name, in parentheses, may contain anything. The numbers are those of proc_pid_stat(5),
+	// from the third field on.
+	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+	const flags, exitCode, exiting = 9 - 3, 52 - 3, 0x4
+	if len(fields) <= exitCode {
+		return false
+	}
+	f, _ := strconv.ParseUint(fields[flags], 10, 64)
+	code, _ := strconv.ParseUint(fields[exitCode], 10, 64)
+	return f&exiting != 0 && code&0x7f != 0
+}
+
+// status returns the text after each label in /proc/<pid>/status, or "" for a missing label. ok is
+// false if the process is invisible.
+func (p Processes) status(pid uint32, labels ...string) (found []string, ok bool) {
+	if pid == 0 || p.hidden {
+		return nil, false
+	}
+	f, err := os.Open(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return nil, false
+	}
+	defer f.Close()
+	found = make([]string, len(labels))
+	for sc := bufio.NewScanner(f); sc.Scan(); {
+		for i, label := range labels {
+			if rest, is := strings.CutPrefix(sc.Text(), label); is {
+				found[i], ok = rest, true
+			}
+		}
+	}
+	return found, ok
+}

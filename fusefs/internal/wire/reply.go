@@ -1,0 +1,164 @@
+package wire
+
+import (
+	"encoding/binary"
+	"sync"
+	"time"
+
+	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// The kernel's reply structures (linux/include/uapi/linux/fuse.h, protocol 7.33), encoded here
+// because bazil's Attr cannot carry the sticky bit. All integers are in the machine's byte order.
+const (
+	OutHeaderSize = 16
+	AttrSize      = 88
+	StatxSize     = 256
+	EntrySize     = 40 + AttrSize
+)
+
+// Reply builds one message to the kernel.
+type Reply struct {
+	Bytes []byte // begins with space for the header, which the sender fills in
+}
+
+// NewReply returns an empty reply with capacity for a body of size bytes.
+func NewReply(size int) *Reply {
+	return &Reply{Bytes: make([]byte, OutHeaderSize, OutHeaderSize+size)}
+}
+
+// readReplies recycles the buffers of READ replies. Fresh memory dominated the cost of reading: it
+// must be cleared and collected, and is never in the CPU cache.
+var readReplies = sync.Pool{New: func() any { return NewReply(BlockSize) }}
+
+// NewReadReply returns a reply with size uninitialized bytes. The caller calls Recycle after
+// sending it.
+func NewReadReply(size int) *Reply {
+	r := readReplies.Get().(*Reply)
+	if cap(r.Bytes) < OutHeaderSize+size {
+		r = NewReply(size)
+	}
+	r.Bytes = r.Bytes[:OutHeaderSize+size]
+	clear(r.Bytes[:OutHeaderSize])
+	return r
+}
+
+// Recycle releases a reply from NewReadReply.
+func (r *Reply) Recycle() { readReplies.Put(r) }
+
+// U32 appends a 32-bit integer.
+func (r *Reply) U32(v uint32) { r.Bytes = binary.NativeEndian.AppendUint32(r.Bytes, v) }
+
+// U64 appends a 64-bit integer.
+func (r *Reply) U64(v uint64) { r.Bytes = binary.NativeEndian.AppendUint64(r.Bytes, v) }
+
+// attr appends struct fuse_attr.
+func (r *Reply) attr(a *Attr, blksize uint32) {
+	r.U64(uint64(a.Inode))
+	r.U64(uint64(a.Length))
+	r.U64(uint64(a.Allocated+511) / 512)
+	for _, ns := range []int64{a.AtimeNS, a.MtimeNS, a.CtimeNS} {
+		sec, _ := splitNS(ns)
+		r.U64(uint64(sec))
+	}
+	for _, ns := range []int64{a.AtimeNS, a.MtimeNS, a.CtimeNS} {
+		_, nsec := splitNS(ns)
+		r.U32(nsec)
+	}
+	r.U32(a.Mode)
+	r.U32(a.Nlink)
+	r.U32(a.UID)
+	r.U32(a.GID)
+	r.U32(a.Rdev)
+	r.U32(blksize)
+	r.U32(0) // flags
+}
+
+// Entry appends struct fuse_entry_out. name and valid are how long the kernel may cache the name
+// and the attributes.
+func (r *Reply) Entry(a *Attr, name, valid time.Duration, blksize uint32) {
+	r.EntryAs(fuse.NodeID(a.Inode), a, name, valid, blksize)
+}
+
+// EntryAs is entry with a node id that need not be the inode number.
+func (r *Reply) EntryAs(node fuse.NodeID, a *Attr, name, valid time.Duration, blksize uint32) {
+	r.U64(uint64(node))
+	r.U64(0) // generation: inode numbers are never reused
+	r.U64(uint64(name / time.Second))
+	r.U64(uint64(valid / time.Second))
+	r.U32(uint32(name % time.Second))
+	r.U32(uint32(valid % time.Second))
+	r.attr(a, blksize)
+}
+
+// AttrOut appends struct fuse_attr_out.
+func (r *Reply) AttrOut(a *Attr, valid time.Duration, blksize uint32) {
+	r.U64(uint64(valid / time.Second))
+	r.U32(uint32(valid % time.Second))
+	r.U32(0)
+	r.attr(a, blksize)
+}
+
+// StatxOut appends struct fuse_statx_out.
+func (r *Reply) StatxOut(a *Attr, valid time.Duration, blksize uint32) {
+	r.U64(uint64(valid / time.Second))
+	r.U32(uint32(valid % time.Second))
+	r.Bytes = append(r.Bytes, make([]byte, 20)...)
+	mask := uint32(unix.STATX_BASIC_STATS)
+	if a.BtimeNS != 0 {
+		mask |= unix.STATX_BTIME
+	}
+	r.U32(mask)
+	r.U32(blksize)
+	r.U64(0) // attributes
+	r.U32(a.Nlink)
+	r.U32(a.UID)
+	r.U32(a.GID)
+	r.Bytes = append(binary.NativeEndian.AppendUint16(r.Bytes, uint16(a.Mode)), 0, 0)
+	r.U64(uint64(a.Inode))
+	r.U64(uint64(a.Length))
+	r.U64(uint64(a.Allocated+511) / 512)
+	r.U64(0) // attributes_mask
+	for _, ns := range []int64{a.AtimeNS, a.BtimeNS, a.CtimeNS, a.MtimeNS} {
+		sec, nsec := splitNS(ns)
+		r.U64(uint64(sec))
+		r.U32(nsec)
+		r.U32(0)
+	}
+	r.U32(unix.Major(uint64(a.Rdev)))
+	r.U32(unix.Minor(uint64(a.Rdev)))
+	r.Bytes = append(r.Bytes, make([]byte, 120)...)
+}
+
+// OpenOut appends struct fuse_open_out.
+func (r *Reply) OpenOut(handle uint64, flags uint32) {
+	r.U64(handle)
+	r.U32(flags)
+	r.U32(0)
+}
+
+// splitNS splits nanoseconds since the epoch into seconds, rounded down, and the remainder.
+func splitNS(ns int64) (sec int64, nsec uint32) {
+	sec, rest := ns/1e9, ns%1e9
+	if rest < 0 {
+		sec, rest = sec-1, rest+1e9
+	}
+	return sec, uint32(rest)
+}
+
+// AppendDirent appends struct fuse_dirent with padding.
+func AppendDirent(b []byte, inode, cookie uint64, mode uint32, name []byte) []byte {
+	b = binary.NativeEndian.AppendUint64(b, inode)
+	b = binary.NativeEndian.AppendUint64(b, cookie)
+	b = binary.NativeEndian.AppendUint32(b, uint32(len(name)))
+	b = binary.NativeEndian.AppendUint32(b, mode>>12&0xf)
+	b = append(b, name...)
+	for len(b)%8 != 0 {
+		b = append(b, 0)
+	}
+	return b
+}
+
+// DirentSize is how many bytes AppendDirent adds.
+func DirentSize(name []byte) int { return (24 + len(name) + 7) &^ 7 }

@@ -1,0 +1,41 @@
+// Package wire has the parts of the FUSE protocol that bazil.org/fuse lacks: it decodes newer
+// requests, encodes replies, and names the errnos of /dev/fuse and of mount
+// points. It knows neither the mount nor the cluster, and has no locks or goroutines. It is part of
+// the implementation of fusefs.
+package wire
+
+import (
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+)
+
+// BlockSize is st_blksize, the preferred I/O size in bytes.
+const BlockSize = 128 * dfs.KiB
+
+// Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type
+// bits.
+type Attr struct {
+	Inode                     dfs.InodeID
+	Mode, UID, GID            uint32
+	Nlink, Rdev               uint32
+	Length                    int64
+	AtimeNS, MtimeNS, CtimeNS int64
+	BtimeNS                   int64  // birth time; 0 if unknown
+	Allocated                 int64  // bytes that the content takes
+	Target                    []byte // of a symbolic link
+	ACL, DefaultACL           namespace.ACL
+	Flags                     namespace.Flags
+	Xattrs                    int    // number of extended attributes, not counting ACLs
+	Version                   uint64 // changes with every attribute change that the backend knows of
+}
+
+// DeviceOf returns st_dev of a path relative to a descriptor, or of the descriptor itself if the
+// path is empty. It sends no request to the mount, because a process that is killed while it waits
+// for itself never exits.
+func DeviceOf(at int, path string) (uint64, error) {
+	var st unix.Statx_t
+	err := unix.Statx(at, path, unix.AT_STATX_DONT_SYNC|unix.AT_EMPTY_PATH, 0, &st)
+	return unix.Mkdev(st.Dev_major, st.Dev_minor), err
+}
