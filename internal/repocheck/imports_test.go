@@ -79,7 +79,7 @@ func mayImport() map[string][]string {
 		},
 		"client/files": {
 			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "client/internal/task",
-			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
+			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc",
 		},
 		"client/internal/task": {},
 		"client/masters":       {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
