@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"testing"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 // snapshot is what a replica may look like.
@@ -386,9 +388,9 @@ func (w *workload) run() {
 }
 
 // newWorkload prepares a disk, behind an Inject, and a store to copy from.
-func newWorkload(t *testing.T, fsys *vfs.Crashable) (*workload, *vfs.Inject) {
-	in := vfs.NewInject(fsys)
-	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
+func newWorkload(t *testing.T, fsys *vfstest.Crashable) (*workload, *vfstest.Inject) {
+	in := vfstest.NewInject(fsys)
+	source := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
 	r, err := source.Create(3, 1)
 	must(t, err)
 	for _, m := range sourceMutations()[:2] {
@@ -402,7 +404,7 @@ func newWorkload(t *testing.T, fsys *vfs.Crashable) (*workload, *vfs.Inject) {
 }
 
 // formattedDisk is a formatted Crashable whose contents can be made again at once.
-func formattedDisk(t *testing.T) *vfs.Crashable { return formatted(t, vfs.NewCrashable()) }
+func formattedDisk(t *testing.T) *vfstest.Crashable { return formatted(t, vfstest.NewCrashable()) }
 
 // operations runs the workload without faults and returns the numbers of its disk operations,
 // without most of the listings that each opening of the disk makes of directories that are all
@@ -420,7 +422,7 @@ func operations(t *testing.T) (numbers []int) {
 	log := in.Log()
 	w.s.Kill()
 	for _, op := range log {
-		if op.Kind != vfs.OpReadDir || op.Name <= "chunks/01" {
+		if op.Kind != vfstest.OpReadDir || op.Name <= "chunks/01" {
 			numbers = append(numbers, op.N)
 		}
 	}
@@ -471,7 +473,7 @@ func (w *workload) checkCrashed(s *Store, label string) {
 }
 
 // faultKinds are the ways in which the i-th operation fails.
-var faultKinds = map[string]vfs.Fault{
+var faultKinds = map[string]vfstest.Fault{
 	"error":        {},
 	"short":        {Short: true},
 	"done":         {Apply: true},
@@ -497,7 +499,7 @@ func TestFailEveryOperation(t *testing.T) {
 	}
 }
 
-func failOne(t *testing.T, i int, name string, fault vfs.Fault) {
+func failOne(t *testing.T, i int, name string, fault vfstest.Fault) {
 	t.Helper()
 	fsys := formattedDisk(t)
 	w, in := newWorkload(t, fsys)
@@ -526,7 +528,7 @@ func failOne(t *testing.T, i int, name string, fault vfs.Fault) {
 	killed := fsys.Kill()
 	reopen := func(disk vfs.FS, label string) *Store {
 		t.Helper()
-		must(t, Readmit(Disk{Name: "/disk", FS: disk}))
+		must(t, readmit(Disk{Name: "/disk", FS: disk}))
 		s, err := Open(context.Background(), []Disk{{Name: "/disk", FS: disk}}, testOptions())
 		if err != nil {
 			t.Fatalf("%s: %v", label, err)
@@ -555,7 +557,7 @@ func maybeOf(c *track) []snapshot {
 }
 
 // afterwards checks that the replicas that survived can be written, and survive again.
-func (w *workload) afterwards(s *Store, fsys *vfs.Crashable, label string) {
+func (w *workload) afterwards(s *Store, fsys *vfstest.Crashable, label string) {
 	w.t.Helper()
 	want := map[dfs.ChunkID]snapshot{}
 	for _, id := range s.Chunks() {
@@ -597,7 +599,7 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 	for i := 0; ; i++ {
 		fsys := formattedDisk(t)
 		w, in := newWorkload(t, fsys)
-		in.FailNthOf(i, func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, vfs.Fault{Err: vfs.NoSpace, Short: i%2 == 0})
+		in.FailNthOf(i, func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, vfstest.Fault{Err: vfstest.NoSpace, Short: i%2 == 0})
 		w.run()
 		if in.Fired() == 0 {
 			if i == 0 || w.err != nil {
@@ -630,17 +632,17 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 }
 
 // TestFailedDiskStaysFailed checks that after one failed sync nothing more is acknowledged,
-// reads go on, a restart remembers, and Readmit forgets.
+// reads go on, a restart remembers, and readmit forgets.
 func TestFailedDiskStaysFailed(t *testing.T) {
 	fsys := formattedDisk(t)
-	in := vfs.NewInject(fsys)
+	in := vfstest.NewInject(fsys)
 	s := openStore(t, in, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	other, err := s.Create(testChunk+1, 1)
 	must(t, err)
 	next(t, r, write(0, fill(1, 1000)))
-	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+	in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{})
 	wantErr(t, r.Sync(), dfserr.ErrDiskFailed)
 	if in.Fired() != 1 {
 		t.Fatal("the fault did not fire")
@@ -677,9 +679,9 @@ func TestFailedDiskStaysFailed(t *testing.T) {
 	if got := readAll(t, r); !bytes.Equal(got, fill(1, 1000)) {
 		t.Error("a condemned disk reads wrong bytes after a restart")
 	}
-	wantErr(t, Readmit(Disk{Name: "/disk", FS: in}), dfserr.ErrInUse)
+	wantErr(t, readmit(Disk{Name: "/disk", FS: in}), dfserr.ErrInUse)
 	s.Kill()
-	must(t, Readmit(Disk{Name: "/disk", FS: in}))
+	must(t, readmit(Disk{Name: "/disk", FS: in}))
 	s = openStore(t, in, testOptions())
 	must(t, replica(t, s, testChunk).Sync())
 }
@@ -690,14 +692,14 @@ func TestLyingSync(t *testing.T) {
 	noticed := 0
 	for seed := range uint64(60) {
 		fsys := formattedDisk(t)
-		in := vfs.NewInject(fsys)
+		in := vfstest.NewInject(fsys)
 		s := openStore(t, in, testOptions())
 		r, err := s.Create(testChunk, 1)
 		must(t, err)
 		next(t, r, write(0, fill(1, 3_000)))
 		must(t, r.Sync())
 		next(t, r, write(0, fill(2, 6_000)))
-		in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{Lie: true})
+		in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSync }, vfstest.Fault{Lie: true})
 		must(t, r.Sync())
 		if in.Fired() != 1 {
 			t.Fatal("the lie was not told")
@@ -724,4 +726,22 @@ func TestLyingSync(t *testing.T) {
 	if noticed == 0 {
 		t.Error("no lost write was ever noticed")
 	}
+}
+
+// readmit clears a disk's failure marker. The operator must first repair or check the disk and
+// remount it, so that the page cache holds no data that is missing on the disk. readmit returns
+// ErrInUse while a Store has the disk open.
+func readmit(disk Disk) error {
+	unlock, err := lockDisk(disk)
+	if err != nil {
+		return err
+	}
+	defer unlock.Close()
+	if err := disk.FS.Remove(failedFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return diskError(disk, "re-admit", err)
+	}
+	if err := disk.FS.SyncDir("."); err != nil {
+		return diskError(disk, "re-admit", err)
+	}
+	return nil
 }

@@ -19,12 +19,15 @@ func mayImport() map[string][]string {
 		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
 		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":          {},
+		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
+		"internal/async":        {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
 		"internal/boottime":     {"internal/planted"},
 		"internal/rpc":          {"internal/dfs", "internal/dfserr"},
+		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/planted"},
@@ -40,7 +43,7 @@ func mayImport() map[string][]string {
 		"internal/meter":        {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
-		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
@@ -53,18 +56,18 @@ func mayImport() map[string][]string {
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/audit":     {"internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
+		"master/audit":     {"internal/async", "internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
-			"proto/…", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
+			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
 		"master/backup":  {"proto/…", "internal/…"},
 		"master/restore": {"master/fsm", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
-		"chunkserver/scrub": {"chunkserver/store", "internal/dfs", "internal/dfserr"},
+		"chunkserver/store": {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
+		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
@@ -76,20 +79,25 @@ func mayImport() map[string][]string {
 		},
 		"client/files": {
 			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "client/internal/task",
-			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
+			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc",
 		},
 		"client/internal/task": {},
-		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
+		"client/masters":       {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
 		"client":               {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
-		"gateway/door":    {"client", "internal/…"},
-		"gateway/web":     {"gateway/door", "client", "internal/…"},
-		"gateway/webhdfs": {"gateway/door", "client", "internal/…"},
-		"gateway":         {"gateway/…", "client", "internal/…"},
+		"gateway/frontend": {"client", "internal/…"},
+		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
+		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
+		"gateway":          {"gateway/…", "client", "internal/…"},
 
-		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
+		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},
+		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/proc":   {"client"},
+
+		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
 		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},
