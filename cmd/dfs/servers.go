@@ -86,8 +86,11 @@ func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.Cl
 		return nil, err
 	}
 	r, err := sh.fs.ClusterReport(ctx)
+	if err != nil {
+		return nil, err
+	}
 	slices.SortFunc(r.Servers, func(a, b client.ServerReport) int { return strings.Compare(a.Addr, b.Addr) })
-	return r, err
+	return r, nil
 }
 
 // matchServers returns the chunkservers that match an id, with or without leading zeros, or an

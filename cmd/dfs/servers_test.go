@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -53,5 +54,14 @@ func TestServers(t *testing.T) {
 		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.Server.String(), want) {
 			t.Errorf("%s: %v %v", arg, s, err)
 		}
+	}
+}
+
+// TestReportFails: the verbs that list chunkservers used to panic when the master did not answer.
+func TestReportFails(t *testing.T) {
+	r := newRig(t)
+	r.fs.noReport = errors.New("no answer")
+	for _, verb := range []string{"report", "servers"} {
+		r.fails([]string{verb + ": No answer"}, "admin", verb)
 	}
 }
