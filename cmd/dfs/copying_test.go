@@ -17,12 +17,13 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/chunkserver"
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/testcluster"
-
-	"golang.org/x/sys/unix"
 )
 
 // These tests cover what a copy preserves, follows and refuses. Those that need holes, links or
@@ -560,5 +561,23 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		if fills := p.fills(); !slices.IsSorted(fills) || len(fills) < 8 || fills[len(fills)-1] < 500 {
 			t.Errorf("dfs %s: the bar went %v", args[0], fills)
 		}
+	}
+}
+
+// TestPreservedModeLocksOut copies directories whose mode denies their new owner all access. The
+// copy sets the mode of a parent first, and must still reach the subdirectories.
+func TestPreservedModeLocksOut(t *testing.T) {
+	r, _ := newClusterRig(t)
+	r.ok("mkdir", "-p", "/src/a/b")
+	r.ok("chmod", "-R", "055", "/src")
+	r.ok("chmod", "777", "/")
+	r.env.dial = func(ctx context.Context, at target) (remote, error) {
+		c, err := client.Dial(ctx, client.Config{Masters: at.masters, LoginDir: r.dir, MachineDir: r.dir, Caller: &client.Caller{UID: 1002, GID: 2002}})
+		return &sdk{c}, err
+	}
+	r.ok("cp", "-ptp", "/src", "/dst")
+	r.env.dial = dialSDK
+	if got := r.ok("stat", "%a %u", "/dst", "/dst/a", "/dst/a/b"); got != strings.Repeat("55 bob\n", 3) {
+		t.Errorf("the copies have\n%s", got)
 	}
 }
