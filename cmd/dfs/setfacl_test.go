@@ -64,3 +64,19 @@ func TestRefusalsNameFlags(t *testing.T) {
 		}
 	}
 }
+
+// TestTestHonorsACLs: test -r and test -w used to look at the mode alone.
+func TestTestHonorsACLs(t *testing.T) {
+	r, _ := newClusterRig(t)
+	r.ok("touchz", "/f")
+	r.ok("chmod", "604", "/f")
+	r.ok("setfacl", "-m", "u:bob:rw,u:carol:-", "/f")
+	for uid, want := range map[uint32]int{1002: exitDone, 1003: exitFailed} {
+		r.env.ids = identity{uid: uid, gid: 2002}
+		for _, flag := range []string{"-r", "-w"} {
+			if code, _, errOut := r.run("test", flag, "/f"); code != want {
+				t.Errorf("test %s as user %d: exit %d, want %d\n%s", flag, uid, code, want, errOut)
+			}
+		}
+	}
+}

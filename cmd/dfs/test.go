@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"slices"
+
+	ns "dfs/internal/namespace"
 )
 
 func runTest(ctx context.Context, sh *shell, args []string) error {
@@ -63,17 +64,10 @@ func (sh *shell) answer(question string, o operand) bool {
 	return true
 }
 
-// may applies POSIX permission rules to the bits of one inode: want is 4 to read, 2 to write, 1 to
-// execute.
+// may applies the master's permission rules to the mode and ACL of one inode: want is 4 to read, 2
+// to write, 1 to execute.
 func (id identity) may(info *fileInfo, want fs.FileMode) bool {
-	perm := info.Mode.Perm()
-	switch {
-	case id.uid == 0:
-		return true
-	case id.uid == info.UID:
-		perm >>= 6
-	case id.gid == info.GID, slices.Contains(id.groups, info.GID):
-		perm >>= 3
-	}
-	return perm&want == want
+	who := ns.Caller{UID: id.uid, GID: id.gid, Groups: id.groups}
+	inode := ns.Inode{Mode: uint32(info.Mode.Perm()), UID: info.UID, GID: info.GID, ACL: info.ACL}
+	return id.uid == 0 || ns.Check(who, info.Inode, &inode, ns.Access(want)) == nil
 }
