@@ -51,7 +51,7 @@ func (sh *shell) appendOne(ctx context.Context, name string, dst operand, create
 	}
 	open := sh.fs.OpenAppend
 	if create {
-		open = func(ctx context.Context, path string) (writer, error) {
+		open = func(ctx context.Context, path string) (*fileWriter, error) {
 			return sh.fs.Create(ctx, path, sh.newPerm(0o666), false)
 		}
 	}

@@ -30,7 +30,7 @@ func TestReportShowsBackups(t *testing.T) {
 			[]string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"},
 		},
 	} {
-		r.fs.report.Backup = c.backup
+		r.staged.report.Backup = c.backup
 		out := r.ok("admin", "report")
 		var lines []string
 		for line := range strings.Lines(out) {

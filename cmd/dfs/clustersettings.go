@@ -27,7 +27,7 @@ The configuration of the master can have these settings, too: what is changed th
 
 func runSettings(ctx context.Context, sh *shell, args []string) error {
 	if len(args) == 0 {
-		all, err := sh.fs.Settings(ctx)
+		all, err := sh.fs.admin.Settings(ctx)
 		if err != nil {
 			return err
 		}
@@ -38,14 +38,14 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	why, err := sh.fs.SetSettings(ctx, values)
+	why, err := sh.fs.admin.SetSettings(ctx, values)
 	if err != nil {
 		return err
 	}
 	if why != "" {
 		return &refusal{text: why} // the text begins with a setting's name, so do not capitalize it
 	}
-	all, err := sh.fs.Settings(ctx)
+	all, err := sh.fs.admin.Settings(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 
 // explainMinReplicas warns of effects of min_replicas that the operator may not expect.
 func (sh *shell) explainMinReplicas(ctx context.Context) error {
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ func TestSettings(t *testing.T) {
 	r := newRig(t)
 	since := time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC)
 	r.env.zone = time.UTC
-	r.fs.settings = []client.Setting{
+	r.staged.settings = []client.Setting{
 		{Name: "fence", Value: "auto", Default: "auto", Allowed: "auto, process or lease", Usage: "when"},
 		{
 			Name: "dead_after", Value: "2m0s", Default: "1m0s", Allowed: "1s to 8760h", Usage: "silence", IsSet: true,
@@ -24,8 +24,8 @@ func TestSettings(t *testing.T) {
 		},
 	}
 	const fence, dead = "fence = auto  # default\n    when; auto, process or lease\n", "dead_after = 2m0s  # /etc/dfs/master.toml; default 1m0s\n    silence; 1s to 8760h\n"
-	r.fs.report = healthy(r.now, 4)
-	r.fs.report.MinReplicas = 5
+	r.staged.report = healthy(r.now, 4)
+	r.staged.report.MinReplicas = 5
 	for _, c := range []struct {
 		args, out, errOut string
 		code              int

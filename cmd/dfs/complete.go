@@ -110,7 +110,7 @@ func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string
 	case sh.verb.name == "safemode" && first:
 		return []string{"get"}, 0
 	case strings.Contains(sh.verb.usage, "<server>"):
-		r, err := sh.fs.ClusterReport(ctx)
+		r, err := sh.fs.admin.ClusterReport(ctx)
 		if err != nil {
 			return nil, 0
 		}
@@ -120,7 +120,7 @@ func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string
 	case (sh.verb.name == "token" || sh.verb.name == "expel") && first:
 		return []string{"client", "monitor", "admin", "chunkserver"}, 0
 	case sh.verb.name == "expel":
-		members, err := sh.fs.Members(ctx)
+		members, err := sh.fs.admin.Members(ctx)
 		if err != nil {
 			return nil, 0
 		}
@@ -132,7 +132,7 @@ func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string
 	case sh.verb.name == "settings" && first:
 		return []string{"set", "reset"}, 0
 	case sh.verb.name == "settings":
-		settings, err := sh.fs.Settings(ctx)
+		settings, err := sh.fs.admin.Settings(ctx)
 		if err != nil {
 			return nil, 0
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/pflag"
 
+	"dfs/client"
 	"dfs/internal/dfserr"
 )
 
@@ -400,7 +401,7 @@ func TestLockPorts(t *testing.T) {
 // TestNoClusterThere checks that a refused connection is reported once, with the address's source.
 func TestNoClusterThere(t *testing.T) {
 	r := newRig(t)
-	r.env.dial = func(_ context.Context, where target) (remote, error) {
+	r.env.dial = func(_ context.Context, where target) (*client.Client, error) {
 		refused := dfserr.Errorf(dfserr.ErrRefused, "dial %s", where.masters[0])
 		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.masters[0], dfserr.Errorf(refused, "cannot reach %s", where.masters[0]))
 	}

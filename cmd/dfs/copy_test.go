@@ -32,7 +32,7 @@ func bytesOf(n int) string {
 // noLeftovers fails if a temporary name is left in the cluster or below a local directory.
 func (r *rig) noLeftovers() {
 	r.t.Helper()
-	for _, name := range r.fs.names() {
+	for _, name := range r.names() {
 		if strings.Contains(name, temporaryMark) {
 			r.t.Errorf("left in the cluster: %s", name)
 		}
@@ -156,15 +156,15 @@ func TestPutKeepsOutOfTheWay(t *testing.T) {
 			t.Errorf("dfs %s: exit %d\n%s\nwant\n%s", line, code, got, want)
 		}
 	}
-	if got, _ := r.fs.content("/d/large"); got != bytesOf(10_000) {
+	if got, _ := r.content("/d/large"); got != bytesOf(10_000) {
 		t.Error("the file beside the missing one was not stored")
 	}
 	r.ok("put", "-f", small, "/small")
 	r.ok("put", "-f", large, "/large")
-	if got, _ := r.fs.content("/small"); got != "new" {
+	if got, _ := r.content("/small"); got != "new" {
 		t.Errorf("/small is %q", got)
 	}
-	if got, _ := r.fs.content("/large"); got != bytesOf(10_000) {
+	if got, _ := r.content("/large"); got != bytesOf(10_000) {
 		t.Error("/large was not replaced")
 	}
 	r.noLeftovers()
@@ -185,11 +185,11 @@ func TestStandardStreams(t *testing.T) {
 	}
 	r.env.in = strings.NewReader("more")
 	r.ok("append", "-", "/s5")
-	if got, _ := r.fs.content("/s5"); got != bytesOf(5)+"more" {
+	if got, _ := r.content("/s5"); got != bytesOf(5)+"more" {
 		t.Errorf("/s5 is %q", got)
 	}
 	r.ok("-appendToFile", r.local("x", "made"), "/made")
-	if got, _ := r.fs.content("/made"); got != "made" {
+	if got, _ := r.content("/made"); got != "made" {
 		t.Errorf("/made is %q", got)
 	}
 	r.noLeftovers()
@@ -211,8 +211,8 @@ func TestSourceChanges(t *testing.T) {
 			path := r.local("big", bytesOf(3*copyBuffer))
 			r.local("other", bytesOf(3*copyBuffer))
 			var fired atomic.Bool
-			r.fs.hook = func(op, _ string) error {
-				if op == "write" && !fired.Swap(true) {
+			r.hook = func(op, _ string) error {
+				if op == "Create" && !fired.Swap(true) {
 					return change(path)
 				}
 				return nil
@@ -224,7 +224,7 @@ func TestSourceChanges(t *testing.T) {
 			if code != 1 || !strings.Contains(errOut, "put: `"+path+"': "+name) {
 				t.Errorf("exit %d: %s", code, errOut)
 			}
-			if _, there := r.fs.content("/big"); there {
+			if _, there := r.content("/big"); there {
 				t.Error("a half file is there")
 			}
 			r.noLeftovers()
@@ -246,19 +246,23 @@ func TestInterrupt(t *testing.T) {
 	}
 	for _, line := range []string{"put -t 1 DIR/tree /dst", "cp -t 1 /src /dst", "get -t 1 /src DIR/dst"} {
 		t.Run(line[:3], func(t *testing.T) {
+			r := newRig(t)
+			prepare(r)
 			for step := 1; ; step++ {
-				r := newRig(t)
-				prepare(r)
+				r.ok("rm", "-rf", "/dst")
+				if err := os.RemoveAll(filepath.Join(r.dir, "dst")); err != nil {
+					t.Fatal(err)
+				}
 				ctx, fire := interruptedContext()
 				var ops atomic.Int64
-				r.fs.hook = func(string, string) error {
+				r.hook = func(string, string) error {
 					if ops.Add(1) == int64(step) {
 						fire()
 					}
 					return nil
 				}
 				code, _, errOut := r.runContext(ctx, strings.Fields(strings.ReplaceAll(line, "DIR", r.dir))...)
-				r.fs.hook = nil
+				r.hook = nil
 				if ops.Load() < int64(step) {
 					if code != 0 || step < 5 {
 						t.Fatalf("without an interrupt: exit %d after %d operations\n%s", code, ops.Load(), errOut)
@@ -273,7 +277,7 @@ func TestInterrupt(t *testing.T) {
 				for path, want := range map[string]string{
 					"/dst/big": bytesOf(2*copyBuffer + 9), "/dst/small": "small", "/dst/sub/big": bytesOf(copyBuffer + 1),
 				} {
-					got, stored := r.fs.content(path)
+					got, stored := r.content(path)
 					if b, err := os.ReadFile(filepath.Join(r.dir, path)); err == nil {
 						got, stored = string(b), true
 					}
@@ -296,19 +300,23 @@ func TestInterrupt(t *testing.T) {
 // TestClusterFails makes every operation fail permanently in turn. The copy must stop, report the
 // error and leave no partial file.
 func TestClusterFails(t *testing.T) {
+	r := newRig(t)
+	r.local("tree/big", bytesOf(2*copyBuffer+9))
+	r.local("tree/small", "small")
 	for step := 1; ; step++ {
-		r := newRig(t)
-		r.local("tree/big", bytesOf(2*copyBuffer+9))
-		r.local("tree/small", "small")
+		r.ok("rm", "-rf", "/dst")
 		var ops atomic.Int64
-		r.fs.hook = func(op, path string) error {
-			if n := ops.Add(1); n >= int64(step) && n < int64(step)+3 && op != "remove" {
-				return &fs.PathError{Op: op, Path: path, Err: dfserr.Errorf(dfserr.ErrNoSpace, "every chunkserver is full")}
+		r.hook = func(op, _ string) error {
+			if op == "data" || op == "Close" { // the master cannot refuse these
+				return nil
+			}
+			if n := ops.Add(1); n >= int64(step) && op != "Remove" {
+				return dfserr.Errorf(dfserr.ErrNoSpace, "every chunkserver is full")
 			}
 			return nil
 		}
 		code, _, errOut := r.run("put", "-t", "1", filepath.Join(r.dir, "tree"), "/dst")
-		r.fs.hook = nil
+		r.hook = nil
 		if ops.Load() < int64(step) {
 			if code != 0 || step < 5 {
 				t.Fatalf("without a failure: exit %d after %d operations\n%s", code, ops.Load(), errOut)
@@ -319,7 +327,7 @@ func TestClusterFails(t *testing.T) {
 			t.Errorf("step %d: exit %d\n%s", step, code, errOut)
 		}
 		r.noLeftovers()
-		if got, there := r.fs.content("/dst/big"); there && got != bytesOf(2*copyBuffer+9) {
+		if got, there := r.content("/dst/big"); there && got != bytesOf(2*copyBuffer+9) {
 			t.Errorf("step %d: half a file", step)
 		}
 	}
@@ -377,7 +385,7 @@ func TestMoveFromLocal(t *testing.T) {
 	if _, err := os.Stat(a); err == nil {
 		t.Error("the local file is still there")
 	}
-	if got := r.fs.names(); !slices.Equal(got, []string{"/d", "/d/a", "/d/b"}) {
+	if got := r.names(); !slices.Equal(got, []string{"/d", "/d/a", "/d/b"}) {
 		t.Errorf("the cluster holds %q", got)
 	}
 }
@@ -401,7 +409,7 @@ func TestLinks(t *testing.T) {
 	if got := r.ok("cat", "/sym", "/hard"); got != "contentcontent" {
 		t.Errorf("cat printed %q", got)
 	}
-	if got := r.ok("ls", "-d", "/sym"); !strings.HasPrefix(got, "lrwxrwxrwx   - root supergroup          0 ") || !strings.HasSuffix(got, " /sym -> /f\n") {
+	if got := r.ok("ls", "-d", "/sym"); !strings.HasPrefix(got, "lrwxrwxrwx   - root supergroup          2 ") || !strings.HasSuffix(got, " /sym -> /f\n") {
 		t.Errorf("ls printed %q", got)
 	}
 	if got := r.ok("count", "/"); got != "           1            2                  7 /\n" {
@@ -411,7 +419,7 @@ func TestLinks(t *testing.T) {
 		t.Errorf("readlink of a file: exit %d %s", code, errOut)
 	}
 	r.ok("rm", "/sym")
-	if got := strings.Join(r.fs.names(), " "); got != "/f /hard" {
+	if got := strings.Join(r.names(), " "); got != "/f /hard" {
 		t.Errorf("after rm: %s", got)
 	}
 	if code, _, errOut := r.run("rm", "-r", "/"); code != 1 || !strings.HasPrefix(errOut, "rm: `/': Operation not permitted") {

@@ -20,7 +20,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/chunkserver"
-	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/testcluster"
@@ -46,7 +45,7 @@ func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	}
 	t.Cleanup(func() { cl.Close() })
 	r = newRig(t)
-	r.env.dial = dialSDK
+	r.env.dial, r.env.wrapAdmin = dialSDK, nil
 	if err := r.env.setCurrent(cl.Masters()); err != nil {
 		t.Fatal(err)
 	}
@@ -77,15 +76,15 @@ func TestPutOfGrowingFile(t *testing.T) {
 		}
 		defer log.Close()
 		lines := 0
-		r.fs.hook = func(op, _ string) error {
-			if lines++; op == "stat" || lines > 100 {
+		r.hook = func(op, _ string) error {
+			if lines++; op == "GetAttr" || lines > 100 {
 				return nil // the file is not open yet, or the put no longer checks its end
 			}
 			_, err := log.WriteString("one line more\n")
 			return err
 		}
 		r.ok("put", path, "/log")
-		if got, _ := r.fs.content("/log"); got != bytesOf(n) {
+		if got, _ := r.content("/log"); got != bytesOf(n) {
 			t.Errorf("of %d bytes %d were stored", n, len(got))
 		}
 		r.noLeftovers()
@@ -94,6 +93,7 @@ func TestPutOfGrowingFile(t *testing.T) {
 
 // TestPutOfBusyLog puts files at the very moment at which another program appends to them.
 func TestPutOfBusyLog(t *testing.T) {
+	suite.Long(t)
 	r := newRig(t)
 	for i := range 500 {
 		path := r.local(fmt.Sprintf("log%d", i), "first\n")
@@ -112,7 +112,7 @@ func TestPutOfBusyLog(t *testing.T) {
 		r.ok("put", "-f", path, "/log")
 		writer.Wait()
 		log.Close()
-		if got, _ := r.fs.content("/log"); !strings.HasPrefix(got, "first\n") || len(got)%5 != 1 {
+		if got, _ := r.content("/log"); !strings.HasPrefix(got, "first\n") || len(got)%5 != 1 {
 			t.Fatalf("stored %q", got)
 		}
 	}
@@ -126,7 +126,7 @@ func TestPutOfFileWithoutLength(t *testing.T) {
 	}
 	r := newRig(t)
 	r.ok("put", "/proc/version", "/version")
-	if got, _ := r.fs.content("/version"); got != string(want) {
+	if got, _ := r.content("/version"); got != string(want) {
 		t.Errorf("stored %q", got)
 	}
 }
@@ -156,7 +156,7 @@ func TestPutFollowsLinks(t *testing.T) {
 		line("dir2/up", back), line("pipe", "is a fifo: only files, directories and symbolic links are copied"),
 	}, "put", tree, "/copy")
 	want := []string{"/copy", "/copy/-rf", "/copy/dir", "/copy/dir/g\n\xff", "/copy/dir2", "/copy/dir2/f", "/copy/file", "/copy/sub", "/copy/sub/f"}
-	if got := r.fs.names(); !slices.Equal(got, want) {
+	if got := r.names(); !slices.Equal(got, want) {
 		t.Errorf("stored %q", got)
 	}
 	for _, option := range []string{"-P", "--no-dereference"} {
@@ -222,7 +222,7 @@ func TestPutContinuesAfterErrors(t *testing.T) {
 	r.fails([]string{
 		"put: `" + r.dir + "/tree/closed': Permission denied", "put: `" + secret + "': Permission denied",
 	}, "put", filepath.Join(r.dir, "tree"), "/t")
-	if got := r.fs.names(); !slices.Contains(got, "/t/a") || !slices.Contains(got, "/t/z/z") {
+	if got := r.names(); !slices.Contains(got, "/t/a") || !slices.Contains(got, "/t/z/z") {
 		t.Errorf("stored only %q", got)
 	}
 }
@@ -290,7 +290,7 @@ func TestHolesThereAndBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, dir := range []string{"/d/", "/e/"} {
-			if i, err := s.Stat(t.Context(), dir+name); err != nil || i.Size != length || i.Size-i.Holes != want {
+			if i, err := s.Stat(t.Context(), dir+name); err != nil || i.Size() != length || i.Size()-i.Attr.Holes != want {
 				t.Errorf("%s%s: %+v %v", dir, name, i, err)
 			}
 		}
@@ -431,8 +431,8 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	if err := os.Symlink("../else", link); err != nil {
 		t.Fatal(err)
 	}
-	r.fs.hook = func(op, path string) error {
-		if op != "close" {
+	r.hook = func(op, path string) error {
+		if op != "CommitLength" {
 			return nil
 		}
 		r.local("tree/new", "new")
@@ -539,8 +539,8 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		{"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")},
 	} {
 		p := newTerminal(t)
-		r.fs.hook = func(op, path string) error {
-			if op != "write" && (op != "read" || args[0] != "get") {
+		r.hook = func(op, path string) error {
+			if op != "data" {
 				return nil
 			}
 			for seen := len(p.fills()); len(p.fills()) == seen; {
@@ -557,7 +557,7 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		if code := run(context.Background(), &env, args); code != 0 {
 			t.Errorf("dfs %s: exit %d", args[0], code)
 		}
-		r.fs.hook = nil
+		r.hook = nil
 		if fills := p.fills(); !slices.IsSorted(fills) || len(fills) < 8 || fills[len(fills)-1] < 500 {
 			t.Errorf("dfs %s: the bar went %v", args[0], fills)
 		}
@@ -567,16 +567,13 @@ func TestProgressNeverGoesBack(t *testing.T) {
 // TestPreservedModeLocksOut copies directories whose mode denies their new owner all access. The
 // copy sets the mode of a parent first, and must still reach the subdirectories.
 func TestPreservedModeLocksOut(t *testing.T) {
-	r, _ := newClusterRig(t)
+	r := newRig(t)
 	r.ok("mkdir", "-p", "/src/a/b")
 	r.ok("chmod", "-R", "055", "/src")
 	r.ok("chmod", "777", "/")
-	r.env.dial = func(ctx context.Context, at target) (remote, error) {
-		c, err := client.Dial(ctx, client.Config{Masters: at.masters, LoginDir: r.dir, MachineDir: r.dir, Caller: &client.Caller{UID: 1002, GID: 2002}})
-		return &sdk{c}, err
-	}
+	r.env.ids = identity{uid: 1002, gid: 2002}
 	r.ok("cp", "-ptp", "/src", "/dst")
-	r.env.dial = dialSDK
+	r.env.ids = identity{}
 	if got := r.ok("stat", "%a %u", "/dst", "/dst/a", "/dst/a/b"); got != strings.Repeat("55 bob\n", 3) {
 		t.Errorf("the copies have\n%s", got)
 	}

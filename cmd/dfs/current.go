@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/client"
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 )
@@ -244,7 +245,7 @@ func listening(ctx context.Context, masters string) bool {
 
 // makeHome creates the user's home directory in a newly started cluster, so that relative paths
 // work.
-func (env *environ) makeHome(ctx context.Context, fsys remote) error {
+func (env *environ) makeHome(ctx context.Context, fsys *client.Client) error {
 	home := "/user/" + env.user
 	if err := fsys.MkdirAll(ctx, home, 0o755); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("making %s: %w", home, cause(err))

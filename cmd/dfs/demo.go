@@ -151,7 +151,7 @@ func (d *demo) logf(format string, args ...any) {
 }
 
 // connect dials a new client.
-func (d *demo) connect(ctx context.Context) (remote, error) {
+func (d *demo) connect(ctx context.Context) (*client.Client, error) {
 	return d.env.dial(ctx, target{masters: d.cluster.Masters, source: "demo"})
 }
 
@@ -225,7 +225,8 @@ func (d *demo) storeBig(ctx context.Context) error {
 	defer fsys.Close() // readBack verifies what was written
 	d.logf("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
 	begin := d.env.now()
-	w, err := fsys.Create(ctx, bigPath, 0o644, true)
+	f, err := fsys.CreateFile(ctx, bigPath, os.O_WRONLY|os.O_EXCL, 0o644, client.CreateOptions{Large: true})
+	w, err := writing(ctx, f, err)
 	if err != nil {
 		return err
 	}
@@ -270,7 +271,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 
 // kill sends SIGKILL to a chunkserver that holds a replica of the chunk being written. It prefers
 // the primary, which is the hardest case.
-func (d *demo) kill(ctx context.Context, fsys remote) error {
+func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 	chunks, err := fsys.Chunks(ctx, bigPath)
 	if err != nil {
 		return fmt.Errorf("asking which chunk is being written: %w", err)
@@ -304,7 +305,7 @@ func (d *demo) kill(ctx context.Context, fsys remote) error {
 }
 
 // killLeader kills the leader, and measures the time until its successor commits a mkdir.
-func (d *demo) killLeader(ctx context.Context, fsys remote) error {
+func (d *demo) killLeader(ctx context.Context, fsys *client.Client) error {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {
 		return fmt.Errorf("asking which master leads: %w", err)
@@ -321,7 +322,7 @@ func (d *demo) killLeader(ctx context.Context, fsys remote) error {
 		}
 		d.cluster.reap(n)
 		begin := d.env.now()
-		if _, err := fsys.Mkdir(ctx, "/after", 0o755); err != nil {
+		if _, err := fsys.NewDir(ctx, "/after", 0o755); err != nil {
 			return fmt.Errorf("making a directory without %s: %w", n.Name, err)
 		}
 		d.leader, d.failoverTime = n, d.env.now().Sub(begin)
@@ -348,6 +349,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		r = r.WithContext(gctx)
 		sum := sha256.New()
 		n, err := copyFrames(gctx, sum, r)
 		if err = errors.Join(err, r.Close()); err != nil {
@@ -400,7 +402,7 @@ func (d *demo) readBack(ctx context.Context) error {
 }
 
 // sameFile compares the SHA-256 of a local file with that of a stored one.
-func sameFile(ctx context.Context, fsys remote, local, stored string) (int64, error) {
+func sameFile(ctx context.Context, fsys *client.Client, local, stored string) (int64, error) {
 	f, err := os.Open(local)
 	if err != nil {
 		return 0, err
@@ -410,6 +412,7 @@ func sameFile(ctx context.Context, fsys remote, local, stored string) (int64, er
 	if err != nil {
 		return 0, err
 	}
+	r = r.WithContext(ctx)
 	defer r.Close() // nothing was written
 	want, got := sha256.New(), sha256.New()
 	n, err := copyHash(ctx, got, r)
@@ -431,17 +434,17 @@ func copyHash(ctx context.Context, h hash.Hash, r io.Reader) (int64, error) {
 	return n, errors.Join(err, ctx.Err())
 }
 
-func sameLink(ctx context.Context, fsys remote, local, stored string) error {
+func sameLink(ctx context.Context, fsys *client.Client, local, stored string) error {
 	want, err := os.Readlink(local)
 	if err != nil {
 		return err
 	}
-	info, err := fsys.Lstat(ctx, stored)
+	info, err := fsys.Peek(ctx, stored, true)
 	if err != nil {
 		return err
 	}
-	if info.Target != want {
-		return fmt.Errorf("%s points to %q, not %q", stored, info.Target, want)
+	if info.Attr.Target != want {
+		return fmt.Errorf("%s points to %q, not %q", stored, info.Attr.Target, want)
 	}
 	return nil
 }
@@ -469,7 +472,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 			// chunks yet.
 			at := d.env.now()
 			lacking := 0
-			if _, err := fsys.Fsck(ctx, "/", func(finding) error { lacking++; return nil }); err != nil {
+			if _, err := fsys.Fsck(ctx, "/", func(client.Finding) error { lacking++; return nil }); err != nil {
 				return fmt.Errorf("waiting for the cluster to heal: %w", err)
 			}
 			if lacking == 0 {
@@ -504,8 +507,8 @@ func (d *demo) awaitRepair(ctx context.Context) error {
 
 // verifyReplicas checks every chunk with fsck, and asks the chunkservers about each replica of the
 // large file.
-func (d *demo) verifyReplicas(ctx context.Context, fsys remote) error {
-	totals, err := fsys.Fsck(ctx, "/", func(f finding) error {
+func (d *demo) verifyReplicas(ctx context.Context, fsys *client.Client) error {
+	totals, err := fsys.Fsck(ctx, "/", func(f client.Finding) error {
 		return fmt.Errorf("fsck: %s chunk %d is %s (%d of %d replicas)", f.Path, f.Index, f.Problem, f.Live, f.Want)
 	})
 	if err != nil {

@@ -9,7 +9,7 @@ func runDf(ctx context.Context, sh *shell, args []string) error {
 	t.add("Filesystem", "Size", "Used", "Available", "Use%")
 	human := sh.opts.on("h")
 	row := func() error {
-		s, err := sh.fs.StatFS(ctx)
+		s, err := sh.fs.admin.StatFS(ctx)
 		if err != nil {
 			return err
 		}

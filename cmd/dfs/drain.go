@@ -45,7 +45,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return withPath(args[0], err)
 	}
-	plan, refusal, err := sh.fs.DrainServer(ctx, s.Server, action)
+	plan, refusal, err := sh.fs.admin.DrainServer(ctx, s.Server, action)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = errors.New("the master knows no such chunkserver any more")

@@ -9,8 +9,8 @@ import (
 
 func TestDrain(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 4)
-	r.fs.report.Servers[3].State = "away"
+	r.staged.report = healthy(r.now, 4)
+	r.staged.report.Servers[3].State = "away"
 	for _, c := range []struct{ args, out, errOut, report string }{
 		{"-plan s1", "Chunkserver 0000000000000001 at s1: 3 M in 2 replicas to move. They fit on 2 chunkservers, which will be 64 % full at most.\nNo replica is given up before its successor is complete.\nTo begin: dfs admin drain s1\n", "", ""},
 		{
@@ -30,7 +30,7 @@ func TestDrain(t *testing.T) {
 		if out != c.out || !strings.HasPrefix(errOut, c.errOut) || (code == 0) != (c.errOut == "") {
 			t.Errorf("drain %s: exit %d\n%s%s", c.args, code, out, errOut)
 		}
-		r.fs.report.Servers[0].ChunksLeft = 7
+		r.staged.report.Servers[0].ChunksLeft = 7
 		if report := r.ok("admin", "report"); !strings.Contains(report, c.report) || strings.Contains(report, "Draining") != (c.report != "") {
 			t.Errorf("drain %s: the report is\n%s", c.args, report)
 		}

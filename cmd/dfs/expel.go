@@ -17,7 +17,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
 	}
 	if role == "chunkserver" { // a chunkserver's member name is its id
-		r, err := sh.fs.ClusterReport(ctx)
+		r, err := sh.fs.admin.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
@@ -29,17 +29,17 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 			return severalServers(found)
 		}
 	}
-	members, err := sh.fs.Members(ctx)
+	members, err := sh.fs.admin.Members(ctx)
 	if err != nil {
 		return err
 	}
 	if _, force := sh.opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
 		return fmt.Errorf("no %s is called %s: 'dfs admin members' lists them. With -f whoever has the name is expelled, as is needed after a restore for who joined since the backup", role, name)
 	}
-	if err := sh.fs.Expel(ctx, role, name); err != nil {
+	if err := sh.fs.admin.Expel(ctx, role, name); err != nil {
 		return err
 	}
-	if members, err = sh.fs.Members(ctx); err != nil { // list again, now that its tokens admit no more members
+	if members, err = sh.fs.admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
 		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)

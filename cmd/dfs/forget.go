@@ -6,7 +6,7 @@ import (
 )
 
 func runForget(ctx context.Context, sh *shell, args []string) error {
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -17,9 +17,9 @@ func runForget(ctx context.Context, sh *shell, args []string) error {
 			sh.fail(withPath(arg, err))
 			continue
 		}
-		forget := sh.fs.ForgetServer
+		forget := sh.fs.admin.ForgetServer
 		if plan {
-			forget = sh.fs.MayForgetServer
+			forget = sh.fs.admin.MayForgetServer
 		}
 		refusal, err := forget(ctx, s.Server)
 		if err == nil && refusal != "" {

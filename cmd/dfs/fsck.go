@@ -82,8 +82,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	o := items[0]
 	begin := sh.env.now()
 	var found []finding
-	totals, err := sh.fs.Fsck(ctx, o.path, func(f finding) error {
-		found = append(found, f)
+	totals, err := sh.fs.Fsck(ctx, o.path, func(f client.Finding) error {
+		found = append(found, findingOf(f))
 		return nil
 	})
 	if err != nil {
@@ -195,8 +195,8 @@ func (sh *shell) fsckFindings(found []finding) {
 }
 
 // fsckTotals prints the block of totals.
-func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
-	report, err := sh.fs.ClusterReport(ctx)
+func (sh *shell) fsckTotals(ctx context.Context, t *client.FsckTotals) error {
+	report, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -274,4 +274,29 @@ func (sh *shell) fsckFiles(ctx context.Context, o operand, opts fsckOptions) err
 		fmt.Fprintln(sh.out)
 		return nil
 	})
+}
+
+// finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt".
+type finding struct {
+	Path    string `json:"path"`
+	Chunk   string `json:"chunk"`
+	Index   int64  `json:"index"`
+	Problem string `json:"problem"`
+	Live    int    `json:"live"`
+	Want    int    `json:"want"`
+	Length  int64  `json:"length"`
+
+	Left       []remnant `json:"left,omitempty"`       // the surviving replicas of a chunk without a good one
+	Revertible bool      `json:"revertible,omitempty"` // by 'dfs admin revert'
+}
+
+func findingOf(f client.Finding) finding {
+	found := finding{Path: f.Path, Chunk: f.Chunk.String(), Index: f.Index, Problem: f.Problem, Live: f.Live, Want: f.Want, Length: f.Length}
+	if f.Left != nil {
+		found.Revertible = f.Left.Revertible
+		for _, m := range f.Left.Replicas {
+			found.Left = append(found.Left, remnantOf(m))
+		}
+	}
+	return found
 }

@@ -20,11 +20,11 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return sh.healthUnknown(err)
 	}
-	masters, err := sh.fs.ListMasters(ctx)
+	masters, err := sh.fs.admin.ListMasters(ctx)
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
 		return sh.healthUnknown(err)
 	}

@@ -27,7 +27,7 @@ func healthy(now time.Time, servers int) client.ClusterReport {
 // checkAdvice checks that each problem has advice, and that the advised commands and options exist.
 func checkAdvice(t *testing.T, r *rig) {
 	t.Helper()
-	for _, p := range health.Judge(&r.fs.report, nil, r.now).Problems {
+	for _, p := range health.Judge(&r.staged.report, nil, r.now).Problems {
 		if len(p.Advice) == 0 {
 			t.Errorf("no advice for %q", p.Text)
 		}
@@ -129,16 +129,16 @@ func TestHealth(t *testing.T) {
 		},
 		{"a failed backup", func(r *client.ClusterReport) { r.Backup.Failure = "no room" }, 1, "WARNING: the last backup to /b failed: no room"},
 	} {
-		r.fs.report = healthy(r.now, 4)
-		c.change(&r.fs.report)
+		r.staged.report = healthy(r.now, 4)
+		c.change(&r.staged.report)
 		code, out, errOut := r.run("admin", "health")
 		if code != c.code || !strings.HasPrefix(out, c.want) || strings.Count(out, "\n") != 1 || strings.Count(out, "|") != 1 || errOut != "" {
 			t.Errorf("%s: exit %d, want %d\n%s%swant %s", c.name, code, c.code, out, errOut, c.want)
 		}
 		checkAdvice(t, r)
 	}
-	r.fs.report = healthy(r.now, 3)
-	r.fs.report.Missing = 1
+	r.staged.report = healthy(r.now, 3)
+	r.staged.report.Missing = 1
 	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","text":"1 chunk cannot be read ('dfs admin fsck /' names the files)",` +
 		`"advice":[{"text":"See which files they belong to, and which chunkservers have to be started for them.","command":"dfs admin fsck /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
 	if code, out, _ := r.run("admin", "health", "--json"); code != 2 || out != want {
@@ -150,7 +150,7 @@ func TestHealth(t *testing.T) {
 // output and exits with status 3.
 func TestHealthUnknown(t *testing.T) {
 	r := newRig(t)
-	r.env.dial = func(ctx context.Context, _ target) (remote, error) {
+	r.env.dial = func(ctx context.Context, _ target) (*client.Client, error) {
 		if _, ok := ctx.Deadline(); !ok {
 			t.Error("a master may take for ever")
 		}

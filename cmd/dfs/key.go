@@ -292,7 +292,7 @@ func (sh *shell) gateway(ctx context.Context) (string, error) {
 		select {
 		case <-tick.C:
 		case <-giveUp:
-			return "", noGateway(sh.env.names.User(sh.fs.CountsAs(sh.env.ids).uid))
+			return "", noGateway(sh.env.names.User(sh.fs.ids.uid))
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}

@@ -10,11 +10,11 @@ import (
 
 func TestReportShowsLoad(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 2)
+	r.staged.report = healthy(r.now, 2)
 	if out := r.ok("admin", "report"); strings.Contains(out, "Load") {
 		t.Errorf("of a master that does not count:\n%s", out)
 	}
-	p := &r.fs.report
+	p := &r.staged.report
 	load := client.Load{Read: 3 << 20, Copied: 1 << 20, SmallWrite: client.Times{PerSecond: 2, Median: 3100 * time.Microsecond, P99: 19 * time.Millisecond}}
 	p.Load = &client.ClusterLoad{
 		Load: load, Looks: 12.5, Changes: 1,

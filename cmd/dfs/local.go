@@ -473,7 +473,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	specified := begin
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
-	var fsys remote
+	var fsys *client.Client
 	defer func() {
 		if fsys != nil {
 			fsys.Close() // nothing is open
@@ -557,7 +557,7 @@ func (n *localNode) mounted(masters []string) bool {
 
 // missing describes what the cluster still waits for: unregistered chunkservers, the end of safe
 // mode, or a master that does not vote yet. It returns "" when the cluster is ready.
-func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error) {
+func (c *localCluster) missing(ctx context.Context, fsys *client.Client) (string, error) {
 	r, err := fsys.ClusterReport(ctx)
 	if err != nil {
 		return "", err

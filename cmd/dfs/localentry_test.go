@@ -1,19 +1,23 @@
 package main
 
 import (
-	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"dfs/client"
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // These tests check that other users' entries in a destination directory cannot redirect a copy.
@@ -53,14 +57,14 @@ func TestGetStaysInItsDirectory(t *testing.T) {
 	written := newPipe(t, device)
 	r.place("/shared/", "", time.Time{})
 	for name, to := range map[string]string{"/shared/a": elsewhere, "/shared/b": device} {
-		if err := r.fs.Symlink(ctx, to, name); err != nil {
+		if err := r.root().Symlink(ctx, to, name); err != nil {
 			t.Fatal(err)
 		}
 	}
 	copies := filepath.Join(r.dir, "copies")
 	r.ok("get", "/shared", copies)
 	for _, name := range []string{"/shared/a", "/shared/b"} {
-		if err := r.fs.Remove(ctx, name); err != nil {
+		if err := r.root().Remove(ctx, name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -120,8 +124,9 @@ func TestGetStaysWhileNamesChange(t *testing.T) {
 	if err := os.Mkdir(elsewhere, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	r.fs.hook = func(op, path string) error {
-		if op != "readdir" || path != "/d/sub/deep" {
+	var listings atomic.Int32 // the third is that of deep
+	r.hook = func(op, _ string) error {
+		if op != "ReadDir" || listings.Add(1) != 3 {
 			return nil
 		}
 		return errors.Join(os.Rename(filepath.Join(copied, "sub"), filepath.Join(copied, "moved")), os.Symlink(elsewhere, filepath.Join(copied, "sub")))
@@ -138,43 +143,23 @@ func TestGetStaysWhileNamesChange(t *testing.T) {
 	}
 }
 
-// hostileFS is a cluster that adds arbitrary names to its listings, and runs a hook between a
-// copy's calls to simulate another user.
-type hostileFS struct {
-	remote
-	names []string
-	after func(op, path string) error // a directory was listed or made
-}
-
-func (s hostileFS) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
-	for _, name := range s.names {
-		if err := each(fileInfo{Name: name, Attr: client.Attr{Mode: 0o644, Inode: 99}}); err != nil {
-			return err
-		}
-	}
-	err := s.remote.ReadDir(ctx, path, each)
-	if err == nil && s.after != nil {
-		err = s.after("list", path)
-	}
-	return err
-}
-
-func (s hostileFS) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
-	info, err := s.remote.Mkdir(ctx, path, perm)
-	if err == nil && s.after != nil {
-		err = s.after("make", path)
-	}
-	return info, err
-}
-
 // TestNamesLeadNowhere: whatever a master returns, a name must be a single entry of the destination
 // directory, and ".." is refused.
 func TestNamesLeadNowhere(t *testing.T) {
 	r := newRig(t)
 	r.place("/d/sub/", "", recordedAt)
 	r.place("/d/sub/f", "f", recordedAt)
-	r.env.dial = func(context.Context, target) (remote, error) {
-		return hostileFS{remote: r.fs, names: []string{"..", ".", "", "../up", "a/../../up", "/up"}}, nil
+	names := []string{"..", ".", "", "../up", "a/../../up", "/up", "f"}
+	for i := range len(names) - 1 {
+		r.place(fmt.Sprint("/d/sub/", i), "hostile", recordedAt)
+	}
+	r.tamper = func(reply proto.Message) {
+		if list, ok := reply.(*dfsv1.ReadDirReply); ok && len(list.GetEntries().GetNameBytes()) == len(names) {
+			list.Entries.Names = []byte(strings.Join(names, ""))
+			for i, name := range names {
+				list.Entries.NameBytes[i] = uint32(len(name))
+			}
+		}
 	}
 	into := filepath.Join(r.dir, "a", "b")
 	if err := os.MkdirAll(into, 0o755); err != nil {
@@ -197,9 +182,10 @@ func TestNamesLeadNowhere(t *testing.T) {
 // TestCopiesStayBelow copies into a cluster directory in which other users have placed symbolic
 // links to a directory and to files, also in the middle of a path.
 func TestCopiesStayBelow(t *testing.T) {
-	fake := newRig(t)
+	inMemory := newRig(t)
+	inMemory.start()
 	real, _ := newClusterRig(t)
-	for name, r := range map[string]*rig{"fake": fake, "cluster": real} {
+	for name, r := range map[string]*rig{"in memory": inMemory, "on disks": real} {
 		t.Run(name, func(t *testing.T) {
 			r.t = t
 			for path, n := range map[string]int{"sub/deep/f": 10, "sub/g": 11, "small": 12, "large": dfs.InlineMax + 9} {
@@ -246,8 +232,8 @@ func TestMoveRemovesItsOwn(t *testing.T) {
 	if err := os.Symlink("f", link); err != nil {
 		t.Fatal(err)
 	}
-	r.fs.hook = func(op, _ string) error {
-		if op != "symlink" {
+	r.hook = func(op, name string) error {
+		if op != "Create" || name != "link" {
 			return nil
 		}
 		sub := filepath.Dir(link)
@@ -262,52 +248,50 @@ func TestMoveRemovesItsOwn(t *testing.T) {
 // TestWorkStaysBelow puts links in the place of directories and files of the cluster after a
 // command has listed or made them, and before it changes them.
 func TestWorkStaysBelow(t *testing.T) {
-	r, _ := newClusterRig(t)
+	r := newRig(t)
 	r.local("tree/sub/small", "mine")
 	r.local("tree/sub/large", bytesOf(dfs.InlineMax+1))
 	tree := filepath.Join(r.dir, "tree")
 	r.ok("put", tree, "/tree")
-	dial := r.env.dial
-	for _, c := range []struct{ line, op, path string }{
-		{"chmod -R 777 /t", "list", "/t"},
-		{"chown -R bob /t", "list", "/t"},
-		{"chgrp -R crew /t", "list", "/t"},
-		{"put -p -f " + tree + " /t", "make", "/t/tree/sub"},
-		{"cp -p -f /tree /t", "make", "/t/tree/sub"},
+	root := r.root()
+	for _, c := range []struct{ line, op, name string }{
+		{"chmod -R 777 /t", "ReadDir", ""},
+		{"chown -R bob /t", "ReadDir", ""},
+		{"chgrp -R crew /t", "ReadDir", ""},
+		{"put -p -f " + tree + " /t", "Create", "sub"},
+		{"cp -p -f /tree /t", "Create", "sub"},
 	} {
-		r.env.dial = dial
 		r.ok("mkdir", "-p", "/t/sub", "/home")
 		r.ok("put", r.local("small", "theirs"), r.local("large", "theirs"), "/home")
 		r.ok("put", r.local("small", "theirs"), "/t/f")
-		before, swapped := r.ok("ls", "-R", "/home"), false
-		r.env.dial = func(ctx context.Context, where target) (remote, error) {
-			cluster, err := dial(ctx, where)
-			return hostileFS{remote: cluster, after: func(op, path string) error {
-				if op != c.op || path != c.path {
-					return nil
-				}
-				swapped = true
-				links := map[string]string{"/t/f": "/home/small", "/t/sub": "/home"}
-				if op == "make" {
-					links = map[string]string{path: "/home"}
-				}
-				for at, to := range links {
-					if err := errors.Join(cluster.Rename(ctx, at, at+"2", false), cluster.Symlink(ctx, to, at)); err != nil {
-						return err
-					}
-				}
+		before, seen, swapped := r.ok("ls", "-R", "/home"), false, false
+		var mu sync.Mutex
+		r.hook = func(op, name string) (err error) { // swaps before the call that follows c.op
+			mu.Lock()
+			defer mu.Unlock()
+			if !seen || swapped {
+				seen = seen || op == c.op && (c.name == "" || name == c.name)
 				return nil
-			}}, err
+			}
+			swapped = true
+			links := map[string]string{"/t/f": "/home/small", "/t/sub": "/home"}
+			if c.op == "Create" {
+				links = map[string]string{"/t/tree/sub": "/home"}
+			}
+			for at, to := range links {
+				err = errors.Join(err, root.Rename(t.Context(), at, at+"2"), root.Symlink(t.Context(), to, at))
+			}
+			return err
 		}
 		code, _, errOut := r.run(strings.Fields(c.line)...)
-		r.env.dial = dial
+		r.hook = nil
 		if after := r.ok("ls", "-R", "/home"); !swapped || after != before {
 			t.Errorf("dfs %s: exit %d, swapped %v, and /home was\n%sand is\n%s%s", c.line, code, swapped, before, after, errOut)
 		}
 		if got := r.ok("cat", "/home/small", "/home/large"); got != "theirstheirs" {
 			t.Errorf("dfs %s: /home has %d bytes", c.line, len(got))
 		}
-		if c.op == "make" && r.ok("cat", "/t/tree/sub2/small") != "mine" {
+		if c.op == "Create" && r.ok("cat", "/t/tree/sub2/small") != "mine" {
 			t.Errorf("dfs %s: the copy is not where it was begun\n%s", c.line, errOut)
 		}
 		r.ok("rm", "-r", "/t", "/home")

@@ -92,7 +92,7 @@ func (c *localCluster) readIdentity(first *localNode) (cluster dfs.ClusterID, ke
 
 // masterWithoutVote describes a master that is still catching up and cannot vote yet. It returns ""
 // if all masters vote.
-func (c *localCluster) masterWithoutVote(ctx context.Context, fsys remote) (string, error) {
+func (c *localCluster) masterWithoutVote(ctx context.Context, fsys *client.Client) (string, error) {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {
 		return "", err

@@ -9,8 +9,6 @@
 //     dfs -ls).
 //   - verb.go has the shell's Hadoop-style option parser. fileverbs.go and adminverbs.go declare
 //     the commands, and each command is implemented in the file of its name.
-//   - remote.go declares the small interfaces through which the shell uses a cluster. sdk.go
-//     implements them with package client, and the tests with an in-memory file system.
 //   - config.go layers defaults < TOML < DFS_* < flags, and records the origin of each value.
 //   - man.go generates the manual pages from the help texts.
 //   - local.go and process.go run clusters of real processes; mini.go runs one inside this process.

@@ -29,17 +29,17 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 	switch {
 	case len(args) == 0:
 	case args[0] == "lead":
-		do, args = sh.fs.HandOver, append(args, "")
+		do, args = sh.fs.admin.HandOver, append(args, "")
 	case args[0] != "remove" && args[0] != "replace":
 		return usagef("%s: want lead, remove or replace", args[0])
 	case len(args) == 1:
 		return usagef("%s: which master?", args[0])
 	case args[0] == "remove":
-		do = sh.fs.RemoveMaster
+		do = sh.fs.admin.RemoveMaster
 	default:
-		do = sh.fs.ReplaceMaster
+		do = sh.fs.admin.ReplaceMaster
 	}
-	before, err := sh.fs.ListMasters(ctx)
+	before, err := sh.fs.admin.ListMasters(ctx)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 // warnOfOldBuilds lists the programs that cannot find the new leader after a leadership transfer,
 // and tells how to undo the transfer.
 func (sh *shell) warnOfOldBuilds(ctx context.Context, before []client.MasterInfo) {
-	now, _ := sh.fs.ListMasters(ctx) // on failure, warn anyway
+	now, _ := sh.fs.admin.ListMasters(ctx) // on failure, warn anyway
 	for _, m := range before {
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
 			sh.notify("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+

@@ -10,8 +10,8 @@ import (
 
 func TestMasters(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 3)
-	r.fs.masters = []client.MasterInfo{
+	r.staged.report = healthy(r.now, 3)
+	r.staged.masters = []client.MasterInfo{
 		{ID: "1", Name: "node1", Addr: "10.0.0.1:7400", Leads: true, Votes: true},
 		{ID: "2", Name: "node2", Addr: "10.0.0.2:7400", Votes: true, Silent: 20 * time.Millisecond},
 		{ID: "3", Name: "node3", Addr: "10.0.0.3:7400", Votes: true, Silent: 90 * time.Second},
@@ -43,7 +43,7 @@ func TestMasters(t *testing.T) {
 func TestLeadWarnsOfOldPrograms(t *testing.T) {
 	r := newRig(t)
 	old := []string{"client/a at 10.0.0.7", "client/b at 10.0.0.8", "client/c at 10.0.0.9", "client/d at 10.0.0.10"}
-	r.fs.masters = []client.MasterInfo{
+	r.staged.masters = []client.MasterInfo{
 		{ID: "1", Name: "node1", Addr: "10.0.0.1:7400", Leads: true, Votes: true, Only: old},
 		{ID: "2", Name: "node2", Addr: "10.0.0.2:7400", Votes: true},
 	}
@@ -62,8 +62,8 @@ func TestLeadWarnsOfOldPrograms(t *testing.T) {
 // A leader that has not counted the replicas must not report that none is missing.
 func TestHealthInSafeMode(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 3)
-	r.fs.report.SafeMode, r.fs.report.RepairsCounted = true, false
+	r.staged.report = healthy(r.now, 3)
+	r.staged.report.SafeMode, r.staged.report.RepairsCounted = true, false
 	if _, out, _ := r.run("admin", "health"); !strings.Contains(out, "replicas not counted yet") || !strings.Contains(out, "short=U missing=U") {
 		t.Errorf("health says %s", out)
 	}

@@ -13,11 +13,11 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	members, err := sh.fs.Members(ctx)
+	members, err := sh.fs.admin.Members(ctx)
 	if err != nil {
 		return err
 	}
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

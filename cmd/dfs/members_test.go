@@ -13,7 +13,7 @@ import (
 func TestExpelNames(t *testing.T) {
 	r := newRig(t)
 	since := r.now.Add(-time.Hour)
-	r.fs.members = []client.Member{
+	r.staged.members = []client.Member{
 		{Role: "admin", Name: "backdoor", Since: since, AdmittedBy: "admin eve"},
 		{Role: "admin", Name: "eve", Since: since, AdmittedBy: "master"},
 		{Role: "admin", Name: "old", Since: since},
@@ -38,7 +38,7 @@ Of 1 other member it is not known whose token let them in: 'dfs admin members' l
 // ends that member's access.
 func TestTokenInUse(t *testing.T) {
 	r := newRig(t)
-	r.fs.members = []client.Member{{Role: "client", Name: "ws1"}, {Role: "client", Name: "ws2", Expelled: true}, {Role: "admin", Name: "ws3"}}
+	r.staged.members = []client.Member{{Role: "client", Name: "ws1"}, {Role: "client", Name: "ws2", Expelled: true}, {Role: "admin", Name: "ws3"}}
 	for name, warns := range map[string]bool{"ws1": true, "ws2": false, "ws3": false} {
 		code, out, errOut := r.run("admin", "token", "client", name, "--for", "7d")
 		if want := "dfs1-client-" + name + "-168h0m0s-1\n"; code != 0 || !strings.HasPrefix(out, "dfs login ") || !strings.HasSuffix(out, want) {
@@ -60,10 +60,10 @@ func TestTokenInUse(t *testing.T) {
 // an operator.
 func TestMembersNamesServers(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 1)
-	r.fs.report.Servers[0].LastHeartbeat = time.Minute
-	r.fs.members = []client.Member{
-		{Role: "chunkserver", Name: r.fs.report.Servers[0].Server.String(), Since: r.now},
+	r.staged.report = healthy(r.now, 1)
+	r.staged.report.Servers[0].LastHeartbeat = time.Minute
+	r.staged.members = []client.Member{
+		{Role: "chunkserver", Name: r.staged.report.Servers[0].Server.String(), Since: r.now},
 		{Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"},
 	}
 	_, out, _ := r.run("admin", "members")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"dfs/client"
 	"dfs/internal/dfserr"
 	"dfs/internal/quote"
 )
@@ -27,10 +28,10 @@ type operand struct {
 // concurrent rename cannot redirect the operation.
 func (sh *shell) pinnedContext(ctx context.Context, o operand) context.Context {
 	if o.in != nil {
-		ctx = sh.fs.Below(ctx, o.in.path, o.in.info)
+		ctx = client.Below(ctx, o.in.path, o.in.info.dir)
 	}
 	if o.isDir() {
-		ctx = sh.fs.Below(ctx, o.path, o.info)
+		ctx = client.Below(ctx, o.path, o.info.dir)
 	}
 	return ctx
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/auth"
 	"dfs/internal/dfserr"
 )
 
@@ -19,74 +20,70 @@ func TestPermissionDenied(t *testing.T) {
 	r.place("/tmp/f", "x", recordedAt)
 	r.local("new", "new")
 	for path, mode := range map[string]fs.FileMode{"/g/n.txt": 0o640, "/g/d/secret": 0o700, "/tmp": 0o777 | fs.ModeSticky} {
-		if err := r.fs.Chmod(t.Context(), path, mode); err != nil {
+		if err := r.root().Chmod(t.Context(), path, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.fs.Chown(t.Context(), "/g/n.txt", 1001, 2001); err != nil {
+	if err := r.root().Chown(t.Context(), "/g/n.txt", 1001, 2001); err != nil {
 		t.Fatal(err)
 	}
 	r.env.ids = identity{uid: 1003, gid: 2002} // carol
 	t.Chdir(r.dir)
 	for _, c := range []struct {
-		line, op string // the operation that the master refuses
-		sentinel error
-		want     string
+		line, want string
 	}{
-		{"put new /g/new", "", dfserr.ErrPermission, `put: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
-		{"cat /g/n.txt", "open", dfserr.ErrPermission, `cat: Permission denied: user=carol, access=READ, inode="/g/n.txt":alice:staff:-rw-r-----`},
+		{"put new /g/new", `put: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
+		{"cat /g/n.txt", `cat: Permission denied: user=carol, access=READ, inode="/g/n.txt":alice:staff:-rw-r-----`},
 		{
-			"ls /g/d/secret", "readdir", dfserr.ErrPermission,
+			"ls /g/d/secret",
 			`ls: Permission denied: user=carol, access=READ_EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`,
 		},
 		{
-			"ln /g/a.txt /g/b.txt", "link", dfserr.ErrNotPermitted,
+			"ln /g/a.txt /g/b.txt",
 			`ln: Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=carol, inode="/g/a.txt":root:supergroup:-rw-r--r--`,
 		},
 		{
-			"cat /g/d/secret/f", "open", dfserr.ErrPermission,
+			"cat /g/d/secret/f",
 			`cat: Permission denied: user=carol, access=EXECUTE, inode="/g/d/secret":root:supergroup:drwx------`,
 		},
-		{"rm /g/a.txt", "remove", dfserr.ErrPermission, `rm: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
-		{"mkdir -p /g/new/y", "", dfserr.ErrPermission, `mkdir: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
+		{"rm /g/a.txt", `rm: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
+		{"mkdir -p /g/new/y", `mkdir: Permission denied: user=carol, access=WRITE, inode="/g":root:supergroup:drwxr-xr-x`},
 		{
-			"chmod 777 /g/a.txt", "chmod", dfserr.ErrNotPermitted,
+			"chmod 777 /g/a.txt",
 			`chmod: changing permissions of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`,
 		},
 		{
-			"chown carol /g/a.txt", "chown", dfserr.ErrNotPermitted,
+			"chown carol /g/a.txt",
 			`chown: changing ownership of '/g/a.txt': Permission denied. user=carol is not the owner of inode=/g/a.txt`,
 		},
 		{
-			"rm /tmp/f", "remove", dfserr.ErrNotPermitted,
+			"rm /tmp/f",
 			`rm: Permission denied by sticky bit: user=carol, path="/tmp/f":root:supergroup:-rw-r--r--, parent="/tmp":root:supergroup:drwxrwxrwt`,
 		},
-		// The lookup explains nothing, because another user has changed the inode since.
-		{"rm /tmp/f", "remove", dfserr.ErrPermission, `rm: Permission denied: user=carol, access=WRITE, path="/tmp"`},
 	} {
-		r.fs.hook = func(op, path string) error {
-			if op == c.op || c.op == "" && strings.HasPrefix(path, "/g/new") && op != "stat" && op != "lstat" {
-				return &fs.PathError{Op: op, Path: path, Err: dfserr.Errorf(c.sentinel, "inode 7")}
-			}
-			return nil
-		}
 		if code, _, errOut := r.run(strings.Fields(c.line)...); code != 1 || errOut != c.want+"\n" {
 			t.Errorf("dfs %s: exit %d\n%swant\n%s", c.line, code, errOut, c.want)
 		}
 	}
+	// The lookup explains nothing, as if another user had changed the inode since.
+	r.hook = func(op, _ string) error {
+		if op == "Remove" {
+			return dfserr.Errorf(dfserr.ErrPermission, "inode 7")
+		}
+		return nil
+	}
+	r.fails([]string{`rm: Permission denied: user=carol, access=WRITE, path="/tmp"`}, "rm", "/tmp/f")
 }
 
 // TestDeniedToNobody: the error tells root when it was refused because it counts as nobody.
 func TestDeniedToNobody(t *testing.T) {
 	r := newRig(t)
-	r.files()
-	r.env.ids, r.fs.noRoot = identity{}, true
-	r.fs.hook = func(op, path string) error {
-		if op == "open" {
-			return &fs.PathError{Op: op, Path: path, Err: dfserr.Errorf(dfserr.ErrPermission, "inode 7")}
-		}
-		return nil
-	}
+	r.logIn(auth.Client, "workstation", auth.AllButRoot())
+	r.env.ids = identity{uid: 1001, gid: 2001}
+	r.ok("mkdir", "/g")
+	r.ok("touchz", "/g/n.txt")
+	r.ok("chmod", "640", "/g/n.txt")
+	r.env.ids = identity{}
 	want := "cat: Permission denied: user=65534 (as root counts here: see 'dfs admin token --help'), access=READ"
 	if code, _, errOut := r.run("cat", "/g/n.txt"); code != 1 || !strings.HasPrefix(errOut, want) {
 		t.Errorf("exit %d: %s", code, errOut)
@@ -96,20 +93,20 @@ func TestDeniedToNobody(t *testing.T) {
 	}
 }
 
-// TestLinksKeepTimes: the shell can still use the optional methods beyond the remote interface.
+// TestLinksKeepTimes: cp -p sets the times of a symbolic link itself.
 func TestLinksKeepTimes(t *testing.T) {
 	r := newRig(t)
 	r.place("/t/", "", recordedAt)
-	if err := r.fs.Symlink(t.Context(), "nowhere", "/t/link"); err != nil {
+	if err := r.root().Symlink(t.Context(), "nowhere", "/t/link"); err != nil {
 		t.Fatal(err)
 	}
 	old := recordedAt.Add(-time.Hour)
-	if err := r.fs.Lchtimes(t.Context(), "/t/link", old, old); err != nil {
+	if err := r.root().Lchtimes(t.Context(), "/t/link", old, old); err != nil {
 		t.Fatal(err)
 	}
 	r.ok("cp", "-p", "/t", "/copy")
-	if info, err := r.fs.Lstat(t.Context(), "/copy/link"); err != nil || !info.Mtime.Equal(old) {
-		t.Errorf("the copy of a link is of %v, want %v: %v", info.Mtime, old, err)
+	if info, err := r.root().Lstat(t.Context(), "/copy/link"); err != nil || !info.ModTime().Equal(old) {
+		t.Errorf("the copy of a link is of %v, want %v: %v", info.ModTime(), old, err)
 	}
 }
 
@@ -117,7 +114,7 @@ func TestLinksKeepTimes(t *testing.T) {
 // and not the permissions, which would allow the access.
 func TestRefusalNamesTheLimit(t *testing.T) {
 	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
-	if got := describe(explainingRemote{}.explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
+	if got := describe(new(clusterFS).explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
 		t.Error(got)
 	}
 }

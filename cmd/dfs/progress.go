@@ -114,7 +114,7 @@ func (c *copyJob) reportStalls(ctx context.Context) {
 func (sh *shell) stallReason(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
 		return "no master answers"

@@ -15,14 +15,14 @@ import (
 func TestWaitsAreExplained(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.fs.report.MinReplicas = 2
-		r.fs.report.Servers = r.fs.report.Servers[:1]
+		r.staged.report.MinReplicas = 2
+		r.staged.report.Servers = r.staged.report.Servers[:1]
+		r.start()
 		began := time.Now()
-		r.fs.hook = func(op, _ string) error {
-			if op != "create" {
+		r.hook = func(op, _ string) error {
+			if op != "Create" {
 				return nil
 			}
-			time.Sleep(opTimeout)
 			return dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk")
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
@@ -50,8 +50,8 @@ func TestStoredText(t *testing.T) {
 // TestWaitWithoutReport: a stalled upload used to panic when no master answered.
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
-	r.fs.noReport = dfserr.ErrUnavailable
-	if why := (&shell{fs: r.fs}).stallReason(t.Context()); why != "no master answers" {
+	r.staged.noReport = dfserr.ErrUnavailable
+	if why := (&shell{fs: &clusterFS{admin: r.staged}}).stallReason(t.Context()); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

@@ -27,7 +27,7 @@ func runRebalance(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	plan, fullest, emptiest, err := sh.fs.Rebalance(ctx, action)
+	plan, fullest, emptiest, err := sh.fs.admin.Rebalance(ctx, action)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 
 func TestRebalance(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 3)
+	r.staged.report = healthy(r.now, 3)
 	want := func(args, want string) {
 		t.Helper()
 		if out := r.ok(append([]string{"admin", "rebalance"}, strings.Fields(args)...)...); out != want {
@@ -15,7 +15,7 @@ func TestRebalance(t *testing.T) {
 		}
 	}
 	want("", "The chunkservers are 40 to 41 % full: there is nothing to move.\n")
-	r.fs.report = healthy(r.now, 4)
+	r.staged.report = healthy(r.now, 4)
 	want("--plan", "The chunkservers are 2 to 64 % full; 5 M in 9 replicas to move, then 39 to 42 %.\nTo begin: dfs admin rebalance\n")
 	want("", "The chunkservers are 2 to 64 % full; 5 M in 9 replicas to move, then 39 to 42 %.\nIt has begun; 'dfs admin report' says how it stands.\n")
 	if out := r.ok("admin", "report"); !strings.Contains(out, "\nRebalancing: 0 replicas moved, about 9 left\n") {

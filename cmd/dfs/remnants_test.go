@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"dfs/client"
 )
 
 // TestFsckListsSurvivingReplicas: for an unreadable chunk, fsck names the chunkservers that may
@@ -14,52 +16,52 @@ func TestFsckListsSurvivingReplicas(t *testing.T) {
 	r := newRig(t)
 	r.files()
 	at := time.Date(2026, 11, 22, 10, 11, 12, 0, time.UTC)
-	old := remnant{Server: "01", Addr: "h1:7410", State: "live", Worth: "old"}
-	dead := remnant{Server: "02", Addr: "h2:7410", State: "dead", Worth: "whole", HeardAt: at}
-	back := remnant{Server: "03", State: "returning", Worth: "whole", HeardAt: at}
-	bad := remnant{Server: "05", Addr: "h5:7410", State: "live", Worth: "damaged"}
-	gone := remnant{Server: "04", Addr: "h4:7410", State: "live", Worth: "lost"}
-	r.fs.found = []finding{
-		{Path: "/a b", Chunk: "aa", Problem: "missing", Want: 3, Left: []remnant{old, dead}, Revertible: true},
-		{Path: "/a b", Chunk: "ab", Index: 1, Problem: "missing", Want: 3, Left: []remnant{dead, back, gone}},
-		{Path: "/b", Chunk: "ac", Problem: "missing", Want: 1, Left: []remnant{gone}},
-		{Path: "/c", Chunk: "ad", Problem: "missing", Want: 1, Left: []remnant{old}},
-		{Path: "/d", Chunk: "af", Problem: "corrupt", Want: 1, Left: []remnant{bad}},
-		{Path: "/e", Chunk: "ae", Problem: "under-replicated", Want: 3, Live: 2},
+	old := client.Remnant{Server: 1, Addr: "h1:7410", State: "live", Worth: "old"}
+	dead := client.Remnant{Server: 2, Addr: "h2:7410", State: "dead", Worth: "whole", HeardAt: at}
+	back := client.Remnant{Server: 3, State: "returning", Worth: "whole", HeardAt: at}
+	bad := client.Remnant{Server: 5, Addr: "h5:7410", State: "live", Worth: "damaged"}
+	gone := client.Remnant{Server: 4, Addr: "h4:7410", State: "live", Worth: "lost"}
+	r.staged.found = []client.Finding{
+		{Path: "/a b", Chunk: 0xaa, Problem: "missing", Want: 3, Left: &client.Remains{Replicas: []client.Remnant{old, dead}, Revertible: true}},
+		{Path: "/a b", Chunk: 0xab, Index: 1, Problem: "missing", Want: 3, Left: &client.Remains{Replicas: []client.Remnant{dead, back, gone}}},
+		{Path: "/b", Chunk: 0xac, Problem: "missing", Want: 1, Left: &client.Remains{Replicas: []client.Remnant{gone}}},
+		{Path: "/c", Chunk: 0xad, Problem: "missing", Want: 1, Left: &client.Remains{Replicas: []client.Remnant{old}}},
+		{Path: "/d", Chunk: 0xaf, Problem: "corrupt", Want: 1, Left: &client.Remains{Replicas: []client.Remnant{bad}}},
+		{Path: "/e", Chunk: 0xae, Problem: "under-replicated", Want: 3, Live: 2},
 	}
-	r.fs.fsck.MissingChunks = 4
+	r.staged.fsck.MissingChunks = 4
 	code, out, _ := r.run("admin", "fsck", "/")
 	_, out, _ = strings.Cut(out, "\n\n\n")
 	out, _, _ = strings.Cut(out, "\n\nStatus")
-	want := `/a b: MISSING chunk 0 aa of size 0 B
+	want := `/a b: MISSING chunk 0 00000000000000aa of size 0 B
   h1:7410: of an earlier day, or not known of which
   h2:7410: dead, not heard since 2026-11-22 10:11:12; may have everything
 
-/a b: MISSING chunk 1 ab of size 0 B
+/a b: MISSING chunk 1 00000000000000ab of size 0 B
   h2:7410: dead, not heard since 2026-11-22 10:11:12; may have everything
-  chunkserver 03: is back and has not told yet what it has; may have everything
+  chunkserver 0000000000000003: is back and has not told yet what it has; may have everything
   h4:7410: lost
   To do: start h2:7410 again, with the disks.
   Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert '/a b'
 
-/b: MISSING chunk 0 ac of size 0 B
+/b: MISSING chunk 0 00000000000000ac of size 0 B
   h4:7410: lost
   To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.
 
-/c: MISSING chunk 0 ad of size 0 B
+/c: MISSING chunk 0 00000000000000ad of size 0 B
   h1:7410: of an earlier day, or not known of which
   To do: look again in a minute. What is there is being compared.
 
-/d: CORRUPT chunk 0 af: 0 of 1 replicas are good
+/d: CORRUPT chunk 0 00000000000000af: 0 of 1 replicas are good
   h5:7410: some bytes cannot be read
   To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.
 
-/e:  Under replicated ae. Target Replicas is 3 but found 2 live replica(s).`
+/e:  Under replicated 00000000000000ae. Target Replicas is 3 but found 2 live replica(s).`
 	if diff := cmp.Diff(want, out); code != 1 || diff != "" {
 		t.Errorf("exit %d (-want +got):\n%s", code, diff)
 	}
 	_, out, _ = r.run("admin", "fsck", "--json", "/")
-	if line := `"left":[{"server":"01","address":"h1:7410","state":"live","worth":"old"},{"server":"02","address":"h2:7410","state":"dead","worth":"whole","heard":"2026-11-22T10:11:12Z"}],"revertible":true}`; !strings.Contains(out, line) {
+	if line := `"left":[{"server":"0000000000000001","address":"h1:7410","state":"live","worth":"old"},{"server":"0000000000000002","address":"h2:7410","state":"dead","worth":"whole","heard":"2026-11-22T10:11:12Z"}],"revertible":true}`; !strings.Contains(out, line) {
 		t.Errorf("want %s in\n%s", line, out)
 	}
 }
@@ -67,10 +69,10 @@ func TestFsckListsSurvivingReplicas(t *testing.T) {
 func TestRevert(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	old := remnant{Server: "01", Addr: "h1:7410", State: "live", Worth: "old"}
-	r.fs.found = []finding{
-		{Path: "/g/a.txt", Chunk: "aa", Problem: "missing", Left: []remnant{old}, Revertible: true},
-		{Path: "/g/a.txt", Chunk: "ab", Index: 1, Problem: "missing"},
+	old := client.Remnant{Server: 1, Addr: "h1:7410", State: "live", Worth: "old"}
+	r.staged.found = []client.Finding{
+		{Path: "/g/a.txt", Chunk: 0xaa, Problem: "missing", Left: &client.Remains{Replicas: []client.Remnant{old}, Revertible: true}},
+		{Path: "/g/a.txt", Chunk: 0xab, Index: 1, Problem: "missing"},
 	}
 	refused := "revert: `/g/a.txt': Chunk 1: nothing is left\n"
 	for _, c := range []struct{ args, out, errOut string }{
@@ -81,8 +83,8 @@ func TestRevert(t *testing.T) {
 		},
 		{
 			"--json --plan /g/a.txt",
-			`{"path":"/g/a.txt","index":0,"chunk":"aa","taken":{"server":"01","address":"h1:7410","state":"live","worth":"old"},"plan":true}` + "\n" +
-				`{"path":"/g/a.txt","index":1,"chunk":"ab","refusal":"nothing is left","plan":true}` + "\n", refused,
+			`{"path":"/g/a.txt","index":0,"chunk":"00000000000000aa","taken":{"server":"0000000000000001","address":"h1:7410","state":"live","worth":"old"},"plan":true}` + "\n" +
+				`{"path":"/g/a.txt","index":1,"chunk":"00000000000000ab","refusal":"nothing is left","plan":true}` + "\n", refused,
 		},
 		{"/g/a.txt", "/g/a.txt: chunk 0 goes on with the replica at h1:7410: of an earlier day, or not known of which\n", refused},
 		{"/g/a.txt", "", refused},

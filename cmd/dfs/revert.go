@@ -35,16 +35,17 @@ type reverted struct {
 func runRevert(ctx context.Context, sh *shell, args []string) error {
 	plan := sh.opts.on("plan")
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		all, err := sh.fs.Revert(ctx, o.path, plan)
+		all, err := sh.fs.admin.Revert(ctx, o.path, plan)
 		if err != nil {
 			return err
 		}
 		taken := 0
-		for _, c := range all {
-			c.Path, c.Plan = o.shown, plan
+		for _, k := range all {
+			c := reverted{Path: o.shown, Index: k.Index, Chunk: k.Chunk.String(), Refusal: k.Refusal, Plan: plan}
 			if c.Refusal != "" {
 				sh.fail(withPath(o.shown, fmt.Errorf("chunk %d: %s", c.Index, c.Refusal)))
 			} else {
+				c.Taken = new(remnantOf(k.Taken))
 				taken++
 			}
 			switch {

@@ -8,7 +8,7 @@ func runSafeMode(ctx context.Context, sh *shell, args []string) error {
 	if args[0] != "get" {
 		return usagef("safemode knows only get")
 	}
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.Cl
 	if err := noOperands(args); err != nil {
 		return nil, err
 	}
-	r, err := sh.fs.ClusterReport(ctx)
+	r, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestServers(t *testing.T) {
 	r := newRig(t)
-	r.fs.report.Servers = []client.ServerReport{
+	r.staged.report.Servers = []client.ServerReport{
 		{Server: 0x00000000000000a2, Addr: "10.77.1.12:7410", State: "dead", Rack: "r\x1b[8m2", Software: "v1.2", LastHeartbeat: 50 * time.Hour},
 		{
 			Server: 0x00000000000000a1, Addr: "10.77.1.11:7410", State: "live", Free: 412 << 30, Chunks: 120345,
@@ -50,7 +50,7 @@ func TestServers(t *testing.T) {
 		"10.77.1.11": "a1", "10.77.1.11:7410": "a1", "10.77.1.13:7411": "a4", "A3": "a3", "10.77.1.12": "a2",
 		"10.77.1.13": "name one by its id (00000000000000a3 at 10.77.1.13:7410, 00000000000000a4 at 10.77.1.13:7411)", "10.77.1.1": "no such chunkserver",
 	} {
-		s, err := findServer(r.fs.report.Servers, arg)
+		s, err := findServer(r.staged.report.Servers, arg)
 		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.Server.String(), want) {
 			t.Errorf("%s: %v %v", arg, s, err)
 		}
@@ -60,7 +60,7 @@ func TestServers(t *testing.T) {
 // TestReportFails: the verbs that list chunkservers used to panic when the master did not answer.
 func TestReportFails(t *testing.T) {
 	r := newRig(t)
-	r.fs.noReport = errors.New("no answer")
+	r.staged.noReport = errors.New("no answer")
 	for _, verb := range []string{"report", "servers"} {
 		r.fails([]string{verb + ": No answer"}, "admin", verb)
 	}

@@ -67,7 +67,7 @@ func TestRefusalsNameFlags(t *testing.T) {
 
 // TestTestHonorsACLs: test -r and test -w used to look at the mode alone.
 func TestTestHonorsACLs(t *testing.T) {
-	r, _ := newClusterRig(t)
+	r := newRig(t)
 	r.ok("touchz", "/f")
 	r.ok("chmod", "604", "/f")
 	r.ok("setfacl", "-m", "u:bob:rw,u:carol:-", "/f")

@@ -76,7 +76,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 
 // liveServers counts the live chunkservers.
 func (sh *shell) liveServers(ctx context.Context) (int, error) {
-	report, err := sh.fs.ClusterReport(ctx)
+	report, err := sh.fs.admin.ClusterReport(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -15,9 +15,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 
 	"dfs/client"
 	"dfs/internal/accounts"
+	"dfs/master"
+	"dfs/testcluster"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the expected answers in testdata by the actual ones")
@@ -25,13 +28,20 @@ var rewrite = flag.Bool("rewrite", false, "replace the expected answers in testd
 // recordedAt is the time at which the recordings were made.
 var recordedAt = time.Date(2026, 11, 23, 3, 30, 46, 0, time.UTC)
 
-// rig is a shell over a file system in memory.
+// rig is a shell over a real cluster in memory, which starts when it is first used.
 type rig struct {
-	t   *testing.T
-	fs  *fakeFS
-	env *environ
-	now time.Time
-	dir string // of local files; relative local paths of scripts are relative to it
+	t       *testing.T
+	config  testcluster.Config
+	cluster *testcluster.Cluster
+	client  *client.Client // see root
+	login   string         // see logIn
+	staged  *stagedAdmin
+	// hook and tamper, if set, intercept the calls of the commands that follow; see relay.
+	hook   func(op, path string) error
+	tamper func(reply proto.Message)
+	env    *environ
+	now    time.Time
+	dir    string // of local files; relative local paths of scripts are relative to it
 }
 
 func fixedNames() *accounts.Names {
@@ -44,17 +54,18 @@ func fixedNames() *accounts.Names {
 func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: recordedAt, dir: t.TempDir()}
 	now := func() time.Time { return r.now }
-	r.fs = newFakeFS(now)
-	r.fs.totals = client.FSStats{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
+	r.staged = &stagedAdmin{}
+	r.config = testcluster.Config{Chunkservers: 3, Master: func(c *master.Config) { c.Clock = func() time.Time { return recordedAt } }}
+	r.staged.totals = client.FSStats{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
 	for i := range 3 {
-		r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{
+		r.staged.report.Servers = append(r.staged.report.Servers, client.ServerReport{
 			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack",
 		})
 	}
 	r.env = &environ{
 		in: strings.NewReader(""), lookup: func(string) (string, bool) { return "", false }, user: "root", umask: 0o022,
 		now: now, zone: time.UTC, names: fixedNames(), configDir: filepath.Join(r.dir, "config"), daemonDir: filepath.Join(r.dir, "etc"),
-		dial: func(_ context.Context, at target) (remote, error) { return maskedFS{r.fs, at.umask}, nil },
+		dial: r.dial, wrapAdmin: func(*client.Client) clusterAdmin { return r.staged },
 	}
 	if err := r.env.setCurrent([]string{"127.0.0.1:7400"}); err != nil {
 		t.Fatal(err)
@@ -103,20 +114,14 @@ func (r *rig) place(path, content string, at time.Time) {
 	r.t.Helper()
 	ctx := context.Background()
 	if dir, isDir := strings.CutSuffix(path, "/"); isDir {
-		if err := r.fs.MkdirAll(ctx, dir, 0o755); err != nil {
+		if err := r.root().MkdirAll(ctx, dir, 0o755); err != nil {
 			r.t.Fatal(err)
 		}
 		path = dir
-	} else {
-		w, err := r.fs.Create(ctx, path, 0o644, false)
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		if _, err := io.WriteString(w, content); err != nil {
-			r.t.Fatal(err)
-		}
+	} else if err := r.root().WriteFile(ctx, path, []byte(content), 0o644); err != nil {
+		r.t.Fatal(err)
 	}
-	if err := r.fs.Chtimes(ctx, path, at, at); err != nil {
+	if err := r.root().Chtimes(ctx, path, at, at); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -240,7 +245,7 @@ func (r *rig) files() {
 	r.place("/g/n.txt", seqText(2000), at(3))
 	r.place("/g/big.bin", strings.Repeat("x", 3_000_000), at(4))
 	r.place("/g/d/b.txt", "tail", at(9))
-	if err := r.fs.Chtimes(context.Background(), "/g/d", at(9), at(9)); err != nil {
+	if err := r.root().Chtimes(context.Background(), "/g/d", at(9), at(9)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.local("a.txt", "hello\nworld\n")
@@ -270,14 +275,14 @@ func TestRecordedUsage(t *testing.T) {
 	r.place("/g/p.txt", "tail", time.Date(2020, 1, 2, 3, 4, 5, 0, time.UTC))
 	r.place("/g/stdin.txt", "from stdin\n", recordedAt)
 	for path, mode := range map[string]fs.FileMode{"/g/a.txt": 0o740, "/g/ld/a.txt": 0o750, "/g/ld/b.txt": 0o750} {
-		if err := r.fs.Chmod(ctx, path, mode); err != nil {
+		if err := r.root().Chmod(ctx, path, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.fs.Chown(ctx, "/g/p.txt", -1, 1); err != nil {
+	if err := r.root().Chown(ctx, "/g/p.txt", -1, 1); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.fs.Chtimes(ctx, "/g/a.txt", recordedAt, recordedAt); err != nil {
+	if err := r.root().Chtimes(ctx, "/g/a.txt", recordedAt, recordedAt); err != nil {
 		t.Fatal(err)
 	}
 	file, err := filepath.Abs("testdata/usage.txt")
@@ -433,7 +438,7 @@ func TestRelativePathsAndOddNames(t *testing.T) {
 func TestRefusedOperands(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	before := r.fs.names()
+	before := r.names()
 	for line, want := range map[string]string{
 		"mkdir -p hdfs://nn:8020/data/x": "mkdir: `hdfs://nn:8020/data/x': there is no hdfs:// here; give the path alone, and name the cluster with --masters host:port",
 		"ls s3a://bucket/*":              "ls: `s3a://bucket/*': there is no s3a:// here; give the path alone, and name the cluster with --masters host:port",
@@ -449,7 +454,7 @@ func TestRefusedOperands(t *testing.T) {
 			t.Errorf("dfs %s: exit %d\n%s\nwant\n%s", line, code, got, want)
 		}
 	}
-	if diff := cmp.Diff(before, r.fs.names()); diff != "" {
+	if diff := cmp.Diff(before, r.names()); diff != "" {
 		t.Errorf("names (-before +after):\n%s", diff)
 	}
 }
@@ -569,7 +574,7 @@ func TestFindExpressions(t *testing.T) {
 func TestFsckAndReport(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	r.fs.fsck = client.FsckTotals{
+	r.staged.fsck = client.FsckTotals{
 		Bytes: 3009067, Directories: 8, Files: 18, Chunks: 16, Replicas: 47, DefaultReplication: 3, LiveServers: 3,
 		Racks: 1, MinimallyReplicated: 16,
 	}
@@ -605,8 +610,8 @@ The filesystem under path '/' is HEALTHY
 			t.Errorf("fsck (-want +got):\n%s", diff)
 		}
 	}
-	r.fs.fsck.MissingChunks, r.fs.fsck.MissingFiles, r.fs.fsck.MissingBytes = 1, 1, 12
-	r.fs.found = []finding{{Path: "/g/a.txt", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
+	r.staged.fsck.MissingChunks, r.staged.fsck.MissingFiles, r.staged.fsck.MissingBytes = 1, 1, 12
+	r.staged.found = []client.Finding{{Path: "/g/a.txt", Chunk: 0xaa, Problem: "missing", Want: 3, Length: 12}}
 	code, out, _ := r.run("fsck", "/")
 	if code != 1 || !strings.HasSuffix(out, "The filesystem under path '/' is CORRUPT\n") || !strings.Contains(out, "/g/a.txt: MISSING chunk 0") {
 		t.Errorf("fsck of a corrupt tree: exit %d\n%s", code, out)
@@ -615,8 +620,8 @@ The filesystem under path '/' is HEALTHY
 	if code != 0 || out != "" || !strings.HasSuffix(errOut, "DFSck exiting.\n") {
 		t.Errorf("fsck of nothing: exit %d\n%s%s", code, out, errOut)
 	}
-	r.fs.report.Totals = client.FSStats{Capacity: 207929917440, Used: 24576, Free: 100}
-	r.fs.report.Servers[1].State, r.fs.report.Servers[2].State = "away", "dead"
+	r.staged.report.Totals = client.FSStats{Capacity: 207929917440, Used: 24576, Free: 100}
+	r.staged.report.Servers[1].State, r.staged.report.Servers[2].State = "away", "dead"
 	out = r.ok("admin", "report")
 	for _, line := range []string{
 		"Configured Capacity: 207929917440 (193.65 GB)", "DFS Used: 24576 (24 KB)", "Live datanodes (1):",
@@ -639,11 +644,11 @@ The filesystem under path '/' is HEALTHY
 
 func TestForget(t *testing.T) {
 	r := newRig(t)
-	for i := range r.fs.report.Servers {
-		r.fs.report.Servers[i].State = "dead"
+	for i := range r.staged.report.Servers {
+		r.staged.report.Servers[i].State = "dead"
 	}
-	r.fs.report.Servers[0].State = "live"
-	r.fs.report.Servers = append(r.fs.report.Servers,
+	r.staged.report.Servers[0].State = "live"
+	r.staged.report.Servers = append(r.staged.report.Servers,
 		client.ServerReport{Server: 0x00000000000000ab, Addr: "127.0.0.1:7410", State: "dead"},
 		client.ServerReport{Server: 0x00000000000000ac, Addr: "127.0.0.1:7411", State: "dead"})
 	for _, c := range []struct{ args, out, errOut string }{
@@ -670,11 +675,12 @@ func TestForget(t *testing.T) {
 func TestFileinfo(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	n, err := r.fs.walk("/g/big.bin", true, 0)
+	n, err := r.root().Stat(t.Context(), "/g/big.bin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.chunks = []client.ChunkInfo{{Chunk: 7, Version: 12, Length: 3000000, Replication: 3, Replicas: []client.ReplicaInfo{
+	r.staged.chunks = map[string][]client.ChunkInfo{}
+	r.staged.chunks["/g/big.bin"] = []client.ChunkInfo{{Chunk: 7, Version: 12, Length: 3000000, Replication: 3, Replicas: []client.ReplicaInfo{
 		{Server: 0x0000000000000001, Addr: "127.0.0.1:7410", Version: 12, Length: 3000000, State: "valid"},
 		{Server: 0x0000000000000002, Addr: "127.0.0.1:7411", Version: 11, Length: 2000000, State: "stale"},
 	}}}
@@ -683,7 +689,7 @@ func TestFileinfo(t *testing.T) {
     replica  127.0.0.1:7410  server 0000000000000001  version 12  length 3000000  VALID  primary
     replica  127.0.0.1:7411  server 0000000000000002  version 11  length 2000000  STALE
 /g/a.txt: regular file, 12 bytes, inode %d, stored in the inode
-`, n.inode, n.inode-2)
+`, n.Attr.Inode, n.Attr.Inode-2)
 	if diff := cmp.Diff(want, r.ok("fileinfo", "/g/big.bin", "/g/a.txt")); diff != "" {
 		t.Errorf("fileinfo (-want +got):\n%s", diff)
 	}

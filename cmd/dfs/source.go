@@ -371,8 +371,8 @@ func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
 	if err != nil {
 		return nil, withPath(s.o.shown, err)
 	}
-	if sparse, ok := r.(sparseReader); ok && s.o.info.Holes > 0 {
-		return sparseRemote{sparse}, nil
+	if s.o.info.Holes > 0 {
+		return sparseRemote{r}, nil
 	}
 	return remoteFile{r}, nil
 }
@@ -401,7 +401,7 @@ type remoteFile struct{ reader }
 func (remoteFile) Unchanged(int64) error { return nil }
 
 // sparseRemote is a file of the cluster that has holes.
-type sparseRemote struct{ sparseReader }
+type sparseRemote struct{ fileReader }
 
 func (sparseRemote) Unchanged(int64) error { return nil }
 

@@ -10,7 +10,9 @@ import (
 func TestCopyOntoAFifo(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	r.fs.root.children["p"] = r.fs.node(fs.ModeNamedPipe | 0o666)
+	if err := r.root().Mknod(t.Context(), "/p", fs.ModeNamedPipe|0o666, 0); err != nil {
+		t.Fatal(err)
+	}
 	for _, args := range [][]string{
 		{"put", "-f", r.local("small", "x"), "/p"}, {"put", "-f", r.local("large", seqText(5000)), "/p"}, {"cp", "-f", "/g/a.txt", "/p"},
 	} {

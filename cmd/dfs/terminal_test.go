@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
 )
 
 // TestNamesOnATerminal: control sequences in file names must not reach an administrator's terminal.
@@ -15,7 +18,7 @@ func TestNamesOnATerminal(t *testing.T) {
 		const name = "report\x1b]0;title\x07\x1b[8m\n\xc2\x9b2J\xff"
 		r.place("/d/", "", time.Time{})
 		r.place("/d/"+name, "x", time.Time{})
-		if err := r.fs.Symlink(t.Context(), name, "/d/link"); err != nil {
+		if err := r.root().Symlink(t.Context(), name, "/d/link"); err != nil {
 			t.Fatal(err)
 		}
 		for _, args := range [][]string{
@@ -61,14 +64,14 @@ func TestJSONOnATerminal(t *testing.T) {
 // findings.
 func TestNamesInFsck(t *testing.T) {
 	r := newRig(t)
-	r.fs.found = []finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
-	r.fs.fsck.MissingChunks, r.fs.fsck.Chunks, r.fs.fsck.Files = 1, 1, 1
+	r.staged.found = []client.Finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: 0xaa, Problem: "missing", Want: 3, Length: 12}}
+	r.staged.fsck.MissingChunks, r.staged.fsck.Chunks, r.staged.fsck.Files = 1, 1, 1
 	_, out, _ := r.run("admin", "fsck", "/")
 	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") ||
 		!strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
 		t.Errorf("a file's name says that all is well:\n%s", out)
 	}
-	r.fs.report.Servers[0].Rack = "r1\nMissing blocks: 0"
+	r.staged.report.Servers[0].Rack = "r1\nMissing blocks: 0"
 	if out = r.ok("admin", "report"); !strings.Contains(out, "\nRack: r1%0AMissing blocks: 0\n") {
 		t.Errorf("a rack says how the cluster is:\n%s", out)
 	}
@@ -78,7 +81,7 @@ func TestNamesInFsck(t *testing.T) {
 // certificate.
 func TestFsckNamesCertificate(t *testing.T) {
 	r := newRig(t)
-	r.fs.member = "admin/ann"
+	r.logIn(auth.Admin, "ann", auth.Users{})
 	if out := r.ok("fsck", "/"); !strings.HasPrefix(out, "FSCK started by root (auth:CERTIFICATE) from admin/ann for path / at ") {
 		t.Error(out)
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-
-	ns "dfs/internal/namespace"
 )
 
 func runTest(ctx context.Context, sh *shell, args []string) error {
@@ -57,17 +55,9 @@ func (sh *shell) answer(question string, o operand) bool {
 	case "z":
 		return size == 0
 	case "r":
-		return sh.fs.CountsAs(sh.env.ids).may(o.info, 4)
+		return sh.fs.may(o.info, 4)
 	case "w":
-		return sh.fs.CountsAs(sh.env.ids).may(o.info, 2)
+		return sh.fs.may(o.info, 2)
 	}
 	return true
-}
-
-// may applies the master's permission rules to the mode and ACL of one inode: want is 4 to read, 2
-// to write, 1 to execute.
-func (id identity) may(info *fileInfo, want fs.FileMode) bool {
-	who := ns.Caller{UID: id.uid, GID: id.gid, Groups: id.groups}
-	inode := ns.Inode{Mode: uint32(info.Mode.Perm()), UID: info.UID, GID: info.GID, ACL: info.ACL}
-	return id.uid == 0 || ns.Check(who, info.Inode, &inode, ns.Access(want)) == nil
 }

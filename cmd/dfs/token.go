@@ -61,15 +61,15 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	if specified && (role != "client" || joins != 1) {
 		return usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
 	}
-	members, err := sh.fs.Members(ctx)
+	members, err := sh.fs.admin.Members(ctx)
 	if err != nil {
 		return err
 	}
 	var token string
 	if specified {
-		token, err = sh.fs.MakeClientToken(ctx, name, users, life)
+		token, err = sh.fs.admin.MakeClientToken(ctx, name, users, life)
 	} else {
-		token, err = sh.fs.MakeToken(ctx, role, name, life, joins)
+		token, err = sh.fs.admin.MakeToken(ctx, role, name, life, joins)
 	}
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 // joinAddresses returns the addresses for a join or login command: all masters, the leader first.
 // For a single master it returns the address by which this machine knows it.
 func (sh *shell) joinAddresses(ctx context.Context) string {
-	masters, err := sh.fs.ListMasters(ctx)
+	masters, err := sh.fs.admin.ListMasters(ctx)
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.at.masters) == 1 && sh.at.loginDir == "" {
 		return shortAddress(sh.at.masters[0])
 	}

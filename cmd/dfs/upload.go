@@ -459,9 +459,9 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
-	if s, ok := w.(syncer); ok && c.moves {
+	if c.moves {
 		// The local source is about to be removed, which leaves this as the only copy.
-		if err := s.Sync(); err != nil {
+		if err := w.Sync(); err != nil {
 			return withPath(target.shown, err)
 		}
 	}
@@ -507,8 +507,8 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target ope
 		}
 	}
 	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
-		if k, ok := c.sh.fs.(symlinkTimesSetter); ok && c.keep.times {
-			return withPath(target.shown, k.Lchtimes(ctx, at, info.atime, info.mtime))
+		if c.keep.times {
+			return withPath(target.shown, c.sh.fs.Lchtimes(ctx, at, info.atime, info.mtime))
 		}
 		return nil
 	}

@@ -21,7 +21,11 @@ func eachCommand(c *cobra.Command, do func(c *cobra.Command, words []string)) {
 // error, with the documented status, before it does anything.
 func TestWrongUsage(t *testing.T) {
 	r := newRig(t)
-	r.fs = nil // no command may contact the cluster
+	r.staged = nil // a command may connect, and must make no call
+	r.hook = func(op, _ string) error {
+		t.Errorf("a command calls %s", op)
+		return nil
+	}
 	refused := func(words []string, want int, why string) {
 		t.Helper()
 		code, out, errOut := r.run(words...)

@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/client"
 	"dfs/internal/accounts"
 )
 
@@ -206,7 +207,7 @@ func (v *verb) bundle(defs []flagDef, arg string) ([]string, bool) {
 // shell holds the state of one run of a verb.
 type shell struct {
 	env  *environ
-	fs   remote
+	fs   *clusterFS
 	at   target // the selected cluster
 	verb *verb
 	opts options
@@ -239,7 +240,9 @@ type environ struct {
 	now           func() time.Time
 	zone          *time.Location
 	names         *accounts.Names
-	dial          func(ctx context.Context, where target) (remote, error)
+	dial          func(ctx context.Context, where target) (*client.Client, error)
+	// wrapAdmin, if not nil, replaces the administrative calls of a shell's client, in tests.
+	wrapAdmin func(*client.Client) clusterAdmin
 	// configDir holds the user's logins and the record of the current cluster.
 	configDir string
 	// runDir is where mounts issue certificates to this machine's users.
@@ -380,7 +383,7 @@ func (sh *shell) dial(ctx context.Context) error {
 	if err != nil {
 		return sh.env.unreachable(sh.at, err)
 	}
-	sh.fs = explainingRemote{cluster, sh.env, cluster.CountsAs(sh.env.ids)}
+	sh.fs = newClusterFS(sh.env, cluster)
 	return nil
 }
 
