@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 )
 
@@ -63,19 +62,4 @@ func localAddrFor(address string) (string, error) {
 	defer func() { _ = conn.Close() }() // nothing was sent
 	host, _, err := net.SplitHostPort(conn.LocalAddr().String())
 	return host, err
-}
-
-// isLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when
-// it cannot tell, as for a host name.
-func isLocalAddr(advertise string) bool {
-	host, _, err := net.SplitHostPort(advertise)
-	ip := net.ParseIP(host)
-	if err != nil || ip == nil {
-		return true
-	}
-	addresses, err := net.InterfaceAddrs()
-	return err != nil || slices.ContainsFunc(addresses, func(a net.Addr) bool {
-		n, ok := a.(*net.IPNet)
-		return ok && (n.IP.Equal(ip) || n.IP.IsLoopback() && n.Contains(ip))
-	})
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	"dfs/internal/accounts"
 	"dfs/internal/join"
@@ -32,7 +31,7 @@ var (
 func processEnviron() *environ {
 	env := &environ{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, errIsTerminal: isTerminal(os.Stderr), outIsTerminal: isTerminal(os.Stdout), columns: helpWidth,
-		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK,
+		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK, version: version,
 	}
 	env.ids = identity{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {
@@ -49,12 +48,6 @@ func processEnviron() *environ {
 	env.umask = os.FileMode(mask) & 0o777
 	env.configDir, env.runDir, env.daemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), defaultConfigDir)
 	return env
-}
-
-// isTerminal reports whether f is a terminal.
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
 }
 
 // run executes one command line and returns the exit status.
@@ -310,42 +303,6 @@ func verbCommand(env *environ, v *verb, group string) *cobra.Command {
 		return v.completion(cmd.Context(), env, args, word)
 	}
 	return c
-}
-
-// onlySubcommands makes c a pure command group. Without a subcommand it prints its help.
-func onlySubcommands(env *environ, c *cobra.Command) {
-	c.Args = cobra.ArbitraryArgs
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 || args[0] == "help" {
-			return cmd.Help()
-		}
-		return unknownCommand(env, cmd, args[0])
-	}
-}
-
-// unknownCommand reports an unknown subcommand in HDFS's words, and suggests similar names.
-func unknownCommand(env *environ, parent *cobra.Command, name string) error {
-	fmt.Fprintf(env.err, "%s: Unknown command\n", name)
-	var known []string
-	for _, c := range parent.Commands() {
-		if !c.Hidden {
-			known = append(known, c.Name())
-		}
-	}
-	if near := nearest(strings.TrimLeft(name, "-"), known); len(near) > 0 {
-		fmt.Fprintf(env.err, "Did you mean %s?\n", strings.Join(near, ", "))
-	}
-	fmt.Fprintf(env.err, "'%s --help' lists the commands.\n", parent.CommandPath())
-	return &exitError{usageStatus(parent)}
-}
-
-// usageStatus returns the exit status for wrong usage of a command group. The root and `dfs admin`
-// have counterparts in HDFS, so they use its status.
-func usageStatus(c *cobra.Command) int {
-	if !c.HasParent() || c.Name() == "admin" {
-		return exitVerbUsage
-	}
-	return exitNativeUsage
 }
 
 // usageCommand prints usage lines, as `hdfs dfs -usage` does.

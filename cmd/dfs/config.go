@@ -112,14 +112,6 @@ func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, 
 	return l.check()
 }
 
-// usageIfFlag turns err into a usage error if the bad value came from a flag.
-func usageIfFlag(origin string, err error) error {
-	if strings.HasPrefix(origin, "-") {
-		return &usageError{text: err.Error()}
-	}
-	return err
-}
-
 // check returns an error for the first invalid value. The error names the key, the value's origin
 // and the allowed values.
 func (l *layeredConfig) check() error {

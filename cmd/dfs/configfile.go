@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -177,4 +178,19 @@ func keyOffset(text []byte, key string) int {
 func position(text []byte, offset int) string {
 	before := text[:offset]
 	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))
+}
+
+// tomlText formats a value in TOML syntax.
+func tomlText(k conf.Key) string {
+	switch v := k.Value.Interface().(type) {
+	case []string:
+		quoted := make([]string, len(v))
+		for i, s := range v {
+			quoted[i] = strconv.Quote(s)
+		}
+		return "[" + strings.Join(quoted, ", ") + "]"
+	case int:
+		return strconv.Itoa(v)
+	}
+	return strconv.Quote(k.Text())
 }

@@ -13,8 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"dfs/internal/conf"
 )
 
 // configCommand prints the effective configuration of the daemons.
@@ -133,19 +131,4 @@ func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func
 		}
 		return env.lookup(name)
 	}
-}
-
-// tomlText formats a value in TOML syntax.
-func tomlText(k conf.Key) string {
-	switch v := k.Value.Interface().(type) {
-	case []string:
-		quoted := make([]string, len(v))
-		for i, s := range v {
-			quoted[i] = strconv.Quote(s)
-		}
-		return "[" + strings.Join(quoted, ", ") + "]"
-	case int:
-		return strconv.Itoa(v)
-	}
-	return strconv.Quote(k.Text())
 }

@@ -29,14 +29,6 @@ import (
 	"dfs/master"
 )
 
-// daemonCommands returns the commands that set up and run servers.
-func daemonCommands(env *environ) []*cobra.Command {
-	return []*cobra.Command{
-		miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env),
-		loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env),
-	}
-}
-
 // server is a master, a chunkserver or a gateway of this process.
 type server interface {
 	Start(ctx context.Context) error
@@ -116,18 +108,6 @@ func (s *chunkServer) Close() error {
 	return errors.Join(errs...)
 }
 
-// logLevels lists the log levels for help and error messages.
-const logLevels = "off, error, warn, info, debug or trace"
-
-// logLevel parses a log level.
-func logLevel(text string) (hclog.Level, error) {
-	level := hclog.LevelFromString(text)
-	if level == hclog.NoLevel {
-		return level, fmt.Errorf("log level %q: want %s", text, logLevels)
-	}
-	return level, nil
-}
-
 // logger returns a daemon's logger, which writes to standard error.
 func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 	level, err := logLevel(s.LogLevel)
@@ -175,7 +155,8 @@ func masterCommand(env *environ) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), m, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_master_", m.(masterServer)))
+			return serveWith(cmd.Context(), m, env.version, log,
+				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_master_", env.version, m.(masterServer)))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -207,7 +188,7 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
 		Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
 		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
-		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: version, Logger: log,
+		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: env.version, Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -232,11 +213,12 @@ func chunkserverCommand(env *environ) *cobra.Command {
 				return err
 			}
 			raiseGCPercent(env)
-			s, err := newChunkserver(settings, log)
+			s, err := newChunkserver(env, settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), s, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", s.(*chunkServer)))
+			return serveWith(cmd.Context(), s, env.version, log,
+				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.version, s.(*chunkServer)))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -244,7 +226,7 @@ func chunkserverCommand(env *environ) *cobra.Command {
 }
 
 // newChunkserver opens the data directories, creating missing ones, and constructs the server.
-func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
+func newChunkserver(env *environ, s *chunkserverSettings, log hclog.Logger) (server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
 	if err != nil {
 		return nil, err
@@ -316,7 +298,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		Spare: spare,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
-		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: version, Logger: log,
+		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.version, Logger: log,
 	})
 	if err != nil {
 		return giveUp(err)
@@ -351,7 +333,7 @@ func localSocket(localReads string, dirs []string) (string, error) {
 }
 
 // serve runs a server until the context is cancelled, or until it fails by itself.
-func serve(ctx context.Context, s server, log hclog.Logger) error {
+func serve(ctx context.Context, s server, version string, log hclog.Logger) error {
 	if err := s.Start(ctx); err != nil {
 		if closeErr := s.Close(); closeErr != nil {
 			log.Debug("closing after a failed start", "error", closeErr)

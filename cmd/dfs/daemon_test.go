@@ -33,7 +33,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 		want error
 	}{{unclosableServer{nil, closing}, closing}, {unclosableServer{failure, closing}, failure}} {
 		var log strings.Builder
-		if err := serve(t.Context(), c.s, hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
+		if err := serve(t.Context(), c.s, "0.1.0", hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v", c.s, err)
 		}
 		if !strings.Contains(log.String(), closing.Error()) || strings.Contains(log.String(), "stopped\n") {
@@ -121,9 +121,27 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Errorf("master: %v", err)
 		}
 		c.Dirs, c.Listen, c.Masters = []string{dir}, "127.0.0.1:0", []string{"127.0.0.1:1"}
-		if _, err := newChunkserver(c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
+		if _, err := newChunkserver(&environ{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
 			t.Errorf("chunkserver: %v", err)
 		}
 	}()
 	<-done
+}
+
+// http_listen accepts any address, while pprof stays on loopback.
+func TestListenAddressesOfHTTP(t *testing.T) {
+	r := newRig(t)
+	for _, daemon := range []string{"master", "chunkserver", "gateway"} {
+		for _, address := range []string{"0.0.0.0:7480", "[::]:7480", ":7480", "192.0.2.1:7480", "node1.example:7480"} {
+			if code, _, errOut := r.run("config", "show", daemon, "--http-listen", address); code != 0 {
+				t.Errorf("%s refuses http_listen = %q: %s", daemon, address, errOut)
+			}
+			if code, _, errOut := r.run("config", "show", daemon, "--pprof", address); code == 0 || !strings.Contains(errOut, "loopback only") {
+				t.Errorf("%s with pprof = %q exits with %d: %s", daemon, address, code, errOut)
+			}
+		}
+		if code, _, _ := r.run("config", "show", daemon, "--http-listen", "7480"); code == 0 {
+			t.Errorf("%s accepts an http_listen that is not host:port", daemon)
+		}
+	}
 }

@@ -198,7 +198,7 @@ func (d *demo) storeTree(ctx context.Context) error {
 	args := []string{"put", "--masters", strings.Join(d.cluster.Masters, ","), d.tree, "/tree"}
 	quiet := *d.env
 	quiet.errIsTerminal = false
-	if code := runVerb(ctx, &quiet, verbNamed(shellVerbs(), "put"), "put", args[1:]); code != exitDone {
+	if code := runVerb(ctx, &quiet, verbNamed(copyVerbs(), "put"), "put", args[1:]); code != exitDone {
 		if interrupted(ctx) {
 			return ctx.Err()
 		}

@@ -1,18 +1,14 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfserr"
 )
@@ -158,22 +154,4 @@ func (m *mounts) ancestors(path string) map[uint64]bool {
 	}
 	delete(inodes, 0)
 	return inodes
-}
-
-// mountOf reports whether a device is a mount of the cluster with this master.
-func mountOf(device uint64, master string) bool {
-	f, err := os.Open("/proc/self/mountinfo") // proc(5)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	number := fmt.Sprintf("%d:%d", unix.Major(device), unix.Minor(device))
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		mount, system, _ := strings.Cut(lines.Text(), " - ")
-		at, what := strings.Fields(mount), strings.Fields(system)
-		if len(at) > 2 && at[2] == number && len(what) > 1 {
-			return what[0] == "fuse.dfs" && strings.Contains(","+what[1], ","+master)
-		}
-	}
-	return false
 }

@@ -97,3 +97,5 @@ func fold(line string, indent, columns int) string {
 	}
 	return b.String()
 }
+
+var termAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)

@@ -237,3 +237,13 @@ func (c *clusterFS) Fsck(ctx context.Context, path string, each func(client.Find
 	t, err := c.admin.Fsck(ctx, path, each)
 	return t, c.explain(ctx, err, toList, path)
 }
+
+func validReplicas(c client.ChunkInfo) int {
+	n := 0
+	for _, r := range c.Replicas {
+		if r.State == "valid" {
+			n++
+		}
+	}
+	return n
+}

@@ -12,35 +12,8 @@ import (
 
 	"dfs/client"
 	"dfs/gateway"
-	"dfs/internal/conf"
-	"dfs/internal/dfs"
 	"dfs/internal/join"
 )
-
-// These are the gateway's default ports, for a cluster without and with certificates.
-const (
-	gatewayPort      = "7440"
-	gatewayHTTPSPort = "7443"
-)
-
-// gatewaySettings configure `dfs gateway`.
-type gatewaySettings struct {
-	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of the masters; empty: those of the current cluster, as 'dfs login' has noted it"`
-	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7440"`
-	URL         string    `toml:"url" empty:"allowed" usage:"the address at which people reach it, as https://example.org/dfs; needed behind a proxy; empty: by listen and the machine's name"`
-	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"auto: on for a cluster with certificates, or with cert; off: loopback only, for a proxy on this machine"`
-	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
-	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
-	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
-	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"file that gets a line for each request: time, address, user, key id, operation, path, status, bytes and duration; empty: none"`
-	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on: add requests and bytes by user name and key id to /metrics, which has no authentication"`
-	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
-	logSettings
-}
-
-func defaultGateway() *gatewaySettings {
-	return &gatewaySettings{HTTPS: "auto", UserMetrics: "off", MemoryLimit: 256 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
-}
 
 func gatewayCommand(env *environ) *cobra.Command {
 	settings := defaultGateway()
@@ -68,7 +41,8 @@ It serves the users of that token: all but root, unless --uids or --root say oth
 				return err
 			}
 			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
-			return serveWith(cmd.Context(), g, log, pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_gateway_", g))
+			return serveWith(cmd.Context(), g, env.version, log,
+				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.version, g))
 		},
 	}
 	l.addFlags(c.Flags())
@@ -109,7 +83,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	}
 	cfg := gateway.Config{
 		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names,
-		Version: version, Logger: log, AccessLog: s.AccessLog,
+		Version: env.version, Logger: log, AccessLog: s.AccessLog,
 		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
 	}
 	encrypted := cluster.Member() != ""

@@ -33,9 +33,9 @@ func pprofEndpoint(address string) httpEndpoint {
 
 // metricsEndpoint serves /metrics for Prometheus, and /healthz, which answers 503 while the server
 // is not serving. Its address may face the network without authentication: add no other route here.
-func metricsEndpoint(address, prefix string, of metricsSource) httpEndpoint {
+func metricsEndpoint(address, prefix, version string, of metricsSource) httpEndpoint {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{of, prefix}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{of, prefix, version}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
@@ -88,7 +88,7 @@ func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address stri
 }
 
 // serveWith is like serve, and also runs the given HTTP endpoints.
-func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...httpEndpoint) error {
+func serveWith(ctx context.Context, s server, version string, log hclog.Logger, pages ...httpEndpoint) error {
 	told := &announcingServer{server: s}
 	for _, p := range pages {
 		if p.address == "" {
@@ -101,5 +101,5 @@ func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...httpEnd
 		defer stop()
 		told.announcements = append(told.announcements, func() { log.Info("serving HTTP", "for", p.key, "address", address) })
 	}
-	return serve(ctx, told, log)
+	return serve(ctx, told, version, log)
 }

@@ -15,24 +15,6 @@ import (
 	"dfs/internal/rpc"
 )
 
-// http_listen accepts any address, while pprof stays on loopback.
-func TestListenAddressesOfHTTP(t *testing.T) {
-	r := newRig(t)
-	for _, daemon := range []string{"master", "chunkserver", "gateway"} {
-		for _, address := range []string{"0.0.0.0:7480", "[::]:7480", ":7480", "192.0.2.1:7480", "node1.example:7480"} {
-			if code, _, errOut := r.run("config", "show", daemon, "--http-listen", address); code != 0 {
-				t.Errorf("%s refuses http_listen = %q: %s", daemon, address, errOut)
-			}
-			if code, _, errOut := r.run("config", "show", daemon, "--pprof", address); code == 0 || !strings.Contains(errOut, "loopback only") {
-				t.Errorf("%s with pprof = %q exits with %d: %s", daemon, address, code, errOut)
-			}
-		}
-		if code, _, _ := r.run("config", "show", daemon, "--http-listen", "7480"); code == 0 {
-			t.Errorf("%s accepts an http_listen that is not host:port", daemon)
-		}
-	}
-}
-
 // scraped is the server of http_listen on a simulated network.
 type scraped struct {
 	t   *testing.T
@@ -47,7 +29,7 @@ func withScraped(t *testing.T, test func(t *testing.T, s scraped)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		server := metricsEndpoint("", "dfs_x_", gauges{}).server
+		server := metricsEndpoint("", "dfs_x_", "0.1.0", gauges{}).server
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = server.Serve(l) })
 		test(t, s)

@@ -21,9 +21,6 @@ import (
 	"dfs/master"
 )
 
-// chunkserverFile is the certificate in a chunkserver's tls_dir.
-const chunkserverFile = "certificate.pem"
-
 const (
 	chunkserverPort = "7410"
 	// firstTokenLife and firstTokenJoins bound the token that init prints.
@@ -256,18 +253,4 @@ func anyAddress(host, port string) string {
 		return net.JoinHostPort("0.0.0.0", port)
 	}
 	return net.JoinHostPort("::", port)
-}
-
-// hostOf returns the host of an address that parseMasters has returned.
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address) // parseMasters has validated it
-	return host
-}
-
-// shortAddress omits the default port.
-func shortAddress(address string) string {
-	if host, port, err := net.SplitHostPort(address); err == nil && port == defaultMasterPort && !strings.Contains(host, ":") {
-		return host
-	}
-	return address
 }

@@ -23,12 +23,6 @@ type installDirs struct {
 	data   string // everything else
 }
 
-const (
-	defaultConfigDir = "/etc/dfs"
-	// generatedMark begins each file that writeConfig makes.
-	generatedMark = "# Written by dfs."
-)
-
 func (s *installDirs) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.config, "config-dir", defaultConfigDir, "where the configuration files go")
 	c.Flags().StringVar(&s.data, "data-dir", "/var/lib/dfs", "where data and certificates go")

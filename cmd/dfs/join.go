@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -268,15 +270,6 @@ func (env *environ) login(ctx context.Context, args []string, keyFile string) (*
 	return m, noMaster(masters, err)
 }
 
-// noMaster shortens the error for a refused connection during a join or login. It returns other
-// errors unchanged.
-func noMaster(masters []string, err error) error {
-	if !dfserr.IsRefused(err) {
-		return err
-	}
-	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
-}
-
 // tokenArgs parses the master addresses and a token, which must be for one of the roles.
 func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
 	masters, err := parseMasters(args[0])
@@ -314,5 +307,32 @@ func (env *environ) warnOfClockSkew(m *join.Membership) {
 			word = "ahead of"
 		}
 		printWrapped(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+	}
+}
+
+// readToken reads a token from standard input. A pasted token may span several lines, so it reads
+// until the token parses, the input ends, or the user enters an empty line.
+func (env *environ) readToken(ctx context.Context) (string, error) {
+	f, ok := env.in.(*os.File)
+	asks := ok && isTerminal(f)
+	text, lines := "", bufio.NewReader(io.LimitReader(interruptibleReader{ctx, env.in}, 4096))
+	for {
+		if asks {
+			fmt.Fprint(env.err, "Token: ")
+		}
+		line, err := lines.ReadString('\n')
+		if asks && ctx.Err() != nil {
+			fmt.Fprintln(env.err) // start the shell's prompt on a new line
+		}
+		text += line
+		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {
+			return text, nil
+		}
+		if err != nil {
+			return "", fmt.Errorf("reading the token: %w", err)
+		}
+		if _, err := auth.ParseToken(text); err == nil {
+			return text, nil
+		}
 	}
 }

@@ -13,13 +13,6 @@ import (
 
 // Everything that --json prints goes through encodeJSON.
 
-// printJSON writes v as one line on standard output.
-func (sh *shell) printJSON(v any) {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	encodeJSON(sh.out, v, "")
-}
-
 // encodeJSON writes v without HTML escapes, and always writes an empty list as []. Encoding cannot
 // fail for the types that the commands print.
 func encodeJSON(w io.Writer, v any, indent string) {

@@ -60,7 +60,6 @@ const (
 // Time limits of local clusters.
 const (
 	readyTimeout = 60 * time.Second // until a started cluster serves
-	readyPoll    = 50 * time.Millisecond
 	stopTimeout  = 10 * time.Second // between SIGTERM and SIGKILL
 )
 

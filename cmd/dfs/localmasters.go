@@ -17,9 +17,6 @@ import (
 
 // This file adds the second and third master of a local cluster.
 
-// authorityFile is the file in a master's tls_dir that holds the CA's certificate and key.
-const authorityFile = "ca.pem"
-
 // joinMaster initializes a master's directory for the first master's cluster, and copies the CA's
 // key to it. It does nothing if the directory already has data.
 func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {

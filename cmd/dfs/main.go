@@ -23,26 +23,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/signal"
 	"syscall"
 )
 
-// errInterrupted is the cause of a context that a signal has cancelled.
-var errInterrupted = errors.New("interrupted")
-
-// Exit statuses; see the package comment.
-const (
-	exitDone        = 0
-	exitFailed      = 1
-	exitNativeUsage = 2
-	exitInterrupted = 130
-	exitVerbUsage   = 255
-)
-
 func main() {
-	if code, ok := asMountHelper(processEnviron(), os.Args); ok {
+	if code, ok := asMountHelper(processEnviron(), os.Args, interruptible); ok {
 		os.Exit(code)
 	}
 	ctx, stop := interruptible(context.Background())
@@ -81,9 +68,4 @@ func interruptible(parent context.Context) (context.Context, func()) {
 		close(done)
 		cancel(nil)
 	}
-}
-
-// interrupted reports whether a signal has ended ctx.
-func interrupted(ctx context.Context) bool {
-	return errors.Is(context.Cause(ctx), errInterrupted)
 }

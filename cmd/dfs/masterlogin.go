@@ -29,8 +29,8 @@ type machineMaster struct {
 	file       string // its configuration
 }
 
-// machineMaster returns nil if this machine has no master whose key the user can read.
-func (env *environ) machineMaster() *machineMaster {
+// findMachineMaster returns nil if this machine has no master whose key the user can read.
+func findMachineMaster(env *environ) *machineMaster {
 	if env.daemonDir == "" {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 	if !unknown && (found != nil || !admin) {
 		return found
 	}
-	m := env.machineMaster()
+	m := findMachineMaster(env)
 	if m == nil || !unknown && !m.appliesTo(ctx, env, t) {
 		return found
 	}

@@ -150,3 +150,21 @@ func cause(err error) error {
 		}
 	}
 }
+
+// refusal is an error whose text is a complete message, so the shell adds no path to it.
+type refusal struct {
+	text string
+	err  error
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func (r *refusal) Unwrap() error { return r.err }
+
+// usageIfFlag turns err into a usage error if the bad value came from a flag.
+func usageIfFlag(origin string, err error) error {
+	if strings.HasPrefix(origin, "-") {
+		return &usageError{text: err.Error()}
+	}
+	return err
+}

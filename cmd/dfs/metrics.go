@@ -21,8 +21,9 @@ type metricsSource interface {
 
 // collector adapts a metricsSource to Prometheus. The server's own metrics begin with prefix.
 type collector struct {
-	source metricsSource
-	prefix string
+	source  metricsSource
+	prefix  string
+	version string
 }
 
 // Describe sends no descriptors, because the set of metrics depends on the server's state.
@@ -32,7 +33,7 @@ func (c collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	to := metricSink{c.prefix, func(m prometheus.Metric) { metrics <- m }}
 	to.gauge("serving", "1 while it serves", oneIf(c.source.collectMetrics(to) == nil))
-	to.common().gauge("build_info", "1, with the version of the software", 1, "version", version)
+	to.common().gauge("build_info", "1, with the version of the software", 1, "version", c.version)
 }
 
 // metricSink receives metrics and adds prefix to their names. Labels are name-value pairs.

@@ -32,7 +32,7 @@ func TestMetricsEndpoint(t *testing.T) {
 		serving string
 		health  int
 	}{{gauges{}, "dfs_x_serving 1", http.StatusOK}, {gauges{errors.New("no master hears it")}, "dfs_x_serving 0", http.StatusServiceUnavailable}} {
-		s := httptest.NewServer(metricsEndpoint("", "dfs_x_", c.of).server.Handler)
+		s := httptest.NewServer(metricsEndpoint("", "dfs_x_", "0.1.0", c.of).server.Handler)
 		defer s.Close()
 		get := func(path string) (int, string) {
 			r, err := http.Get(s.URL + path)

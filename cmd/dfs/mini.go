@@ -268,7 +268,7 @@ func (m *mini) startServers(ctx context.Context, master string, pick func(string
 		if s.Listen, err = pick(s.Listen); err != nil {
 			return err
 		}
-		server, err := newChunkserver(s, m.log.Named(fmt.Sprintf("chunkserver%d", i+1)))
+		server, err := newChunkserver(m.env, s, m.log.Named(fmt.Sprintf("chunkserver%d", i+1)))
 		if err != nil {
 			return err
 		}
@@ -324,7 +324,7 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 		return err
 	}
 	b := miniBanner{
-		Version: version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
+		Version: m.env.version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
 		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir, Gateway: m.gateway.URL(),
 	}
 	for _, s := range m.servers {

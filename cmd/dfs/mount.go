@@ -443,7 +443,7 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 	}
 	var watched mountMetrics
 	if m.httpListen != "" {
-		address, stop, err := metricsEndpoint(m.httpListen, mountPrefix, &watched).start(ctx, m.opts.Logger)
+		address, stop, err := metricsEndpoint(m.httpListen, mountPrefix, env.version, &watched).start(ctx, m.opts.Logger)
 		if err != nil {
 			return err
 		}
@@ -708,7 +708,9 @@ func systemLog() io.Writer {
 
 // asMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
 // mount's guard, and if so runs that program.
-func asMountHelper(env *environ, args []string) (code int, ok bool) {
+//
+// interruptible installs the signal handlers, which only a mount that runs in this process needs.
+func asMountHelper(env *environ, args []string, interruptible func(context.Context) (context.Context, func())) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
 			printWrapped(env.err, "%s: %v\n", filepath.Base(args[0]), err)

@@ -70,33 +70,12 @@ func (o operand) child(name string) operand {
 	return c
 }
 
-// tempSibling returns a temporary path in o's directory.
-func (o operand) tempSibling() string {
-	return strings.TrimRight(parentOf(o.path), "/") + "/" + temporaryName(o.base())
-}
-
 // base returns the last component of the path, or "" for the root.
 func (o operand) base() string {
 	if b := path.Base(o.path); b != "/" {
 		return b
 	}
 	return ""
-}
-
-// scheme begins a fully qualified path.
-const scheme = "dfs://"
-
-// splitURI splits a fully qualified path into its authority (which may be empty) and its path.
-func splitURI(arg string) (authority, rest string, ok bool) {
-	rest, ok = strings.CutPrefix(arg, scheme)
-	if !ok {
-		return "", arg, false
-	}
-	i := strings.IndexByte(rest, '/')
-	if i < 0 {
-		return rest, "/", true
-	}
-	return rest[:i], rest[i:], true
 }
 
 // refuseScheme returns an error for a path with the scheme of another file system. It accepts
@@ -126,14 +105,6 @@ func (env *environ) locate(arg string) operand {
 	}
 	o.path = cleanPath(p)
 	return o
-}
-
-func trimSlashes(s string) string {
-	t := strings.TrimRight(s, "/")
-	if t == "" {
-		return "/"
-	}
-	return t
 }
 
 // cleanPath drops doubled slashes and "." names from an absolute path.

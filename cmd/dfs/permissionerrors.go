@@ -13,15 +13,6 @@ import (
 // This file explains permission errors as HDFS does, by the user, the access and the inode. The
 // master alone decides. The shell looks up the attributes afterwards, only for the message.
 
-// refusal is an error whose text is a complete message, so the shell adds no path to it.
-type refusal struct {
-	text string
-	err  error
-}
-
-func (r *refusal) Error() string { return r.text }
-func (r *refusal) Unwrap() error { return r.err }
-
 // access is a permission that an operation needs on an inode, with its name in HDFS.
 type access struct {
 	name string

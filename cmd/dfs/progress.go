@@ -156,13 +156,6 @@ func (c *copyJob) remoteSources(items []operand) []source {
 	return sources
 }
 
-// setMessages redirects messages.
-func (sh *shell) setMessages(w io.Writer) {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	sh.messages = w
-}
-
 // moved counts bytes that were copied.
 func (p *progress) moved(n int64) {
 	p.steps.Add(1)

@@ -106,15 +106,6 @@ func (r *relocation) checkMaster() (dfs.ClusterID, error) {
 	return cluster, nil
 }
 
-// parseDeployment parses the deployment key of a server's configuration.
-func parseDeployment(text string) (dfs.Deployment, error) {
-	d, ok := dfs.ParseDeployment(text)
-	if !ok {
-		return "", fmt.Errorf("deployment is %q: want the id that 'dfs relocate' prints", text)
-	}
-	return d, nil
-}
-
 // deploymentKey returns the configuration key that a new server needs in a relocated cluster.
 func deploymentKey(member *join.Membership) [][2]any {
 	if member.Deployment == "" {
@@ -129,12 +120,6 @@ func ignoreAbsent(err error) error {
 		return nil
 	}
 	return err
-}
-
-// masterSettingsIn reads a master's configuration file.
-func masterSettingsIn(path string) (*masterSettings, error) {
-	settings := defaultMaster()
-	return settings, newLayeredConfig("master", settings).loadFile(path)
 }
 
 // rewrite sets masters and deployment in a configuration file, if it exists, and keeps the rest.

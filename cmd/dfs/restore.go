@@ -87,7 +87,7 @@ is better if it is newer.`,
 			}
 			var lacks error
 			h, err := backup.Put(disk, filepath.Base(name), replace, func(w io.Writer) (err error) {
-				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), version, w)
+				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), env.version, w)
 				return err
 			})
 			if err = errors.Join(err, disk.Close()); err != nil {

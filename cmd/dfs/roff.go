@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -46,8 +45,6 @@ func (p *roff) text(s string) {
 		}
 	}
 }
-
-var termAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)
 
 // term writes an item of a definition list.
 func (p *roff) term(term, meaning string) {

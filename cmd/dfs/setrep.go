@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"dfs/client"
 	"dfs/internal/dfs"
 )
 
@@ -117,14 +116,4 @@ func (sh *shell) waitReplicated(ctx context.Context, o operand, n int) error {
 		case <-tick.C:
 		}
 	}
-}
-
-func validReplicas(c client.ChunkInfo) int {
-	n := 0
-	for _, r := range c.Replicas {
-		if r.State == "valid" {
-			n++
-		}
-	}
-	return n
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -102,3 +103,56 @@ func daemonSettings() []*layeredConfig {
 		newLayeredConfig("gateway", defaultGateway()),
 	}
 }
+
+// These are the gateway's default ports, for a cluster without and with certificates.
+const (
+	gatewayPort      = "7440"
+	gatewayHTTPSPort = "7443"
+)
+
+// gatewaySettings configure `dfs gateway`.
+type gatewaySettings struct {
+	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of the masters; empty: those of the current cluster, as 'dfs login' has noted it"`
+	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7440"`
+	URL         string    `toml:"url" empty:"allowed" usage:"the address at which people reach it, as https://example.org/dfs; needed behind a proxy; empty: by listen and the machine's name"`
+	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"auto: on for a cluster with certificates, or with cert; off: loopback only, for a proxy on this machine"`
+	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
+	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
+	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
+	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"file that gets a line for each request: time, address, user, key id, operation, path, status, bytes and duration; empty: none"`
+	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on: add requests and bytes by user name and key id to /metrics, which has no authentication"`
+	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
+	logSettings
+}
+
+func defaultGateway() *gatewaySettings {
+	return &gatewaySettings{HTTPS: "auto", UserMetrics: "off", MemoryLimit: 256 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
+}
+
+// masterSettingsIn reads a master's configuration file.
+func masterSettingsIn(path string) (*masterSettings, error) {
+	settings := defaultMaster()
+	return settings, newLayeredConfig("master", settings).loadFile(path)
+}
+
+// parseDeployment parses the deployment key of a server's configuration.
+func parseDeployment(text string) (dfs.Deployment, error) {
+	d, ok := dfs.ParseDeployment(text)
+	if !ok {
+		return "", fmt.Errorf("deployment is %q: want the id that 'dfs relocate' prints", text)
+	}
+	return d, nil
+}
+
+// authorityFile is the file in a master's tls_dir that holds the CA's certificate and key.
+const authorityFile = "ca.pem"
+
+// chunkserverFile is the certificate in a chunkserver's tls_dir.
+const chunkserverFile = "certificate.pem"
+
+const (
+	// defaultConfigDir holds the configuration files of the daemons.
+	defaultConfigDir = "/etc/dfs"
+	// generatedMark begins each file that dfs has generated.
+	generatedMark = "# Written by dfs."
+)

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -126,33 +125,6 @@ func hidesLength(f *os.File, info fs.FileInfo) bool {
 	}
 	now, err := f.Stat()
 	return err == nil && now.Size() == 0 // otherwise the file has just grown
-}
-
-// interruptibleReader reads from a stream that may block forever, and gives up when ctx ends. It
-// then abandons the pending read, whose goroutine holds one buffer until the stream or the process
-// ends.
-type interruptibleReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (r interruptibleReader) Read(p []byte) (int, error) {
-	type result struct {
-		n   int
-		err error
-	}
-	buf := make([]byte, min(len(p), 64<<10))
-	done := make(chan result, 1)
-	go func() {
-		n, err := r.r.Read(buf)
-		done <- result{n, err}
-	}()
-	select {
-	case got := <-done:
-		return copy(p, buf[:got.n]), got.err
-	case <-r.ctx.Done():
-		return 0, r.ctx.Err()
-	}
 }
 
 func (s localSource) List(ctx context.Context, failed func(error)) ([]source, error) {
@@ -318,12 +290,6 @@ func localArgs(arg string) []string {
 		return []string{path}
 	}
 	return matches
-}
-
-// localPath strips file:// from a local argument and a trailing slash from anything but the root.
-func localPath(arg string) string {
-	arg = strings.TrimPrefix(arg, "file://")
-	return trimSlashes(arg)
 }
 
 // streamSource is standard input.

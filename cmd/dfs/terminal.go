@@ -2,9 +2,12 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
 )
 
 // File names, link targets, racks, versions and messages come from users and other machines, and
@@ -48,23 +51,6 @@ func escaped(s string) string {
 	return b.String()
 }
 
-// text prepares an untrusted string for standard output. A pipe or file gets the raw bytes, except
-// in reports and with ls -q.
-func (sh *shell) text(s string) string {
-	switch {
-	case sh.verb.report:
-		return escaped(s)
-	case sh.env.outIsTerminal || sh.plain:
-		return printable(s)
-	}
-	return s
-}
-
-// printf prints on standard output, and passes each string argument through sh.text.
-func (sh *shell) printf(format string, args ...any) {
-	fmt.Fprintf(sh.out, format, shown(args, sh.text)...)
-}
-
 // shown returns a copy of args with each string passed through text.
 func shown(args []any, text func(string) string) []any {
 	all := make([]any, len(args))
@@ -75,4 +61,10 @@ func shown(args []any, text func(string) string) []any {
 		all[i] = a
 	}
 	return all
+}
+
+// isTerminal reports whether f is a terminal.
+func isTerminal(f *os.File) bool {
+	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
+	return err == nil
 }

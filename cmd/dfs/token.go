@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -225,31 +222,4 @@ func lookupUser(name string) (client.Caller, error) {
 		}
 	}
 	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
-}
-
-// readToken reads a token from standard input. A pasted token may span several lines, so it reads
-// until the token parses, the input ends, or the user enters an empty line.
-func (env *environ) readToken(ctx context.Context) (string, error) {
-	f, ok := env.in.(*os.File)
-	asks := ok && isTerminal(f)
-	text, lines := "", bufio.NewReader(io.LimitReader(interruptibleReader{ctx, env.in}, 4096))
-	for {
-		if asks {
-			fmt.Fprint(env.err, "Token: ")
-		}
-		line, err := lines.ReadString('\n')
-		if asks && ctx.Err() != nil {
-			fmt.Fprintln(env.err) // start the shell's prompt on a new line
-		}
-		text += line
-		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {
-			return text, nil
-		}
-		if err != nil {
-			return "", fmt.Errorf("reading the token: %w", err)
-		}
-		if _, err := auth.ParseToken(text); err == nil {
-			return text, nil
-		}
-	}
 }

@@ -81,7 +81,7 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 		sh: sh, group: g, force: sh.opts.on("f"), keep: keep, large: make(chan struct{}, workers),
 		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
 	}
-	sh.copied = &c.progress
+	sh.stored = c.progress.stored
 	if upload {
 		c.stallReporter.Go(func() { c.reportStalls(work) })
 	}
@@ -521,4 +521,9 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target ope
 		return withPath(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
 	}
 	return nil
+}
+
+// tempSibling returns a temporary path in o's directory.
+func (o operand) tempSibling() string {
+	return strings.TrimRight(parentOf(o.path), "/") + "/" + temporaryName(o.base())
 }

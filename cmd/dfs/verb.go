@@ -13,9 +13,6 @@ import (
 	"sync"
 	"time"
 	"unicode"
-
-	"dfs/client"
-	"dfs/internal/accounts"
 )
 
 // verb is one command of the shell. Its options follow Hadoop's CommandFormat: they are single-dash
@@ -76,11 +73,6 @@ func (f flagDef) longName() string {
 	}
 	return b.String()
 }
-
-// options are the parsed options of one command line: a present option maps to its value.
-type options map[string]string
-
-func (o options) on(name string) bool { _, ok := o[name]; return ok }
 
 // globalFlags are options of every verb.
 func globalFlags(printsJSON bool) []flagDef {
@@ -216,51 +208,13 @@ type shell struct {
 	json bool
 	// plain replaces unprintable characters even if standard output is not a terminal.
 	plain bool
-	// copied is the progress of the verb's copy, or nil if it has started none.
-	copied *progress
+	// stored, if not nil, says what the verb has stored so far, for the message after an interrupt.
+	stored func() string
 
 	// mu guards failed, messages and standard output, which the goroutines of a copy share.
 	mu       sync.Mutex
 	failed   bool
 	messages io.Writer // standard error, or the progress bar's writer
-}
-
-// environ is a command's view of its process. Tests construct their own.
-type environ struct {
-	in            io.Reader
-	out           io.Writer
-	err           io.Writer
-	errIsTerminal bool // progress bars may be shown
-	outIsTerminal bool
-	columns       int                                       // width of help text; 0 disables wrapping
-	lookup        func(name string) (value string, ok bool) // os.LookupEnv
-	user          string                                    // for relative paths
-	ids           identity
-	umask         fs.FileMode
-	now           func() time.Time
-	zone          *time.Location
-	names         *accounts.Names
-	dial          func(ctx context.Context, where target) (*client.Client, error)
-	// wrapAdmin, if not nil, replaces the administrative calls of a shell's client, in tests.
-	wrapAdmin func(*client.Client) clusterAdmin
-	// configDir holds the user's logins and the record of the current cluster.
-	configDir string
-	// runDir is where mounts issue certificates to this machine's users.
-	runDir string
-	// daemonDir holds the configuration of this machine's daemons.
-	daemonDir string
-}
-
-// getenv returns an environment variable, "" for one that is not set.
-func (env *environ) getenv(name string) string {
-	value, _ := env.lookup(name)
-	return value
-}
-
-// identity is the user for whom the shell acts.
-type identity struct {
-	uid, gid uint32
-	groups   []uint32
 }
 
 // fail prints err, if it is not nil, and marks the command as failed. The command continues.
@@ -292,11 +246,6 @@ func (sh *shell) notify(format string, args ...any) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	printWrapped(sh.messages, format+"\n", shown(args, printable)...)
-}
-
-func firstLine(s string) string {
-	s, _, _ = strings.Cut(s, "\n")
-	return s
 }
 
 // runVerb runs v with args and returns the exit status.
@@ -348,12 +297,12 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 	var exit *exitError
 	switch {
 	case interrupted(ctx):
-		if sh.copied != nil {
+		if sh.stored != nil {
 			begin := ""
 			if env.errIsTerminal {
 				begin = "\r" // overwrite the ^C
 			}
-			sh.notify(begin+"%s: interrupted; %s", as, sh.copied.stored())
+			sh.notify(begin+"%s: interrupted; %s", as, sh.stored())
 		}
 		return exitInterrupted
 	case errors.As(err, &exit):
@@ -385,13 +334,6 @@ func (sh *shell) dial(ctx context.Context) error {
 	}
 	sh.fs = newClusterFS(sh.env, cluster)
 	return nil
-}
-
-// debugf prints only if DFS_DEBUG is set.
-func (env *environ) debugf(format string, args ...any) {
-	if env.getenv("DFS_DEBUG") != "" {
-		fmt.Fprintf(env.err, "dfs: "+format+"\n", args...)
-	}
 }
 
 func reportUsage(env *environ, v *verb, as string, err error) int {
@@ -490,4 +432,14 @@ func (sh *shell) eachItem(ctx context.Context, items []operand, missing, do func
 		sh.fail(withPath(item.shown, err))
 	}
 	return ctx.Err()
+}
+
+// verbNamed finds a verb by name or alias.
+func verbNamed(verbs []*verb, name string) *verb {
+	for _, v := range verbs {
+		if v.name == name || slices.Contains(v.aliases, name) {
+			return v
+		}
+	}
+	return nil
 }

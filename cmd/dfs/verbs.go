@@ -6,11 +6,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// shellVerbs returns the file verbs, in the order of the help.
-func shellVerbs() []*verb {
-	return slices.Concat(lsVerbs(), treeVerbs(), copyVerbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), findVerbs(), inspectVerbs())
-}
-
 // verbsOfAdmin returns the verbs of `dfs admin`.
 func verbsOfAdmin() []*verb {
 	return append(adminVerbs(), verbNamed(inspectVerbs(), "fsck"))
@@ -29,12 +24,15 @@ func verbOf(c *cobra.Command) *verb {
 	return nil
 }
 
-// verbNamed finds a verb by name or alias.
-func verbNamed(verbs []*verb, name string) *verb {
-	for _, v := range verbs {
-		if v.name == name || slices.Contains(v.aliases, name) {
-			return v
-		}
+// daemonCommands returns the commands that set up and run servers.
+func daemonCommands(env *environ) []*cobra.Command {
+	return []*cobra.Command{
+		miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env),
+		loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env),
 	}
-	return nil
+}
+
+// shellVerbs returns the file verbs, in the order of the help.
+func shellVerbs() []*verb {
+	return slices.Concat(fileVerbs(), inspectVerbs())
 }
