@@ -9,12 +9,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// scheme begins a fully qualified path.
-const scheme = "dfs://"
+// Scheme begins a fully qualified path.
+const Scheme = "dfs://"
 
-// splitURI splits a fully qualified path into its authority (which may be empty) and its path.
-func splitURI(arg string) (authority, rest string, ok bool) {
-	rest, ok = strings.CutPrefix(arg, scheme)
+// SplitURI splits a fully qualified path into its authority (which may be empty) and its path.
+func SplitURI(arg string) (authority, rest string, ok bool) {
+	rest, ok = strings.CutPrefix(arg, Scheme)
 	if !ok {
 		return "", arg, false
 	}
@@ -25,32 +25,32 @@ func splitURI(arg string) (authority, rest string, ok bool) {
 	return rest[:i], rest[i:], true
 }
 
-// shortAddress omits the default port.
-func shortAddress(address string) string {
-	if host, port, err := net.SplitHostPort(address); err == nil && port == defaultMasterPort && !strings.Contains(host, ":") {
+// ShortAddress omits the default port.
+func ShortAddress(address string) string {
+	if host, port, err := net.SplitHostPort(address); err == nil && port == DefaultMasterPort && !strings.Contains(host, ":") {
 		return host
 	}
 	return address
 }
 
-// hostOf returns the host of an address that parseMasters has returned.
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address) // parseMasters has validated it
+// HostOf returns the host of an address that ParseMasters has returned.
+func HostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address) // ParseMasters has validated it
 	return host
 }
 
-// noMaster shortens the error for a refused connection during a join or login. It returns other
+// NoMaster shortens the error for a refused connection during a join or login. It returns other
 // errors unchanged.
-func noMaster(masters []string, err error) error {
+func NoMaster(masters []string, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
 	}
 	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
 }
 
-// isLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when
+// IsLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when
 // it cannot tell, as for a host name.
-func isLocalAddr(advertise string) bool {
+func IsLocalAddr(advertise string) bool {
 	host, _, err := net.SplitHostPort(advertise)
 	ip := net.ParseIP(host)
 	if err != nil || ip == nil {

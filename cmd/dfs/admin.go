@@ -6,7 +6,7 @@ const hadoopDate = "Mon Jan 02 15:04:05 MST 2006"
 // noOperands returns a usage error if args is not empty.
 func noOperands(args []string) error {
 	if len(args) > 0 {
-		return usagef("Too many arguments: expected 0 but got %d", len(args))
+		return Usagef("Too many arguments: expected 0 but got %d", len(args))
 	}
 	return nil
 }

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// advertisedAddr returns the host:port that peers should dial, or "" to use the listen address. If
+// AdvertisedAddr returns the host:port that peers should dial, or "" to use the listen address. If
 // none is configured and the server listens on all interfaces, it uses this machine's address on
 // the route to the first master that has a route.
-func advertisedAddr(specified, listen string, masters ...string) (string, error) {
+func AdvertisedAddr(specified, listen string, masters ...string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
 		return "", fmt.Errorf("listen address %q: want host:port", listen)

@@ -10,61 +10,62 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runAppend(ctx context.Context, sh *shell, args []string) error {
+// RunAppend implements `dfs append`.
+func RunAppend(ctx context.Context, sh *Shell, args []string) error {
 	last := len(args) - 1
-	items, err := sh.expand(ctx, args[last], true)
+	items, err := sh.Expand(ctx, args[last], true)
 	if err != nil {
 		return err
 	}
 	dst := items[0]
-	if dst.isDir() {
-		return failure(dst.shown, dfserr.ErrIsDir)
+	if dst.IsDir() {
+		return Failure(dst.Shown, dfserr.ErrIsDir)
 	}
 	for _, name := range args[:last] {
 		if name == "-" && last > 1 {
-			return failuref(name, "standard input cannot be mixed with files")
+			return Failuref(name, "standard input cannot be mixed with files")
 		}
 	}
 	for i, name := range args[:last] {
-		err := sh.appendOne(ctx, name, dst, i == 0 && !dst.exists())
+		err := appendOne(ctx, sh, name, dst, i == 0 && !dst.Exists())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		sh.fail(withPath(name, err))
+		sh.Fail(WithPath(name, err))
 	}
 	return ctx.Err()
 }
 
 // appendOne appends one local file; the source is opened before the destination is touched.
-func (sh *shell) appendOne(ctx context.Context, name string, dst operand, create bool) error {
-	var in io.Reader = interruptibleReader{ctx, sh.env.in}
+func appendOne(ctx context.Context, sh *Shell, name string, dst Operand, create bool) error {
+	var in io.Reader = InterruptibleReader{ctx, sh.Env.In}
 	if name != "-" {
-		f, err := os.Open(localPath(name))
+		f, err := os.Open(LocalPath(name))
 		if err != nil {
 			return err
 		}
 		defer f.Close()
 		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return failure(name, dfserr.ErrIsDir)
+			return Failure(name, dfserr.ErrIsDir)
 		}
 		in = f
 	}
-	open := sh.fs.OpenAppend
+	open := sh.FS.OpenAppend
 	if create {
-		open = func(ctx context.Context, path string) (*fileWriter, error) {
-			return sh.fs.Create(ctx, path, sh.newPerm(0o666), false)
+		open = func(ctx context.Context, path string) (*Writer, error) {
+			return sh.FS.Create(ctx, path, sh.NewPerm(0o666), false)
 		}
 	}
-	w, err := open(ctx, dst.path)
+	w, err := open(ctx, dst.Path)
 	if create && errors.Is(err, fs.ErrExist) {
-		w, err = sh.fs.OpenAppend(ctx, dst.path)
+		w, err = sh.FS.OpenAppend(ctx, dst.Path)
 	}
 	if err != nil {
-		return withPath(dst.shown, err)
+		return WithPath(dst.Shown, err)
 	}
-	if _, err = copyFrames(ctx, w, in); err != nil {
+	if _, err = CopyFrames(ctx, w, in); err != nil {
 		w.Abandon()
 		return err
 	}
-	return withPath(dst.shown, w.Close())
+	return WithPath(dst.Shown, w.Close())
 }

@@ -21,51 +21,51 @@ import (
 	"dfs/master/backup"
 )
 
-func runBackup(ctx context.Context, sh *shell, args []string) error {
-	member, err := join.Find(ctx, nil, cmp.Or(sh.at.loginDir, sh.env.loginDir()), sh.at.masters)
+func runBackup(ctx context.Context, sh *Shell, args []string) error {
+	member, err := join.Find(ctx, nil, cmp.Or(sh.At.LoginDir, sh.Env.LoginDir()), sh.At.Masters)
 	if err != nil {
 		return err
 	}
-	from := backup.From(nil, member.Known(sh.at.masters), member.Dial())
+	from := backup.From(nil, member.Known(sh.At.Masters), member.Dial())
 	defer from.Close()
 	size := int64(0)
 	counted := func(w io.Writer) error {
-		w, done := sh.watchBackup(w, &size)
+		w, done := watchBackup(sh, w, &size)
 		defer done()
 		return from.Take(ctx, w)
 	}
 	name := args[0]
 	var h backup.Header
 	if name == "-" {
-		h, err = backupTo(sh.env.out, counted)
+		h, err = backupTo(sh.Env.Out, counted)
 	} else {
-		name = localPath(name)
-		h, err = sh.backupFile(name, counted)
+		name = LocalPath(name)
+		h, err = backupFile(sh, name, counted)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		return withPath(name, sh.env.unreachable(sh.at, err))
+		return WithPath(name, sh.Env.Unreachable(sh.At, err))
 	}
 	if err := from.Stored(ctx, h.Index); err != nil {
-		sh.env.debugf("telling the master of the backup: %v", err)
+		sh.Env.Debugf("telling the master of the backup: %v", err)
 	}
 	switch {
 	case name == "-":
-	case sh.json:
-		sh.printJSON(map[string]any{
+	case sh.JSON:
+		sh.PrintJSON(map[string]any{
 			"file": name, "bytes": size, "cluster_id": h.Cluster.String(), "index": uint64(h.Index),
 			"time": h.Time.Format(time.RFC3339),
 		})
 	default:
-		fmt.Fprintf(sh.out, "%s: %s, cluster %s as of %s\n", name, byteDesc(size), h.Cluster, h.Time.In(sh.env.zone).Format(time.DateTime))
+		fmt.Fprintf(sh.Out, "%s: %s, cluster %s as of %s\n", name, ByteDesc(size), h.Cluster, h.Time.In(sh.Env.Zone).Format(time.DateTime))
 	}
 	return nil
 }
 
 // backupFile writes a backup to a local file.
-func (sh *shell) backupFile(name string, write func(io.Writer) error) (backup.Header, error) {
+func backupFile(sh *Shell, name string, write func(io.Writer) error) (backup.Header, error) {
 	if real, err := filepath.EvalSymlinks(name); err == nil {
 		name = real // write to the link's target, and keep the link
 	}
@@ -91,21 +91,21 @@ func (sh *shell) backupFile(name string, write func(io.Writer) error) (backup.He
 	if err != nil {
 		return backup.Header{}, err
 	}
-	if st, ok := at.Sys().(*syscall.Stat_t); ok && mountOf(st.Dev, sh.at.masters[0]) {
-		return backup.Header{}, failuref(name, "lies in the cluster itself, where nobody can read it when it is needed; choose another place")
+	if st, ok := at.Sys().(*syscall.Stat_t); ok && MountOf(st.Dev, sh.At.Masters[0]) {
+		return backup.Header{}, Failuref(name, "lies in the cluster itself, where nobody can read it when it is needed; choose another place")
 	}
 	disk, err := vfs.OS(dir)
 	if err != nil {
 		return backup.Header{}, err
 	}
-	h, err := backup.Put(disk, base, sh.opts.on("f"), write)
+	h, err := backup.Put(disk, base, sh.Opts.On("f"), write)
 	return h, errors.Join(err, disk.Close())
 }
 
 // backupTo writes a backup to a stream. The stream cannot be read back, so backupTo verifies the
 // bytes as they pass.
 func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
-	if f, ok := w.(*os.File); ok && isTerminal(f) {
+	if f, ok := w.(*os.File); ok && IsTerminal(f) {
 		return backup.Header{}, errors.New("a backup is not for the eye: redirect it to a file or a pipe")
 	}
 	var c backup.Checker
@@ -117,13 +117,13 @@ func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
 
 // watchBackup counts the bytes written to w, and shows the count on a terminal until the caller
 // calls done.
-func (sh *shell) watchBackup(w io.Writer, size *int64) (counted io.Writer, done func()) {
-	if !sh.env.errIsTerminal {
+func watchBackup(sh *Shell, w io.Writer, size *int64) (counted io.Writer, done func()) {
+	if !sh.Env.ErrIsTerminal {
 		return &countingWriter{w: w, n: size}, func() {}
 	}
-	bars := mpb.New(mpb.WithOutput(sh.env.err), mpb.WithWidth(80))
+	bars := mpb.New(mpb.WithOutput(sh.Env.Err), mpb.WithWidth(80))
 	bar := bars.AddSpinner(0, mpb.BarRemoveOnComplete(),
-		mpb.PrependDecorators(decor.Name(sh.as+" "), decor.CurrentKibiByte("% .1f")),
+		mpb.PrependDecorators(decor.Name(sh.As+" "), decor.CurrentKibiByte("% .1f")),
 		mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f")),
 	)
 	return &countingWriter{w: w, n: size, bar: bar}, func() {

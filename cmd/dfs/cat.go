@@ -7,11 +7,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runCat(ctx context.Context, sh *shell, args []string) error {
+// RunCat implements `dfs cat`.
+func RunCat(ctx context.Context, sh *Shell, args []string) error {
 	var unread []error // reported last, so that the files' contents do not bury them
-	err := sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.withReader(ctx, o, func(r reader) error {
-			_, err := copyFrames(ctx, sh.out, r)
+	err := sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		return WithReader(ctx, sh, o, func(r Reader) error {
+			_, err := CopyFrames(ctx, sh.Out, r)
 			if errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
 				unread = append(unread, err)
 				return nil
@@ -20,7 +21,7 @@ func runCat(ctx context.Context, sh *shell, args []string) error {
 		})
 	})
 	for _, u := range unread {
-		sh.fail(u)
+		sh.Fail(u)
 	}
 	return err
 }

@@ -7,26 +7,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runChecksum(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		if o.isDir() {
-			return failure(o.shown, dfserr.ErrIsDir)
+func runChecksum(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		if o.IsDir() {
+			return Failure(o.Shown, dfserr.ErrIsDir)
 		}
-		crc, err := sh.fs.Checksum(ctx, o.path)
+		crc, err := sh.FS.Checksum(ctx, o.Path)
 		if err != nil {
 			return err
 		}
 		const algorithm = "COMPOSITE-CRC32C"
 		sum := fmt.Sprintf("%08x", crc)
-		if sh.json {
-			sh.printJSON(map[string]any{"path": o.shown, "algorithm": algorithm, "checksum": sum, "chunk_size": o.info.ChunkSize})
+		if sh.JSON {
+			sh.PrintJSON(map[string]any{"path": o.Shown, "algorithm": algorithm, "checksum": sum, "chunk_size": o.Info.ChunkSize})
 			return nil
 		}
-		sh.printf("%s\t%s\t%s", o.shown, algorithm, sum)
-		if sh.opts.on("v") {
-			sh.printf("\tBlockSize=%d", o.info.ChunkSize)
+		sh.Printf("%s\t%s\t%s", o.Shown, algorithm, sum)
+		if sh.Opts.On("v") {
+			sh.Printf("\tBlockSize=%d", o.Info.ChunkSize)
 		}
-		fmt.Fprintln(sh.out)
+		fmt.Fprintln(sh.Out)
 		return nil
 	})
 }

@@ -9,31 +9,31 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runChmod(ctx context.Context, sh *shell, args []string) error {
-	change, err := parseMode(args[0])
+func runChmod(ctx context.Context, sh *Shell, args []string) error {
+	change, err := ParseMode(args[0])
 	if err != nil {
-		return usagef("chmod : mode '%s' does not match the expected pattern.", args[0])
+		return Usagef("chmod : mode '%s' does not match the expected pattern.", args[0])
 	}
-	return sh.each(ctx, args[1:], func(ctx context.Context, o operand) error {
-		mode := change(o.info.Mode, sh.env.umask)
-		if mode == bitsMode(modeBits(o.info.Mode)) {
+	return sh.Each(ctx, args[1:], func(ctx context.Context, o Operand) error {
+		mode := change(o.Info.Mode, sh.Env.Umask)
+		if mode == BitsMode(ModeBits(o.Info.Mode)) {
 			return nil
 		}
-		return sh.fs.Chmod(ctx, o.path, mode)
+		return sh.FS.Chmod(ctx, o.Path, mode)
 	})
 }
 
 // modeChange computes new permission bits from a file's mode and the umask.
 type modeChange func(old, umask fs.FileMode) fs.FileMode
 
-// parseMode reads an octal mode or a list of symbolic ones, as chmod(1) does:
+// ParseMode reads an octal mode or a list of symbolic ones, as chmod(1) does:
 // [ugoa]*([-+=]([rwxXst]*|[ugo]))+,…
-func parseMode(text string) (modeChange, error) {
+func ParseMode(text string) (modeChange, error) {
 	if n, err := strconv.ParseUint(text, 8, 32); err == nil {
 		if n > 0o7777 {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "mode %q", text)
 		}
-		return func(fs.FileMode, fs.FileMode) fs.FileMode { return bitsMode(uint32(n)) }, nil
+		return func(fs.FileMode, fs.FileMode) fs.FileMode { return BitsMode(uint32(n)) }, nil
 	}
 	var steps []func(bits, umask uint32, dir bool) uint32
 	for clause := range strings.SplitSeq(text, ",") {
@@ -59,11 +59,11 @@ func parseMode(text string) (modeChange, error) {
 		}
 	}
 	return func(old, umask fs.FileMode) fs.FileMode {
-		bits := modeBits(old)
+		bits := ModeBits(old)
 		for _, step := range steps {
-			bits = step(bits, modeBits(umask), old.IsDir())
+			bits = step(bits, ModeBits(umask), old.IsDir())
 		}
-		return bitsMode(bits)
+		return BitsMode(bits)
 	}, nil
 }
 

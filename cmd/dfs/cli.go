@@ -28,56 +28,56 @@ var (
 )
 
 // processEnviron returns the environ of this process.
-func processEnviron() *environ {
-	env := &environ{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, errIsTerminal: isTerminal(os.Stderr), outIsTerminal: isTerminal(os.Stdout), columns: helpWidth,
-		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK, version: version,
+func processEnviron() *Env {
+	env := &Env{
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: IsTerminal(os.Stderr), OutIsTerminal: IsTerminal(os.Stdout), Columns: HelpWidth,
+		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: Dial, Version: version,
 	}
-	env.ids = identity{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}
+	env.IDs = Identity{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {
 		for _, g := range groups {
-			env.ids.groups = append(env.ids.groups, uint32(g))
+			env.IDs.Groups = append(env.IDs.Groups, uint32(g))
 		}
 	}
-	env.user = os.Getenv("USER")
-	if env.user == "" {
-		env.user = env.names.User(env.ids.uid)
+	env.User = os.Getenv("USER")
+	if env.User == "" {
+		env.User = env.Names.User(env.IDs.UID)
 	}
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)
-	env.umask = os.FileMode(mask) & 0o777
-	env.configDir, env.runDir, env.daemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), defaultConfigDir)
+	env.Umask = os.FileMode(mask) & 0o777
+	env.ConfigDir, env.RunDir, env.DaemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), DefaultConfigDir)
 	return env
 }
 
 // run executes one command line and returns the exit status.
-func run(ctx context.Context, env *environ, args []string) int {
+func run(ctx context.Context, env *Env, args []string) int {
 	args, err := normalize(args)
 	if err != nil {
-		fmt.Fprintf(env.err, "dfs: %v\n", err)
-		return exitVerbUsage
+		fmt.Fprintf(env.Err, "dfs: %v\n", err)
+		return ExitVerbUsage
 	}
 	root := newRoot(env)
 	root.SetArgs(args)
-	root.SetIn(env.in)
-	root.SetOut(env.out)
-	root.SetErr(env.err)
+	root.SetIn(env.In)
+	root.SetOut(env.Out)
+	root.SetErr(env.Err)
 	err = root.ExecuteContext(ctx)
-	var exit *exitError
-	var usage *usageError
+	var exit *ExitError
+	var usage *UsageError
 	switch {
 	case err == nil:
-		return exitDone
+		return ExitDone
 	case errors.As(err, &exit):
-		return exit.code
+		return exit.Code
 	case errors.As(err, &usage):
-		printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
-		return exitNativeUsage
-	case interrupted(ctx):
-		return exitInterrupted
+		PrintWrapped(env.Err, "dfs: %s\n", PrintableLines(Sentence(err)))
+		return ExitNativeUsage
+	case Interrupted(ctx):
+		return ExitInterrupted
 	}
-	printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
-	return exitFailed
+	PrintWrapped(env.Err, "dfs: %s\n", PrintableLines(Sentence(err)))
+	return ExitFailed
 }
 
 // normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
@@ -87,12 +87,12 @@ func normalize(args []string) ([]string, error) {
 	var generic []string
 	i := 0
 	for i < len(args) {
-		def, _, hasValue, ok := findFlag(globalFlags(true), args[i])
-		if !ok || def.value == "" && def.name != "--json" {
+		def, _, hasValue, ok := FindFlag(GlobalFlags(true), args[i])
+		if !ok || def.Value == "" && def.Name != "--json" {
 			break
 		}
 		generic = append(generic, args[i])
-		if i++; def.value != "" && !hasValue {
+		if i++; def.Value != "" && !hasValue {
 			if i == len(args) {
 				return nil, fmt.Errorf("option %s needs a value", args[i-1])
 			}
@@ -125,7 +125,7 @@ func normalize(args []string) ([]string, error) {
 	if name == "--version" {
 		name = "version"
 	}
-	if word, dashed := strings.CutPrefix(name, "-"); dashed && (verbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
+	if word, dashed := strings.CutPrefix(name, "-"); dashed && (VerbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
 		name = word
 	} else if dashed && name != "-h" && !strings.HasPrefix(word, "-") {
 		return []string{"--", name}, nil // not a verb; keep cobra from parsing it as one-letter options
@@ -134,7 +134,7 @@ func normalize(args []string) ([]string, error) {
 }
 
 // newRoot builds the command tree.
-func newRoot(env *environ) *cobra.Command {
+func newRoot(env *Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "dfs",
 		Short: "A distributed file system: shell, administration and daemons in one command",
@@ -147,13 +147,13 @@ func newRoot(env *environ) *cobra.Command {
 File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs dfs -ls are the same.`,
 		SilenceErrors: true, SilenceUsage: true,
 	}
-	onlySubcommands(env, root)
+	OnlySubcommands(env, root)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if code := usageStatus(cmd); code == exitVerbUsage {
-			fmt.Fprintf(env.err, "%s: %v\n", cmd.CommandPath(), err)
-			return &exitError{code}
+		if code := UsageStatus(cmd); code == ExitVerbUsage {
+			fmt.Fprintf(env.Err, "%s: %v\n", cmd.CommandPath(), err)
+			return &ExitError{code}
 		}
-		return &usageError{text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
+		return &UsageError{Text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
 	})
 	root.AddGroup(
 		&cobra.Group{ID: "files", Title: "Files:"},
@@ -164,41 +164,41 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	for _, v := range shellVerbs() {
 		root.AddCommand(verbCommand(env, v, "files"))
 	}
-	admin := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
-	onlySubcommands(env, admin)
+	adminGroup := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
+	OnlySubcommands(env, adminGroup)
 	for _, v := range verbsOfAdmin() {
-		admin.AddCommand(verbCommand(env, v, ""))
+		adminGroup.AddCommand(verbCommand(env, v, ""))
 	}
-	admin.AddCommand(restoreCommand(env), salvageCommand(env))
+	adminGroup.AddCommand(RestoreCommand(env), SalvageCommand(env))
 	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Make, list and remove the keys by which programs use a gateway", GroupID: "web"}
-	onlySubcommands(env, key)
-	for _, v := range keyVerbs() {
+	OnlySubcommands(env, key)
+	for _, v := range KeyVerbs() {
 		key.AddCommand(verbCommand(env, v, ""))
 	}
-	root.AddCommand(key, verbCommand(env, webVerb(), "web"))
-	root.AddCommand(admin, usageCommand(env), versionCommand(env), manCommand(env))
+	root.AddCommand(key, verbCommand(env, WebVerb(), "web"))
+	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
 		root.AddCommand(c)
 	}
-	for _, c := range []*cobra.Command{mountCommand(env), umountCommand(env), flushCommand(env)} {
+	for _, c := range []*cobra.Command{MountCommand(env), UmountCommand(env), FlushCommand(env)} {
 		c.GroupID = "files"
 		root.AddCommand(c)
 	}
-	root.AddCommand(configCommand(env))
+	root.AddCommand(ConfigCommand(env))
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
 		var text strings.Builder
 		c.SetOut(&text)
 		help(c, args)
 		c.SetOut(nil)
-		env.printHelp(text.String())
+		env.PrintHelp(text.String())
 	})
 	root.SetHelpCommand(helpCommand(env))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	if c := childNamed(root, "completion"); c != nil {
-		onlySubcommands(env, c)
+		OnlySubcommands(env, c)
 	}
 	checkArgs(root)
 	return root
@@ -214,9 +214,9 @@ func checkArgs(c *cobra.Command) {
 			}
 			name := strings.TrimPrefix(cmd.CommandPath(), "dfs ")
 			if len(args) == 0 || check(cmd, append(slices.Clone(args), "one more")) == nil {
-				return usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
+				return Usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
 			}
-			return usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
+			return Usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
 		}
 	}
 	for _, sub := range c.Commands() {
@@ -225,14 +225,14 @@ func checkArgs(c *cobra.Command) {
 }
 
 // emptyOption returns an error if a string option has an empty value. It skips the commands that
-// take a daemon's settings, which layeredConfig.check validates for all sources.
+// take a daemon's settings, which Layered.check validates for all sources.
 func emptyOption(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Lookup("config") != nil {
 		return nil
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.Type() == "string" && f.Value.String() == "" {
-			err = usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
+			err = Usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
 		}
 	})
 	return err
@@ -250,7 +250,7 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 
 // helpCommand prints the help of commands. Each operand names a subcommand of the previous operand,
 // or else another top-level command.
-func helpCommand(env *environ) *cobra.Command {
+func helpCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -263,12 +263,12 @@ func helpCommand(env *environ) *cobra.Command {
 				} else if another := childNamed(root, name); another != nil {
 					wanted = append(wanted, another)
 				} else {
-					return unknownCommand(env, last, name)
+					return UnknownCommand(env, last, name)
 				}
 			}
 			for i, c := range wanted {
 				if i > 0 {
-					fmt.Fprintln(env.out)
+					fmt.Fprintln(env.Out)
 				}
 				if err := c.Help(); err != nil {
 					return err
@@ -280,51 +280,51 @@ func helpCommand(env *environ) *cobra.Command {
 }
 
 // verbCommand wraps a verb for cobra; the verb parses its own options.
-func verbCommand(env *environ, v *verb, group string) *cobra.Command {
+func verbCommand(env *Env, v *Verb, group string) *cobra.Command {
 	c := &cobra.Command{
-		Use: v.name + " " + v.usage, Aliases: v.aliases, Short: v.short, GroupID: group,
-		Hidden: v.replaced != "", DisableFlagParsing: true, DisableFlagsInUseLine: true,
+		Use: v.Name + " " + v.Usage, Aliases: v.Aliases, Short: v.Short, GroupID: group,
+		Hidden: v.Replaced != "", DisableFlagParsing: true, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			as := v.name
+			as := v.Name
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
-			if v.parent == "key" { // "new" and "list" alone say little
+			if v.Parent == "key" { // "new" and "list" alone say little
 				as = "key " + as
 			}
-			if code := runVerb(cmd.Context(), env, v, as, args); code != exitDone {
-				return &exitError{code}
+			if code := Run(cmd.Context(), env, v, as, args); code != ExitDone {
+				return &ExitError{code}
 			}
 			return nil
 		},
 	}
-	c.SetHelpFunc(func(*cobra.Command, []string) { printVerbHelp(env, v) })
+	c.SetHelpFunc(func(*cobra.Command, []string) { PrintVerbHelp(env, v) })
 	c.ValidArgsFunction = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-		return v.completion(cmd.Context(), env, args, word)
+		return v.Completion(cmd.Context(), env, args, word)
 	}
 	return c
 }
 
 // usageCommand prints usage lines, as `hdfs dfs -usage` does.
-func usageCommand(env *environ) *cobra.Command {
+func usageCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "usage [cmd ...]", Short: "Print the usage lines of commands", DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				for _, v := range shellVerbs() {
-					if v.replaced == "" {
-						fmt.Fprintf(env.out, "\t[-%s]\n", strings.TrimSpace(v.name+" "+v.usage))
+					if v.Replaced == "" {
+						fmt.Fprintf(env.Out, "\t[-%s]\n", strings.TrimSpace(v.Name+" "+v.Usage))
 					}
 				}
 				return nil
 			}
 			for _, name := range args {
-				v := verbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
+				v := VerbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
 				if v == nil {
-					fmt.Fprintf(env.err, "%s: Unknown command\n", name)
-					return &exitError{exitVerbUsage}
+					fmt.Fprintf(env.Err, "%s: Unknown command\n", name)
+					return &ExitError{ExitVerbUsage}
 				}
-				fmt.Fprintln(env.out, v.usageLine())
+				fmt.Fprintln(env.Out, v.UsageLine())
 			}
 			return nil
 		},
@@ -357,12 +357,12 @@ func thisBuild() build {
 	return b
 }
 
-func versionCommand(env *environ) *cobra.Command {
+func versionCommand(env *Env) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			printVersion(env.out, asJSON)
+			printVersion(env.Out, asJSON)
 			return nil
 		},
 	}
@@ -373,7 +373,7 @@ func versionCommand(env *environ) *cobra.Command {
 func printVersion(w io.Writer, asJSON bool) {
 	b := thisBuild()
 	if asJSON {
-		encodeJSON(w, b, "")
+		EncodeJSON(w, b, "")
 		return
 	}
 	fmt.Fprintf(w, "dfs %s (commit %s, %s, %s)\n", b.Version, b.Commit, b.Date, b.Go)

@@ -15,58 +15,58 @@ import (
 
 // This file implements `dfs admin settings`.
 
-func settingsVerb() *verb {
-	return &verb{
-		name: "settings", parent: "admin", usage: "[set <name>=<value> ... | reset <name> ...]",
-		short: "List the settings of the cluster, or change them while it works",
-		long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
+func settingsVerb() *Verb {
+	return &Verb{
+		Name: "settings", Parent: "admin", Usage: "[set <name>=<value> ... | reset <name> ...]",
+		Short: "List the settings of the cluster, or change them while it works",
+		Long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
 The configuration of the master can have these settings, too: what is changed there counts from the next start on, and what is not changed there undoes nothing that was set here.`,
-		max: noLimit, printsJSON: true, run: runSettings,
+		Max: NoLimit, PrintsJSON: true, Run: runSettings,
 	}
 }
 
-func runSettings(ctx context.Context, sh *shell, args []string) error {
+func runSettings(ctx context.Context, sh *Shell, args []string) error {
 	if len(args) == 0 {
-		all, err := sh.fs.admin.Settings(ctx)
+		all, err := sh.FS.Admin.Settings(ctx)
 		if err != nil {
 			return err
 		}
-		sh.printSettings(all)
+		printSettings(sh, all)
 		return nil
 	}
 	values, err := parseSettings(args[0], args[1:])
 	if err != nil {
 		return err
 	}
-	why, err := sh.fs.admin.SetSettings(ctx, values)
+	why, err := sh.FS.Admin.SetSettings(ctx, values)
 	if err != nil {
 		return err
 	}
 	if why != "" {
-		return &refusal{text: why} // the text begins with a setting's name, so do not capitalize it
+		return &Refusal{Text: why} // the text begins with a setting's name, so do not capitalize it
 	}
-	all, err := sh.fs.admin.Settings(ctx)
+	all, err := sh.FS.Admin.Settings(ctx)
 	if err != nil {
 		return err
 	}
-	sh.printSettings(slices.DeleteFunc(all, func(s client.Setting) bool { _, ok := values[s.Name]; return !ok }))
+	printSettings(sh, slices.DeleteFunc(all, func(s client.Setting) bool { _, ok := values[s.Name]; return !ok }))
 	if _, ok := values["min_replicas"]; ok {
-		return sh.explainMinReplicas(ctx)
+		return explainMinReplicas(ctx, sh)
 	}
 	return nil
 }
 
 // explainMinReplicas warns of effects of min_replicas that the operator may not expect.
-func (sh *shell) explainMinReplicas(ctx context.Context) error {
-	r, err := sh.fs.admin.ClusterReport(ctx)
+func explainMinReplicas(ctx context.Context, sh *Shell) error {
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
 	if r.MinReplicas > dfs.DefaultReplication {
-		sh.notify("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
+		sh.Notify("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
 	}
 	if text := health.RefusesData(r); text != "" {
-		sh.notify("WARNING: %s", text)
+		sh.Notify("WARNING: %s", text)
 	}
 	return nil
 }
@@ -74,10 +74,10 @@ func (sh *shell) explainMinReplicas(ctx context.Context) error {
 // parseSettings returns the requested values by name. An empty value means the default.
 func parseSettings(action string, args []string) (map[string]string, error) {
 	if action != "set" && action != "reset" {
-		return nil, usagef("%s: want set or reset", action)
+		return nil, Usagef("%s: want set or reset", action)
 	}
 	if len(args) == 0 {
-		return nil, usagef("%s: which settings?", action)
+		return nil, Usagef("%s: which settings?", action)
 	}
 	values := map[string]string{}
 	for _, arg := range args {
@@ -86,22 +86,22 @@ func parseSettings(action string, args []string) (map[string]string, error) {
 		_, twice := values[name]
 		switch {
 		case action == "reset" && ok:
-			return nil, usagef("reset %s: want a name without a value", arg)
+			return nil, Usagef("reset %s: want a name without a value", arg)
 		case action == "set" && !ok:
-			return nil, usagef("set %s: want NAME=VALUE", arg)
+			return nil, Usagef("set %s: want NAME=VALUE", arg)
 		case action == "set" && value == "":
-			return nil, usagef("set %s: want a value; 'dfs admin settings reset %s' gives it its default", arg, name)
+			return nil, Usagef("set %s: want a value; 'dfs admin settings reset %s' gives it its default", arg, name)
 		case twice:
-			return nil, usagef("%s is given twice", name)
+			return nil, Usagef("%s is given twice", name)
 		}
 		values[name] = value
 	}
 	return values, nil
 }
 
-func (sh *shell) printSettings(all []client.Setting) {
+func printSettings(sh *Shell, all []client.Setting) {
 	for _, s := range all {
-		if sh.json {
+		if sh.JSON {
 			line := map[string]any{
 				"name": s.Name, "value": s.Value, "default": s.Default, "allowed": s.Allowed, "meaning": s.Usage, "is_set": s.IsSet, "set_by": s.SetBy,
 				"configured": s.Configured, "configured_in": s.ConfiguredIn,
@@ -109,16 +109,16 @@ func (sh *shell) printSettings(all []client.Setting) {
 			if !s.Since.IsZero() {
 				line["since"] = s.Since.Format(time.RFC3339)
 			}
-			sh.printJSON(line)
+			sh.PrintJSON(line)
 			continue
 		}
-		sh.printf("%s = %s  # %s\n    %s; %s\n", s.Name, s.Value, sh.settingOrigin(s), s.Usage, s.Allowed)
+		sh.Printf("%s = %s  # %s\n    %s; %s\n", s.Name, s.Value, settingOrigin(sh, s), s.Usage, s.Allowed)
 	}
 }
 
 // settingOrigin describes where a setting's value comes from, and names a configured value that it
 // overrides.
-func (sh *shell) settingOrigin(s client.Setting) string {
+func settingOrigin(sh *Shell, s client.Setting) string {
 	var text string
 	switch {
 	case !s.IsSet:
@@ -126,7 +126,7 @@ func (sh *shell) settingOrigin(s client.Setting) string {
 	case s.SetBy == "":
 		return fmt.Sprintf("%s; default %s", s.ConfiguredIn, s.Default)
 	default:
-		text = fmt.Sprintf("set by %s on %s; default %s", s.SetBy, s.Since.In(sh.env.zone).Format(time.DateTime), s.Default)
+		text = fmt.Sprintf("set by %s on %s; default %s", s.SetBy, s.Since.In(sh.Env.Zone).Format(time.DateTime), s.Default)
 	}
 	if s.Configured != "" && s.Configured != s.Value {
 		text += fmt.Sprintf("; %s in %s does not count", s.Configured, s.ConfiguredIn)

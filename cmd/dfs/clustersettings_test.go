@@ -11,7 +11,7 @@ import (
 func TestSettings(t *testing.T) {
 	r := newRig(t)
 	since := time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC)
-	r.env.zone = time.UTC
+	r.env.Zone = time.UTC
 	r.staged.settings = []client.Setting{
 		{Name: "fence", Value: "auto", Default: "auto", Allowed: "auto, process or lease", Usage: "when"},
 		{

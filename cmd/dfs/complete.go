@@ -18,35 +18,35 @@ const (
 	completionMax     = 1000            // the most names that a completion proposes
 )
 
-// completion returns the candidates for the next word of a verb's command line: options, or paths
+// Completion returns the candidates for the next word of a verb's command line: options, or paths
 // and other names from the cluster.
-func (v *verb) completion(ctx context.Context, env *environ, args []string, word string) ([]string, cobra.ShellCompDirective) {
+func (v *Verb) Completion(ctx context.Context, env *Env, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	if strings.HasPrefix(word, "-") {
 		return v.optionsFor(word), cobra.ShellCompDirectiveNoFileComp
 	}
 	loose := *v // the command line may still lack operands
-	loose.min, loose.max = 0, 0
-	opts, operands, err := loose.parse(args)
+	loose.Min, loose.Max = 0, 0
+	opts, operands, err := loose.Parse(args)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	first := len(operands) == 0
-	if strings.Contains(v.usage, "<localfile>") || first && strings.Contains(v.usage, "<localsrc>") || !first && strings.Contains(v.usage, "<localdst>") {
+	if strings.Contains(v.Usage, "<localfile>") || first && strings.Contains(v.Usage, "<localsrc>") || !first && strings.Contains(v.Usage, "<localdst>") {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 	quiet := *env
-	quiet.err = io.Discard
-	sh := &shell{env: &quiet, verb: v, opts: opts, out: bufio.NewWriter(io.Discard), messages: io.Discard}
-	if sh.at, err = findCluster(&quiet, opts, append(operands, word)); err == nil {
+	quiet.Err = io.Discard
+	sh := &Shell{Env: &quiet, Verb: v, Opts: opts, Out: bufio.NewWriter(io.Discard), messages: io.Discard}
+	if sh.At, err = FindCluster(&quiet, opts, append(operands, word)); err == nil {
 		err = sh.dial(ctx)
 	}
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	defer sh.fs.Close() // nothing was written
-	if v.parent == "" || strings.Contains(v.usage, "<path>") {
+	defer sh.FS.Close() // nothing was written
+	if v.Parent == "" || strings.Contains(v.Usage, "<path>") {
 		return sh.pathsFor(ctx, word)
 	}
 	all, directive := sh.operandsFor(ctx, operands)
@@ -60,16 +60,16 @@ func (v *verb) completion(ctx context.Context, env *environ, args []string, word
 }
 
 // optionsFor returns the options that begin with word, each with its help text.
-func (v *verb) optionsFor(word string) []string {
+func (v *Verb) optionsFor(word string) []string {
 	var fit []string
-	for _, d := range slices.Concat(v.flags, globalFlags(v.printsJSON)) {
+	for _, d := range slices.Concat(v.Flags, GlobalFlags(v.PrintsJSON)) {
 		spellings := []string{"--" + d.longName()}
-		if !strings.HasPrefix(d.name, "--") {
-			spellings = append(spellings, "-"+d.name)
+		if !strings.HasPrefix(d.Name, "--") {
+			spellings = append(spellings, "-"+d.Name)
 		}
 		for _, s := range spellings {
 			if s != "--" && strings.HasPrefix(s, word) {
-				fit = append(fit, s+"\t"+d.help)
+				fit = append(fit, s+"\t"+d.Help)
 			}
 		}
 	}
@@ -78,12 +78,12 @@ func (v *verb) optionsFor(word string) []string {
 
 // pathsFor returns the cluster's paths that begin with word. It omits names with unprintable
 // characters, which could control a terminal.
-func (sh *shell) pathsFor(ctx context.Context, word string) ([]string, cobra.ShellCompDirective) {
+func (sh *Shell) pathsFor(ctx context.Context, word string) ([]string, cobra.ShellCompDirective) {
 	typed, begin := word[:strings.LastIndexByte(word, '/')+1], word[strings.LastIndexByte(word, '/')+1:]
 	errEnough := errors.New("enough")
 	var fit []string
 	directive := cobra.ShellCompDirectiveNoFileComp
-	err := sh.fs.ReadDir(ctx, sh.env.locate(typed).path, func(i fileInfo) error {
+	err := sh.FS.ReadDir(ctx, Locate(sh.Env, typed).Path, func(i FileInfo) error {
 		switch {
 		case !strings.HasPrefix(i.Name, begin) || strings.ContainsFunc(i.Name, func(r rune) bool { return !unicode.IsPrint(r) }):
 		case i.Mode.IsDir():
@@ -104,23 +104,23 @@ func (sh *shell) pathsFor(ctx context.Context, word string) ([]string, cobra.She
 }
 
 // operandsFor returns the candidates for the next operand of an admin command.
-func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string, directive cobra.ShellCompDirective) {
+func (sh *Shell) operandsFor(ctx context.Context, before []string) (all []string, directive cobra.ShellCompDirective) {
 	first := len(before) == 0
 	switch {
-	case sh.verb.name == "safemode" && first:
+	case sh.Verb.Name == "safemode" && first:
 		return []string{"get"}, 0
-	case strings.Contains(sh.verb.usage, "<server>"):
-		r, err := sh.fs.admin.ClusterReport(ctx)
+	case strings.Contains(sh.Verb.Usage, "<server>"):
+		r, err := sh.FS.Admin.ClusterReport(ctx)
 		if err != nil {
 			return nil, 0
 		}
 		for _, s := range r.Servers {
 			all = append(all, s.Addr)
 		}
-	case (sh.verb.name == "token" || sh.verb.name == "expel") && first:
+	case (sh.Verb.Name == "token" || sh.Verb.Name == "expel") && first:
 		return []string{"client", "monitor", "admin", "chunkserver"}, 0
-	case sh.verb.name == "expel":
-		members, err := sh.fs.admin.Members(ctx)
+	case sh.Verb.Name == "expel":
+		members, err := sh.FS.Admin.Members(ctx)
 		if err != nil {
 			return nil, 0
 		}
@@ -129,10 +129,10 @@ func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string
 				all = append(all, m.Name)
 			}
 		}
-	case sh.verb.name == "settings" && first:
+	case sh.Verb.Name == "settings" && first:
 		return []string{"set", "reset"}, 0
-	case sh.verb.name == "settings":
-		settings, err := sh.fs.admin.Settings(ctx)
+	case sh.Verb.Name == "settings":
+		settings, err := sh.FS.Admin.Settings(ctx)
 		if err != nil {
 			return nil, 0
 		}

@@ -19,49 +19,50 @@ import (
 // earlier ones: defaults, file, environment, flags. A field's tags declare its allowed values,
 // which apply to every layer.
 
-// layeredConfig is a configuration struct with the origin of every value.
-type layeredConfig struct {
-	section       string            // master, chunkserver or gateway
-	config        any               // pointer to the struct
-	origin        map[string]string // by key: "default", a file, a variable or a flag
-	sizes         map[string]string // by key: a size as the user wrote it, since a size has several spellings
-	generatedFile string            // the path of the file, if writeConfig generated it
+// Layered is a configuration struct with the origin of every value.
+type Layered struct {
+	Section       string            // master, chunkserver or gateway
+	Config        any               // pointer to the struct
+	Origin        map[string]string // by key: "default", a file, a variable or a flag
+	Sizes         map[string]string // by key: a size as the user wrote it, since a size has several spellings
+	generatedFile string            // the path of the file, if WriteConfig generated it
 }
 
-func newLayeredConfig(section string, config any) *layeredConfig {
-	l := &layeredConfig{section: section, config: config, origin: map[string]string{}, sizes: map[string]string{}}
-	for _, s := range l.settings() {
-		l.origin[s.Name] = "default"
+// NewLayered returns the configuration of one section. config points to a struct with the defaults.
+func NewLayered(section string, config any) *Layered {
+	l := &Layered{Section: section, Config: config, Origin: map[string]string{}, Sizes: map[string]string{}}
+	for _, s := range l.Settings() {
+		l.Origin[s.Name] = "default"
 	}
 	return l
 }
 
-// settings returns the keys in the order of the struct's fields.
-func (l *layeredConfig) settings() []conf.Key { return conf.Keys(l.config) }
+// Settings returns the keys in the order of the struct's fields.
+func (l *Layered) Settings() []conf.Key { return conf.Keys(l.Config) }
 
 // set parses text into a key and records its origin.
-func (l *layeredConfig) set(k conf.Key, text, origin string) error {
+func (l *Layered) set(k conf.Key, text, origin string) error {
 	if err := k.Set(text); err != nil {
 		return err
 	}
-	l.origin[k.Name] = origin
+	l.Origin[k.Name] = origin
 	if _, ok := k.Value.Interface().(conf.Size); ok {
 		number, unit := conf.CutSize(text)
-		l.sizes[k.Name] = number + unit
+		l.Sizes[k.Name] = number + unit
 	}
 	return nil
 }
 
-// variable returns the name of a key's environment variable.
-func (l *layeredConfig) variable(key string) string {
-	return "DFS_" + strings.ToUpper(l.section) + "_" + strings.ToUpper(key)
+// Variable returns the name of a key's environment variable.
+func (l *Layered) Variable(key string) string {
+	return "DFS_" + strings.ToUpper(l.Section) + "_" + strings.ToUpper(key)
 }
 
-// loadEnv reads DFS_<SECTION>_<KEY>. It does not ignore an empty variable, because the user who set
+// LoadEnv reads DFS_<SECTION>_<KEY>. It does not ignore an empty variable, because the user who set
 // the variable expected it to have an effect.
-func (l *layeredConfig) loadEnv(lookup func(string) (string, bool)) error {
-	for _, s := range l.settings() {
-		name := l.variable(s.Name)
+func (l *Layered) LoadEnv(lookup func(string) (string, bool)) error {
+	for _, s := range l.Settings() {
+		name := l.Variable(s.Name)
 		text, ok := lookup(name)
 		if !ok {
 			continue
@@ -73,17 +74,17 @@ func (l *layeredConfig) loadEnv(lookup func(string) (string, bool)) error {
 	return nil
 }
 
-// addFlags declares a flag for every key, and --config.
-func (l *layeredConfig) addFlags(flags *pflag.FlagSet) {
-	flags.String("config", "", "TOML file to read ("+l.variable("config")+")")
-	for _, s := range l.settings() {
-		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.variable(s.Name)))
+// AddFlags declares a flag for every key, and --config.
+func (l *Layered) AddFlags(flags *pflag.FlagSet) {
+	flags.String("config", "", "TOML file to read ("+l.Variable("config")+")")
+	for _, s := range l.Settings() {
+		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.Variable(s.Name)))
 	}
 }
 
-// load applies file, environment and flags, in this order.
-func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
-	path, given, from := "", false, l.variable("config")
+// Load applies file, environment and flags, in this order.
+func (l *Layered) Load(flags *pflag.FlagSet, lookup func(string) (string, bool)) error {
+	path, given, from := "", false, l.Variable("config")
 	if f := flags.Lookup("config"); f.Changed {
 		path, given, from = f.Value.String(), true, "--config"
 	} else {
@@ -91,36 +92,36 @@ func (l *layeredConfig) load(flags *pflag.FlagSet, lookup func(string) (string, 
 	}
 	switch {
 	case given && path == "":
-		return usageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
+		return UsageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
 	case given:
-		if err := l.loadFile(path); err != nil {
+		if err := l.LoadFile(path); err != nil {
 			return err
 		}
 	}
-	if err := l.loadEnv(lookup); err != nil {
+	if err := l.LoadEnv(lookup); err != nil {
 		return err
 	}
-	for _, s := range l.settings() {
+	for _, s := range l.Settings() {
 		f := flags.Lookup(s.Flag())
 		if f == nil || !f.Changed {
 			continue
 		}
 		if err := l.set(s, f.Value.String(), "--"+f.Name); err != nil {
-			return &usageError{text: fmt.Sprintf("--%s: %v", f.Name, err)}
+			return &UsageError{Text: fmt.Sprintf("--%s: %v", f.Name, err)}
 		}
 	}
-	return l.check()
+	return l.Check()
 }
 
-// check returns an error for the first invalid value. The error names the key, the value's origin
+// Check returns an error for the first invalid value. The error names the key, the value's origin
 // and the allowed values.
-func (l *layeredConfig) check() error {
+func (l *Layered) Check() error {
 	encrypted := false
-	for _, s := range l.settings() {
+	for _, s := range l.Settings() {
 		encrypted = encrypted || s.Name == "tls_dir" && s.Value.String() != ""
 	}
-	for _, s := range l.settings() {
-		want, err := checkKey(s, listenRule(s.Name, encrypted))
+	for _, s := range l.Settings() {
+		want, err := checkKey(s, ListenRule(s.Name, encrypted))
 		switch {
 		case err != nil:
 			return err
@@ -132,9 +133,9 @@ func (l *layeredConfig) check() error {
 			shown = strconv.Quote(shown)
 		}
 		if s.Value.Kind() == reflect.Slice {
-			shown = tomlText(s)
+			shown = TOMLText(s)
 		}
-		return usageIfFlag(l.origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.origin[s.Name], want))
+		return UsageIfFlag(l.Origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.Origin[s.Name], want))
 	}
 	return nil
 }
@@ -154,7 +155,7 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 			break
 		}
 		if wrong = len(v) == 0 || slices.Contains(v, ""); address == "others" {
-			_, err := parseMasters(strings.Join(v, ","))
+			_, err := ParseMasters(strings.Join(v, ","))
 			wrong = err != nil
 		}
 	}
@@ -175,9 +176,9 @@ func checkTilde(k conf.Key) string {
 	return ""
 }
 
-// listenRule returns the check for the listen address in a key. Only http_listen, and listen with
+// ListenRule returns the check for the listen address in a key. Only http_listen, and listen with
 // encryption, may be an address other than loopback.
-func listenRule(key string, encrypted bool) func(addr string) error {
+func ListenRule(key string, encrypted bool) func(addr string) error {
 	if key == "http_listen" || key == "listen" && encrypted {
 		return rpc.CheckListenAddrForTLS
 	}

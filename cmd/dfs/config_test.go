@@ -26,12 +26,12 @@ import (
 )
 
 // loadMaster loads a configuration from a file's text, variables and flags.
-func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*masterSettings, *layeredConfig, error) {
+func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*MasterSettings, *Layered, error) {
 	t.Helper()
-	s := defaultMaster()
-	l := newLayeredConfig("master", s)
+	s := DefaultMaster()
+	l := NewLayered("master", s)
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
-	l.addFlags(flags)
+	l.AddFlags(flags)
 	if file != "" {
 		path := filepath.Join(t.TempDir(), "master.toml")
 		if err := os.WriteFile(path, []byte(file), 0o644); err != nil {
@@ -42,7 +42,7 @@ func loadMaster(t *testing.T, file string, env map[string]string, args ...string
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	return s, l, l.load(flags, lookupIn(env))
+	return s, l, l.Load(flags, lookupIn(env))
 }
 
 // lookupIn returns an os.LookupEnv for the variables in env.
@@ -61,12 +61,12 @@ func TestConfigPrecedence(t *testing.T) {
 		t.Errorf("loaded %+v", s)
 	}
 	for key, want := range map[string]string{"dir": "--dir", "dead_after": "DFS_MASTER_DEAD_AFTER", "fence": "default"} {
-		if l.origin[key] != want {
-			t.Errorf("%s comes from %s, want %s", key, l.origin[key], want)
+		if l.Origin[key] != want {
+			t.Errorf("%s comes from %s, want %s", key, l.Origin[key], want)
 		}
 	}
-	if !strings.HasSuffix(l.origin["min_replicas"], "master.toml") {
-		t.Errorf("min_replicas comes from %s", l.origin["min_replicas"])
+	if !strings.HasSuffix(l.Origin["min_replicas"], "master.toml") {
+		t.Errorf("min_replicas comes from %s", l.Origin["min_replicas"])
 	}
 }
 
@@ -102,13 +102,13 @@ func TestConfigErrors(t *testing.T) {
 
 // TestConfigRanges checks that every numeric key has a range that contains its default.
 func TestConfigRanges(t *testing.T) {
-	for _, l := range []*layeredConfig{newLayeredConfig("master", defaultMaster()), newLayeredConfig("chunkserver", defaultChunkserver())} {
-		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.config).Elem()) {
+	for _, l := range []*Layered{NewLayered("master", DefaultMaster()), NewLayered("chunkserver", DefaultChunkserver())} {
+		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.Config).Elem()) {
 			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok {
-				t.Errorf("%s of %s has no range", f.Name, l.section)
+				t.Errorf("%s of %s has no range", f.Name, l.Section)
 			}
 		}
-		if err := l.check(); err != nil {
+		if err := l.Check(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -155,11 +155,11 @@ func TestConfigAsWritten(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if diff := cmp.Diff(want, got, cmp.AllowUnexported(masterSettings{})); diff != "" {
+		if diff := cmp.Diff(want, got, cmp.AllowUnexported(MasterSettings{})); diff != "" {
 			t.Errorf("%s (-clean +this):\n%s", name, diff)
 		}
-		if !strings.HasSuffix(l.origin["min_replicas"], "master.toml") {
-			t.Errorf("%s: min_replicas comes from %s", name, l.origin["min_replicas"])
+		if !strings.HasSuffix(l.Origin["min_replicas"], "master.toml") {
+			t.Errorf("%s: min_replicas comes from %s", name, l.Origin["min_replicas"])
 		}
 	}
 }
@@ -212,7 +212,7 @@ func TestConfigRefusals(t *testing.T) {
 		},
 		{"", "", "master --config=", "dfs: --config is empty: want a TOML file\n", 2},
 	} {
-		r.env.lookup = lookupIn(map[string]string{c.variable: c.value})
+		r.env.Lookup = lookupIn(map[string]string{c.variable: c.value})
 		if code, _, errOut := r.run(strings.Fields(c.line)...); code != c.code || errOut != c.want {
 			t.Errorf("%s=%q dfs %s: exit %d\n%s", c.variable, c.value, c.line, code, errOut)
 		}
@@ -240,7 +240,7 @@ func TestConfigShowSizes(t *testing.T) {
 
 func TestConfigShow(t *testing.T) {
 	r := newRig(t)
-	r.env.lookup = lookupIn(map[string]string{"DFS_CHUNKSERVER_MASTERS": "a:1,b:2"})
+	r.env.Lookup = lookupIn(map[string]string{"DFS_CHUNKSERVER_MASTERS": "a:1,b:2"})
 	out := r.ok("config", "show", "chunkserver", "--origin", "--reserve", "10g")
 	for _, want := range []string{`masters = ["a:1", "b:2"]`, "# DFS_CHUNKSERVER_MASTERS", `reserve = "10GiB"`, "# --reserve", "# default"} {
 		if !strings.Contains(out, want) {
@@ -252,30 +252,30 @@ func TestConfigShow(t *testing.T) {
 func TestFindCluster(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct {
-		opts     options
+		opts     Options
 		env      string
 		operands []string
 		want     string
 	}{
-		{options{}, "-", nil, "127.0.0.1:7400"},
-		{options{}, "e1,e2:1", nil, "e1:7400 e2:1"},
-		{options{"masters": "f:1"}, "e", nil, "f:1"},
-		{options{"masters": "f:1", "fs": "dfs://g:2/"}, "e", nil, "g:2"},
-		{options{"masters": "f:1"}, "e", []string{"/x", "dfs://h:3/y"}, "h:3"},
-		{options{}, "e", []string{"dfs:///y"}, "e:7400"},
+		{Options{}, "-", nil, "127.0.0.1:7400"},
+		{Options{}, "e1,e2:1", nil, "e1:7400 e2:1"},
+		{Options{"masters": "f:1"}, "e", nil, "f:1"},
+		{Options{"masters": "f:1", "fs": "dfs://g:2/"}, "e", nil, "g:2"},
+		{Options{"masters": "f:1"}, "e", []string{"/x", "dfs://h:3/y"}, "h:3"},
+		{Options{}, "e", []string{"dfs:///y"}, "e:7400"},
 	} {
 		variables := map[string]string{"DFS_MASTERS": c.env}
 		if c.env == "-" {
 			variables = nil
 		}
-		r.env.lookup = lookupIn(variables)
-		if got, err := findCluster(r.env, c.opts, c.operands); err != nil || strings.Join(got.masters, " ") != c.want {
-			t.Errorf("%v %q %v: %v, %v; want %s", c.opts, c.env, c.operands, got.masters, err, c.want)
+		r.env.Lookup = lookupIn(variables)
+		if got, err := FindCluster(r.env, c.opts, c.operands); err != nil || strings.Join(got.Masters, " ") != c.want {
+			t.Errorf("%v %q %v: %v, %v; want %s", c.opts, c.env, c.operands, got.Masters, err, c.want)
 		}
 	}
-	r.env.lookup = lookupIn(nil)
-	r.env.dropCurrent(t.Context(), []string{"other:1"})
-	if _, err := findCluster(r.env, options{}, nil); err != nil {
+	r.env.Lookup = lookupIn(nil)
+	r.env.DropCurrent(t.Context(), []string{"other:1"})
+	if _, err := FindCluster(r.env, Options{}, nil); err != nil {
 		t.Errorf("another cluster's end made ours forgotten: %v", err)
 	}
 	// The most recent earlier cluster that still runs becomes current again.
@@ -285,17 +285,17 @@ func TestFindCluster(t *testing.T) {
 	}
 	defer running.Close()
 	for _, masters := range []string{running.Addr().String(), "127.0.0.1:1", "127.0.0.1:2"} {
-		if err := r.env.setCurrent([]string{masters}); err != nil {
+		if err := r.env.SetCurrent([]string{masters}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:2"})
-	if got, err := findCluster(r.env, options{}, nil); err != nil || got.masters[0] != running.Addr().String() {
-		t.Errorf("after the end of the current cluster: %v, %v", got.masters, err)
+	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
+	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:2"})
+	if got, err := FindCluster(r.env, Options{}, nil); err != nil || got.Masters[0] != running.Addr().String() {
+		t.Errorf("after the end of the current cluster: %v, %v", got.Masters, err)
 	}
-	r.env.dropCurrent(t.Context(), []string{running.Addr().String()})
-	if _, err := findCluster(r.env, options{}, nil); err == nil || !strings.Contains(err.Error(), "dfs mini") {
+	r.env.DropCurrent(t.Context(), []string{running.Addr().String()})
+	if _, err := FindCluster(r.env, Options{}, nil); err == nil || !strings.Contains(err.Error(), "dfs mini") {
 		t.Errorf("without any cluster: %v", err)
 	}
 }
@@ -305,37 +305,37 @@ func TestProcessIdentity(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	id, err := identify(cmd.Process.Pid)
-	if err != nil || !id.alive() {
+	id, err := Identify(cmd.Process.Pid)
+	if err != nil || !id.Alive() {
 		t.Fatalf("identify: %+v, %v", id, err)
 	}
 	other := id
 	other.Start++ // simulate a recorded process whose pid was reused
-	if other.alive() {
+	if other.Alive() {
 		t.Error("a recycled pid counts as alive")
 	}
-	if err := other.signal(syscall.SIGKILL); err != errNoProcess { //nolint:errorlint // the very value
+	if err := other.Signal(syscall.SIGKILL); err != ErrNoProcess { //nolint:errorlint // the very value
 		t.Errorf("signalling a recycled pid: %v", err)
 	}
-	if err := other.kill(t.Context()); err != nil {
+	if err := other.Kill(t.Context()); err != nil {
 		t.Errorf("killing a recycled pid: %v", err)
 	}
 	rebooted := id
 	rebooted.Boot = "before"
-	if rebooted.alive() {
+	if rebooted.Alive() {
 		t.Error("a process of an earlier boot counts as alive")
 	}
-	if !id.alive() {
+	if !id.Alive() {
 		t.Fatal("the process was hit")
 	}
 	// A zombie is dead: it is not reaped before the end of this test.
-	if err := id.kill(t.Context()); err != nil {
+	if err := id.Kill(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if id.alive() {
+	if id.Alive() {
 		t.Error("a killed process counts as alive")
 	}
-	if err := id.signal(syscall.SIGTERM); err != errNoProcess { //nolint:errorlint // the very value
+	if err := id.Signal(syscall.SIGTERM); err != ErrNoProcess { //nolint:errorlint // the very value
 		t.Errorf("signalling a dead process: %v", err)
 	}
 	cmd.Wait() //nolint:errcheck // it was killed
@@ -344,12 +344,12 @@ func TestProcessIdentity(t *testing.T) {
 		ended          bool
 	}{{"S", "1", false}, {"S", "9", false}, {"Z", "1", true}, {"Z", "2", false}, {"X", "0", true}} {
 		line := fmt.Sprintf("12 (a) b) %s 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 %s 18 4711 20\n", c.state, c.threads)
-		if start, ended, err := parseStat([]byte(line)); err != nil || start != 4711 || ended != c.ended {
+		if start, ended, err := ParseStat([]byte(line)); err != nil || start != 4711 || ended != c.ended {
 			t.Errorf("state %s with %s threads: started at %d, ended %v, %v", c.state, c.threads, start, ended, err)
 		}
 	}
 	for _, bad := range []string{"", "12", "12 (x) S 1"} {
-		if _, _, err := parseStat([]byte(bad)); err == nil {
+		if _, _, err := ParseStat([]byte(bad)); err == nil {
 			t.Errorf("parseStat(%q) is accepted", bad)
 		}
 	}
@@ -357,11 +357,11 @@ func TestProcessIdentity(t *testing.T) {
 
 func TestPorts(t *testing.T) {
 	ctx := t.Context()
-	first, err := nextFreePort(ctx, "127.0.0.1:38400", nil)
+	first, err := NextFreePort(ctx, "127.0.0.1:38400", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := nextFreePort(ctx, first, map[string]bool{first: true})
+	second, err := NextFreePort(ctx, first, map[string]bool{first: true})
 	if err != nil || second == first {
 		t.Errorf("next free port after %s: %s, %v", first, second, err)
 	}
@@ -376,14 +376,14 @@ func TestPorts(t *testing.T) {
 
 func TestLockPorts(t *testing.T) {
 	say := func(string, ...any) {}
-	release, err := lockPorts(t.Context(), say)
+	release, err := LockPorts(t.Context(), say)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	got := make(chan error, 1)
 	go func() {
-		_, err := lockPorts(ctx, say)
+		_, err := LockPorts(ctx, say)
 		got <- err
 	}()
 	cancel()
@@ -391,7 +391,7 @@ func TestLockPorts(t *testing.T) {
 		t.Errorf("a caller who gives up got %v", err)
 	}
 	release()
-	release, err = lockPorts(t.Context(), say)
+	release, err = LockPorts(t.Context(), say)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -401,12 +401,12 @@ func TestLockPorts(t *testing.T) {
 // TestNoClusterThere checks that a refused connection is reported once, with the address's source.
 func TestNoClusterThere(t *testing.T) {
 	r := newRig(t)
-	r.env.dial = func(_ context.Context, where target) (*client.Client, error) {
-		refused := dfserr.Errorf(dfserr.ErrRefused, "dial %s", where.masters[0])
-		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.masters[0], dfserr.Errorf(refused, "cannot reach %s", where.masters[0]))
+	r.env.Dial = func(_ context.Context, where Target) (*client.Client, error) {
+		refused := dfserr.Errorf(dfserr.ErrRefused, "dial %s", where.Masters[0])
+		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.Masters[0], dfserr.Errorf(refused, "cannot reach %s", where.Masters[0]))
 	}
 	for line, want := range map[string]string{
-		"ls /": "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.currentFile() +
+		"ls /": "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.CurrentFile() +
 			"): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
 		"--masters 127.0.0.1:1 ls /": "ls: No cluster runs at 127.0.0.1:1 (from --masters): connection refused\n",
 	} {

@@ -22,18 +22,18 @@ import (
 	"dfs/internal/conf"
 )
 
-// loadFile reads a TOML file, and reports errors with file, line and column. Keys may be spelled
+// LoadFile reads a TOML file, and reports errors with file, line and column. Keys may be spelled
 // like flags, with "-" for "_", and any value may be a quoted string in the flag's syntax.
-func (l *layeredConfig) loadFile(path string) error {
+func (l *Layered) LoadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
 	}
-	text, err := plainText(data)
+	text, err := PlainText(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if bytes.HasPrefix(text, []byte(generatedMark)) {
+	if bytes.HasPrefix(text, []byte(GeneratedMark)) {
 		l.generatedFile = path
 	}
 	var given map[string]any
@@ -50,7 +50,7 @@ func (l *layeredConfig) loadFile(path string) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	known := map[string]conf.Key{}
-	for _, s := range l.settings() {
+	for _, s := range l.Settings() {
 		known[s.Name] = s
 	}
 	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(keyOffset(text, a), keyOffset(text, b)) })
@@ -61,7 +61,7 @@ func (l *layeredConfig) loadFile(path string) error {
 		s, ok := known[name]
 		switch {
 		case !ok:
-			err = fmt.Errorf("unknown key %q of %s%s", key, l.section, l.hint(name, given[key]))
+			err = fmt.Errorf("unknown key %q of %s%s", key, l.Section, l.hint(name, given[key]))
 		case done[name]:
 			err = fmt.Errorf("%s is given twice", name)
 		default:
@@ -76,22 +76,22 @@ func (l *layeredConfig) loadFile(path string) error {
 }
 
 // hint suggests a correction for an unknown key.
-func (l *layeredConfig) hint(key string, value any) string {
+func (l *Layered) hint(key string, value any) string {
 	if _, ok := value.(map[string]any); ok {
 		return "; its keys stand alone, in no table"
 	}
 	var known []string
-	for _, s := range l.settings() {
+	for _, s := range l.Settings() {
 		known = append(known, s.Name)
 	}
-	if near := nearest(key, known); len(near) > 0 {
+	if near := Nearest(key, known); len(near) > 0 {
 		return "; did you mean " + near[0] + "?"
 	}
 	return ""
 }
 
 // setTOML sets a key from a decoded TOML value.
-func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
+func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 	text := ""
 	switch v := value.(type) {
 	case string:
@@ -113,7 +113,7 @@ func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 			list = append(list, strings.TrimSpace(one))
 		}
 		s.Value.Set(reflect.ValueOf(list))
-		l.origin[s.Name] = path
+		l.Origin[s.Name] = path
 		return nil
 	default:
 		return fmt.Errorf("%s: want %s", s.Name, s.Usage())
@@ -124,9 +124,9 @@ func (l *layeredConfig) setTOML(s conf.Key, value any, path string) error {
 	return nil
 }
 
-// plainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
+// PlainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
 // add. It recognizes UTF-16 by that mark, or by the zero bytes between ASCII characters.
-func plainText(data []byte) ([]byte, error) {
+func PlainText(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), len(data) > 1 && data[1] == 0:
@@ -180,8 +180,8 @@ func position(text []byte, offset int) string {
 	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))
 }
 
-// tomlText formats a value in TOML syntax.
-func tomlText(k conf.Key) string {
+// TOMLText formats a value in TOML syntax.
+func TOMLText(k conf.Key) string {
 	switch v := k.Value.Interface().(type) {
 	case []string:
 		quoted := make([]string, len(v))

@@ -15,22 +15,22 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// configCommand prints the effective configuration of the daemons.
-func configCommand(env *environ) *cobra.Command {
+// ConfigCommand prints the effective configuration of the daemons.
+func ConfigCommand(env *Env) *cobra.Command {
 	c := &cobra.Command{Use: "config", Short: "Show the configuration of daemons", GroupID: "run"}
-	onlySubcommands(env, c)
+	OnlySubcommands(env, c)
 	show := &cobra.Command{Use: "show", Short: "Print every key with its value", Args: cobra.ArbitraryArgs}
 	origin := show.PersistentFlags().Bool("origin", false, "print where each value came from")
 	asJSON := show.PersistentFlags().Bool("json", false, "print JSON, one object per line")
-	file := show.Flags().String("config", "", "TOML file of a daemon, which is shown with it [that in "+defaultConfigDir+", if there is one]")
+	file := show.Flags().String("config", "", "TOML file of a daemon, which is shown with it [that in "+DefaultConfigDir+", if there is one]")
 	show.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return unknownCommand(env, cmd, args[0])
+			return UnknownCommand(env, cmd, args[0])
 		}
 		daemons := cmd.Commands()
 		if cmd.Flags().Changed("config") {
 			if *file == "" {
-				return usagef("config show: --config is empty: want a TOML file")
+				return Usagef("config show: --config is empty: want a TOML file")
 			}
 			of, err := daemonsOf(*file)
 			if err != nil {
@@ -45,7 +45,7 @@ func configCommand(env *environ) *cobra.Command {
 		}
 		for _, sub := range daemons {
 			if !*asJSON {
-				fmt.Fprintf(env.out, "# dfs %s\n", sub.Name())
+				fmt.Fprintf(env.Out, "# dfs %s\n", sub.Name())
 			}
 			if err := sub.RunE(sub, nil); err != nil {
 				return err
@@ -53,36 +53,36 @@ func configCommand(env *environ) *cobra.Command {
 		}
 		return nil
 	}
-	for _, l := range daemonSettings() {
-		sub := &cobra.Command{Use: l.section, Short: "Print the configuration of dfs " + l.section, Args: cobra.NoArgs}
-		l.addFlags(sub.Flags())
+	for _, l := range DaemonSettings() {
+		sub := &cobra.Command{Use: l.Section, Short: "Print the configuration of dfs " + l.Section, Args: cobra.NoArgs}
+		l.AddFlags(sub.Flags())
 		sub.RunE = func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), l.installedLookup(env, cmd.Flags())); err != nil {
+			if err := l.Load(cmd.Flags(), installedLookup(l, env, cmd.Flags())); err != nil {
 				return err
 			}
-			t := table{}
-			for _, s := range l.settings() {
-				value, text := s.Value.Interface(), tomlText(s)
+			t := Table{}
+			for _, s := range l.Settings() {
+				value, text := s.Value.Interface(), TOMLText(s)
 				if d, ok := value.(time.Duration); ok {
 					value = d.String()
 				}
-				if given, ok := l.sizes[s.Name]; ok {
+				if given, ok := l.Sizes[s.Name]; ok {
 					value, text = given, strconv.Quote(given)
 					if _, err := strconv.ParseUint(given, 10, 64); err == nil {
 						text = given
 					}
 				}
 				if *asJSON {
-					encodeJSON(env.out, map[string]any{"daemon": l.section, "key": s.Name, "value": value, "origin": l.origin[s.Name]}, "")
+					EncodeJSON(env.Out, map[string]any{"daemon": l.Section, "key": s.Name, "value": value, "origin": l.Origin[s.Name]}, "")
 					continue
 				}
 				row := []string{s.Name + " = " + text}
 				if *origin {
-					row = append(row, "# "+l.origin[s.Name])
+					row = append(row, "# "+l.Origin[s.Name])
 				}
-				t.add(row...)
+				t.Add(row...)
 			}
-			t.print(env.out)
+			t.Print(env.Out)
 			return nil
 		}
 		show.AddCommand(sub)
@@ -93,11 +93,11 @@ func configCommand(env *environ) *cobra.Command {
 
 // daemonsOf returns the daemons for which file is a valid configuration.
 func daemonsOf(file string) (names []string, err error) {
-	for _, l := range daemonSettings() {
-		wrong := l.loadFile(file)
+	for _, l := range DaemonSettings() {
+		wrong := l.LoadFile(file)
 		if wrong == nil {
-			names = append(names, l.section)
-		} else if err == nil || strings.Contains(filepath.Base(file), l.section) {
+			names = append(names, l.Section)
+		} else if err == nil || strings.Contains(filepath.Base(file), l.Section) {
 			err = wrong
 		}
 	}
@@ -110,25 +110,25 @@ func daemonsOf(file string) (names []string, err error) {
 // installedLookup returns an environment lookup whose config variable defaults to the file that the
 // daemon's systemd unit uses. The default applies if that file exists and the user has named no
 // other.
-func (l *layeredConfig) installedLookup(env *environ, flags *pflag.FlagSet) func(string) (string, bool) {
-	variable := l.variable("config")
-	if _, given := env.lookup(variable); given || flags.Changed("config") {
-		return env.lookup
+func installedLookup(l *Layered, env *Env, flags *pflag.FlagSet) func(string) (string, bool) {
+	variable := l.Variable("config")
+	if _, given := env.Lookup(variable); given || flags.Changed("config") {
+		return env.Lookup
 	}
-	file := filepath.Join(env.daemonDir, l.section+".toml")
+	file := filepath.Join(env.DaemonDir, l.Section+".toml")
 	f, err := os.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return env.lookup
+		return env.Lookup
 	}
 	if err != nil {
-		fmt.Fprintf(env.err, "dfs: this is without %s, which cannot be read: %v\n", file, cause(err))
-		return env.lookup
+		fmt.Fprintf(env.Err, "dfs: this is without %s, which cannot be read: %v\n", file, Cause(err))
+		return env.Lookup
 	}
 	_ = f.Close() // opened only to test that it is readable
 	return func(name string) (string, bool) {
 		if name == variable {
 			return file, true
 		}
-		return env.lookup(name)
+		return env.Lookup(name)
 	}
 }

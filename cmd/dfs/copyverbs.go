@@ -1,40 +1,41 @@
 package main
 
-func copyVerbs() []*verb {
-	force := flagDef{name: "f", long: "force", help: "replace existing files, and symbolic links where directories are to go"}
-	keep := flagDef{name: "p", long: "preserve", help: "keep times, owner, group and permissions"}
-	recursive := flagDef{name: "r", long: "recursive", help: "accepted: directories are always copied with what is below them"}
-	recursiveToo := flagDef{name: "R", help: "accepted, like -r"}
-	threads := flagDef{name: "t", long: "threads", value: "n", help: "files to work on at a time (default 16)"}
-	keepLinks := flagDef{name: "P", long: "no-dereference", help: "store symbolic links as links, not what they lead to"}
+// CopyVerbs returns put, moveFromLocal, get and cp.
+func CopyVerbs() []*Verb {
+	force := Flag{Name: "f", Long: "force", Help: "replace existing files, and symbolic links where directories are to go"}
+	keep := Flag{Name: "p", Long: "preserve", Help: "keep times, owner, group and permissions"}
+	recursive := Flag{Name: "r", Long: "recursive", Help: "accepted: directories are always copied with what is below them"}
+	recursiveToo := Flag{Name: "R", Help: "accepted, like -r"}
+	threads := Flag{Name: "t", Long: "threads", Value: "n", Help: "files to work on at a time (default 16)"}
+	keepLinks := Flag{Name: "P", Long: "no-dereference", Help: "store symbolic links as links, not what they lead to"}
 	uploads := threads
-	uploads.help = "files to work on at a time (default 16); four times as many of up to 4 KiB, which are one request each"
-	return []*verb{
+	uploads.Help = "files to work on at a time (default 16); four times as many of up to 4 KiB, which are one request each"
+	return []*Verb{
 		{
-			name: "put", aliases: []string{"copyFromLocal"}, usage: "[-f] [-p] [-P] [-r] [-t <thread count>] <localsrc> ... <dst>",
-			short: "Copy local files and directories into the cluster; - is standard input",
-			long: "Symbolic links are followed. Of a file that grows meanwhile, what was there at first is stored.\n" +
+			Name: "put", Aliases: []string{"copyFromLocal"}, Usage: "[-f] [-p] [-P] [-r] [-t <thread count>] <localsrc> ... <dst>",
+			Short: "Copy local files and directories into the cluster; - is standard input",
+			Long: "Symbolic links are followed. Of a file that grows meanwhile, what was there at first is stored.\n" +
 				"A file appears under its name when it is complete, or not at all; an interrupted put leaves nothing behind. One that is killed may leave <name>._COPYING_…, which can be removed.",
-			flags: []flagDef{force, keep, keepLinks, recursive, recursiveToo, uploads}, min: 1, run: runPut,
+			Flags: []Flag{force, keep, keepLinks, recursive, recursiveToo, uploads}, Min: 1, Run: runPut,
 		},
 		{
-			name: "moveFromLocal", usage: "[-f] [-p] [-P] [-t <thread count>] <localsrc> ... <dst>",
-			short: "Like put; the local files are removed when all are stored",
-			long:  "Only what was stored is removed: what was changed since stays, and of a symbolic link the link goes and not what it leads to.",
-			flags: []flagDef{force, keep, keepLinks, uploads}, min: 1, run: runMoveFromLocal,
+			Name: "moveFromLocal", Usage: "[-f] [-p] [-P] [-t <thread count>] <localsrc> ... <dst>",
+			Short: "Like put; the local files are removed when all are stored",
+			Long:  "Only what was stored is removed: what was changed since stays, and of a symbolic link the link goes and not what it leads to.",
+			Flags: []Flag{force, keep, keepLinks, uploads}, Min: 1, Run: runMoveFromLocal,
 		},
 		{
-			name: "get", aliases: []string{"copyToLocal"}, usage: "[-f] [-p] [-r] [-ignoreCrc] [-t <thread count>] <src> ... <localdst>",
-			short: "Copy files and directories to this machine; - is standard output",
-			long:  "A file appears under its name when it is complete, or not at all. Everything is on stable storage when the command ends.",
-			flags: []flagDef{force, keep, recursive, recursiveToo, {name: "ignoreCrc", help: "accepted: checksums are always verified"}, threads},
-			min:   1, run: runGet,
+			Name: "get", Aliases: []string{"copyToLocal"}, Usage: "[-f] [-p] [-r] [-ignoreCrc] [-t <thread count>] <src> ... <localdst>",
+			Short: "Copy files and directories to this machine; - is standard output",
+			Long:  "A file appears under its name when it is complete, or not at all. Everything is on stable storage when the command ends.",
+			Flags: []Flag{force, keep, recursive, recursiveToo, {Name: "ignoreCrc", Help: "accepted: checksums are always verified"}, threads},
+			Min:   1, Run: runGet,
 		},
 		{
-			name: "cp", usage: "[-f] [-p | -p[topax]] [-r] [-t <thread count>] <src> ... <dst>", short: "Copy files and directories within the cluster",
-			flags: []flagDef{
-				force, {name: "p", attached: "topax", help: "keep (t)imes, (o)wnership, (p)ermissions; alone: all three"}, recursive, recursiveToo, threads,
-			}, min: 2, run: runCp,
+			Name: "cp", Usage: "[-f] [-p | -p[topax]] [-r] [-t <thread count>] <src> ... <dst>", Short: "Copy files and directories within the cluster",
+			Flags: []Flag{
+				force, {Name: "p", Attached: "topax", Help: "keep (t)imes, (o)wnership, (p)ermissions; alone: all three"}, recursive, recursiveToo, threads,
+			}, Min: 2, Run: runCp,
 		},
 	}
 }

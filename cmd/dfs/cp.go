@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runCp(ctx context.Context, sh *shell, args []string) error {
+func runCp(ctx context.Context, sh *Shell, args []string) error {
 	keep := preserved{}
-	if letters, ok := sh.opts["p"]; ok {
+	if letters, ok := sh.Opts["p"]; ok {
 		keep = preserved{
 			times: letters == "" || strings.Contains(letters, "t"),
 			owner: letters == "" || strings.Contains(letters, "o"),
@@ -19,32 +19,32 @@ func runCp(ctx context.Context, sh *shell, args []string) error {
 		}
 	}
 	last := len(args) - 1
-	sources := sh.expandAll(ctx, args[:last], true)
-	dst, err := sh.destination(ctx, args[last], len(sources), sh.opts.on("f"))
+	sources := sh.ExpandAll(ctx, args[:last], true)
+	dst, err := Destination(ctx, sh, args[last], len(sources), sh.Opts.On("f"))
 	if err != nil {
 		return err
 	}
-	c, work, err := sh.startCopying(ctx, keep, true)
+	c, work, err := startCopying(ctx, sh, keep, true)
 	if err != nil {
 		return err
 	}
 	defer c.showProgress(work, c.remoteSources(sources))()
-	err = sh.eachItem(work, sources, nil, func(src operand) error {
-		target, err := sh.targetIn(work, dst, src.base())
+	err = sh.EachItem(work, sources, nil, func(src Operand) error {
+		target, err := TargetIn(work, sh, dst, src.Base())
 		if err != nil {
 			return err
 		}
 		switch {
-		case target.path == src.path:
-			return &operandError{path: src.shown, to: target.shown, text: "are identical", err: dfserr.ErrInvalid}
-		case strings.HasPrefix(target.path, strings.TrimRight(src.path, "/")+"/"):
-			return intoItselfError(src.shown, target.shown)
-		case target.exists() && !src.isDir() && !c.force:
-			return failure(target.shown, fs.ErrExist)
+		case target.Path == src.Path:
+			return &OperandError{Path: src.Shown, To: target.Shown, Text: "are identical", Err: dfserr.ErrInvalid}
+		case strings.HasPrefix(target.Path, strings.TrimRight(src.Path, "/")+"/"):
+			return IntoItselfError(src.Shown, target.Shown)
+		case target.Exists() && !src.IsDir() && !c.force:
+			return Failure(target.Shown, fs.ErrExist)
 		}
-		if src.isDir() {
-			if nested, err := c.isInside(work, uint64(src.info.Inode), target); err != nil || nested {
-				return cmp.Or(err, intoItselfError(src.shown, target.shown))
+		if src.IsDir() {
+			if nested, err := c.isInside(work, uint64(src.Info.Inode), target); err != nil || nested {
+				return cmp.Or(err, IntoItselfError(src.Shown, target.Shown))
 			}
 		}
 		return c.upload(work, remoteSource{sh: sh, o: src}, target, false)

@@ -29,21 +29,23 @@ import (
 	"dfs/master"
 )
 
-// server is a master, a chunkserver or a gateway of this process.
-type server interface {
+// Server is a master, a chunkserver or a gateway of this process.
+type Server interface {
 	Start(ctx context.Context) error
 	Addr() string
 	Close() error
-	// wait returns nil when ctx ends, or the error that has stopped the server.
-	wait(ctx context.Context) error
+	// Wait returns nil when ctx ends, or the error that has stopped the server.
+	Wait(ctx context.Context) error
 }
 
-type masterServer struct {
+// MasterServer is the Server of a master.
+type MasterServer struct {
 	*master.Master
 	backupDir string // "" disables backups
 }
 
-func (m masterServer) Start(ctx context.Context) error {
+// Start starts the master and its backups.
+func (m MasterServer) Start(ctx context.Context) error {
 	if err := m.Master.Start(ctx); err != nil {
 		return err
 	}
@@ -53,7 +55,8 @@ func (m masterServer) Start(ctx context.Context) error {
 	return nil
 }
 
-func (m masterServer) wait(ctx context.Context) error {
+// Wait implements Server.
+func (m MasterServer) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
@@ -86,7 +89,7 @@ func (s *chunkServer) Start(ctx context.Context) error {
 	return nil
 }
 
-func (s *chunkServer) wait(ctx context.Context) error {
+func (s *chunkServer) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
@@ -108,9 +111,9 @@ func (s *chunkServer) Close() error {
 	return errors.Join(errs...)
 }
 
-// logger returns a daemon's logger, which writes to standard error.
-func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
-	level, err := logLevel(s.LogLevel)
+// Logger returns a daemon's logger, which writes to standard error.
+func Logger(env *Env, name string, s LogSettings) (hclog.Logger, error) {
+	level, err := LogLevel(s.LogLevel)
 	if err != nil {
 		return nil, err
 	}
@@ -120,50 +123,52 @@ func (env *environ) logger(name string, s logSettings) (hclog.Logger, error) {
 		asJSON = true
 	case "text":
 	case "auto":
-		asJSON = !env.errIsTerminal
+		asJSON = !env.ErrIsTerminal
 	default:
 		return nil, fmt.Errorf("log format %q: want text, json or auto", s.LogFormat)
 	}
-	log := hclog.New(&hclog.LoggerOptions{Name: name, Level: level, Output: env.err, JSONFormat: asJSON})
+	log := hclog.New(&hclog.LoggerOptions{Name: name, Level: level, Output: env.Err, JSONFormat: asJSON})
 	if asJSON {
 		log = hexIDs{log}
 	}
 	return log, nil
 }
 
-func masterCommand(env *environ) *cobra.Command {
-	settings := defaultMaster()
-	l := newLayeredConfig("master", settings)
+// MasterCommand returns `dfs master`.
+func MasterCommand(env *Env) *cobra.Command {
+	settings := DefaultMaster()
+	l := NewLayered("master", settings)
 	c := &cobra.Command{
 		Use: "master", Short: "Run a master: it keeps the names and decides where data lives", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
 			}
-			log, err := env.logger("master", settings.logSettings)
+			log, err := Logger(env, "master", settings.LogSettings)
 			if err != nil {
 				return err
 			}
-			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.origin["listen"] == "default"); err != nil {
+			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
 				return err
 			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
 			raiseGCPercent(env)
 			raiseMaxProcs(env)
-			settings.configured, settings.existing = l.clusterSettings(), l.dirFromInit()
-			m, err := newMaster(env, settings, log)
+			settings.Configured, settings.Existing = l.ClusterSettings(), l.DirFromInit()
+			m, err := NewMaster(env, settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), m, env.version, log,
-				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_master_", env.version, m.(masterServer)))
+			return serveWith(cmd.Context(), m, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_master_", env.Version, m.(MasterServer)))
 		},
 	}
-	l.addFlags(c.Flags())
+	l.AddFlags(c.Flags())
 	return c
 }
 
-func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error) {
+// NewMaster constructs a master, and does not start it.
+func NewMaster(env *Env, s *MasterSettings, log hclog.Logger) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
 	if err != nil {
 		return nil, err
@@ -176,73 +181,74 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 	}
 	var others []string
 	if len(s.Masters) > 0 {
-		if others, err = parseMasters(strings.Join(s.Masters, ",")); err != nil {
+		if others, err = ParseMasters(strings.Join(s.Masters, ",")); err != nil {
 			return nil, fmt.Errorf("masters: %w", err)
 		}
 	}
-	deployment, err := parseDeployment(s.Deployment)
+	deployment, err := ParseDeployment(s.Deployment)
 	if err != nil {
 		return nil, err
 	}
 	m, err := master.New(master.Config{
 		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
-		Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
-		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
-		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: env.version, Logger: log,
+		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured,
+		CacheBytes: int64(s.CacheSize), UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return masterServer{m, s.BackupDir}, nil
+	return MasterServer{m, s.BackupDir}, nil
 }
 
-func chunkserverCommand(env *environ) *cobra.Command {
-	settings := defaultChunkserver()
-	l := newLayeredConfig("chunkserver", settings)
+// ChunkserverCommand returns `dfs chunkserver`.
+func ChunkserverCommand(env *Env) *cobra.Command {
+	settings := DefaultChunkserver()
+	l := NewLayered("chunkserver", settings)
 	c := &cobra.Command{
 		Use: "chunkserver", Short: "Run a chunkserver: it keeps the bytes", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
 			}
-			log, err := env.logger("chunkserver", settings.logSettings)
+			log, err := Logger(env, "chunkserver", settings.LogSettings)
 			if err != nil {
 				return err
 			}
-			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.origin["listen"] == "default"); err != nil {
+			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
 				return err
 			}
 			raiseGCPercent(env)
-			s, err := newChunkserver(env, settings, log)
+			s, err := NewChunkserver(env, settings, log)
 			if err != nil {
 				return err
 			}
-			return serveWith(cmd.Context(), s, env.version, log,
-				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.version, s.(*chunkServer)))
+			return serveWith(cmd.Context(), s, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
 		},
 	}
-	l.addFlags(c.Flags())
+	l.AddFlags(c.Flags())
 	return c
 }
 
-// newChunkserver opens the data directories, creating missing ones, and constructs the server.
-func newChunkserver(env *environ, s *chunkserverSettings, log hclog.Logger) (server, error) {
+// NewChunkserver opens the data directories, creating missing ones, and constructs the server.
+func NewChunkserver(env *Env, s *ChunkserverSettings, log hclog.Logger) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
 	if err != nil {
 		return nil, err
 	}
-	masters, err := parseMasters(strings.Join(s.Masters, ","))
+	masters, err := ParseMasters(strings.Join(s.Masters, ","))
 	if err != nil {
 		return nil, fmt.Errorf("masters: %w", err)
 	}
-	deployment, err := parseDeployment(s.Deployment)
+	deployment, err := ParseDeployment(s.Deployment)
 	if err != nil {
 		return nil, err
 	}
 	var member *join.Membership
 	var identity *auth.Holder
 	if s.TLSDir != "" {
-		if member, err = join.Load(filepath.Join(s.TLSDir, chunkserverFile)); errors.Is(err, fs.ErrNotExist) {
+		if member, err = join.Load(filepath.Join(s.TLSDir, ChunkserverFile)); errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise 'dfs join' gets a certificate", err)
 		} else if err != nil {
 			return nil, fmt.Errorf("the chunkserver's certificate: %w; 'dfs join' gets one", err)
@@ -255,7 +261,7 @@ func newChunkserver(env *environ, s *chunkserverSettings, log hclog.Logger) (ser
 	}
 	var disks []store.Disk
 	var opened []*vfs.Disk
-	giveUp := func(err error) (server, error) {
+	giveUp := func(err error) (Server, error) {
 		errs := []error{err}
 		for _, d := range opened {
 			errs = append(errs, d.Close())
@@ -287,18 +293,18 @@ func newChunkserver(env *environ, s *chunkserverSettings, log hclog.Logger) (ser
 		opened, spare = append(opened, d), d
 		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
 	}
-	advertise, err := advertisedAddr(s.Advertise, s.Listen, known...)
+	advertise, err := AdvertisedAddr(s.Advertise, s.Listen, known...)
 	if err != nil {
 		return giveUp(err)
 	}
-	if !isLocalAddr(advertise) {
+	if !IsLocalAddr(advertise) {
 		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
-		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.version, Logger: log,
+		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,
 	})
 	if err != nil {
 		return giveUp(err)
@@ -332,19 +338,19 @@ func localSocket(localReads string, dirs []string) (string, error) {
 	return filepath.Join(abs, "read.sock"), nil
 }
 
-// serve runs a server until the context is cancelled, or until it fails by itself.
-func serve(ctx context.Context, s server, version string, log hclog.Logger) error {
+// Serve runs a server until the context is cancelled, or until it fails by itself.
+func Serve(ctx context.Context, s Server, version string, log hclog.Logger) error {
 	if err := s.Start(ctx); err != nil {
 		if closeErr := s.Close(); closeErr != nil {
 			log.Debug("closing after a failed start", "error", closeErr)
 		}
-		if interrupted(ctx) {
+		if Interrupted(ctx) {
 			return nil
 		}
 		return err
 	}
 	log.Info("serving", "address", s.Addr(), "version", version, "pid", os.Getpid())
-	err := s.wait(ctx)
+	err := s.Wait(ctx)
 	if err != nil {
 		log.Error("stopping because of a failure", "error", err)
 	} else {
@@ -359,34 +365,34 @@ func serve(ctx context.Context, s server, version string, log hclog.Logger) erro
 	case err == nil:
 		log.Info("stopped")
 	}
-	if err != nil && !interrupted(ctx) && log.IsError() {
-		return errors.Join(&exitError{exitFailed}, err) // the error is already in the log
+	if err != nil && !Interrupted(ctx) && log.IsError() {
+		return errors.Join(&ExitError{ExitFailed}, err) // the error is already in the log
 	}
 	return err
 }
 
-// portTries is the number of ports that nextFreePort tries.
+// portTries is the number of ports that NextFreePort tries.
 const portTries = 200
 
 // choosePort returns address if its port is free. Otherwise, with mayMove, it picks the next free
 // port and logs a warning; without mayMove it returns an error.
 func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
 	if !mayMove {
-		if err := portFree(ctx, address); err != nil {
+		if err := PortFree(ctx, address); err != nil {
 			return "", fmt.Errorf("cannot listen on %s: %w; choose another with --listen", address, err)
 		}
 		return address, nil
 	}
-	chosen, err := nextFreePort(ctx, address, nil)
+	chosen, err := NextFreePort(ctx, address, nil)
 	if err == nil && chosen != address {
 		log.Warn("port is taken, using the next free one", "wanted", address, "using", chosen)
 	}
 	return chosen, err
 }
 
-// nextFreePort returns the first free port at or above address. It skips the addresses in avoid,
+// NextFreePort returns the first free port at or above address. It skips the addresses in avoid,
 // which are reserved for other servers.
-func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
+func NextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
 		return "", fmt.Errorf("listen address %q: want host:port", address)
@@ -400,7 +406,7 @@ func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 	}
 	for p := port; p < min(port+portTries, 65536); p++ {
 		candidate := net.JoinHostPort(host, strconv.Itoa(p))
-		if !avoid[candidate] && portFree(ctx, candidate) == nil {
+		if !avoid[candidate] && PortFree(ctx, candidate) == nil {
 			return candidate, nil
 		}
 	}
@@ -411,12 +417,12 @@ func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 // network namespace, and the kernel frees it when its process exits.
 const portsSocket = "@dfs-ports"
 
-// lockPorts waits until no other command on this machine is between choosing ports and listening on
+// LockPorts waits until no other command on this machine is between choosing ports and listening on
 // them. It calls say if the wait is long.
-func lockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
+func LockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
 	var lc net.ListenConfig
 	var l net.Listener
-	err = retryWhileBusy(ctx, dfserr.IsAddressInUse, func() (err error) {
+	err = RetryWhileBusy(ctx, dfserr.IsAddressInUse, func() (err error) {
 		l, err = lc.Listen(ctx, "unix", portsSocket)
 		return err
 	}, func() { say("waiting for another cluster on this machine to start") })
@@ -426,10 +432,10 @@ func lockPorts(ctx context.Context, say func(format string, args ...any)) (relea
 	return func() { l.Close() }, nil // the socket has no connections
 }
 
-// retryWhileBusy calls take until it succeeds, or fails with an error for which taken is false. It
+// RetryWhileBusy calls take until it succeeds, or fails with an error for which taken is false. It
 // calls tell once if the wait exceeds a second.
-func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
-	tick := time.NewTicker(readyPoll)
+func RetryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
+	tick := time.NewTicker(ReadyPoll)
 	defer tick.Stop()
 	for begin, told := time.Now(), false; ; {
 		err := take()
@@ -448,12 +454,12 @@ func retryWhileBusy(ctx context.Context, taken func(error) bool, take func() err
 	}
 }
 
-// portFree returns nil if it can listen on address.
-func portFree(ctx context.Context, address string) error {
+// PortFree returns nil if it can listen on address.
+func PortFree(ctx context.Context, address string) error {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
 	if err != nil {
-		return cause(opCause(err))
+		return Cause(opCause(err))
 	}
 	return l.Close()
 }
@@ -467,8 +473,8 @@ func opCause(err error) error {
 	return err
 }
 
-// emptyOrMarked reports whether dir is missing, is empty, or has an entry named mark.
-func emptyOrMarked(dir, mark string) (bool, error) {
+// EmptyOrMarked reports whether dir is missing, is empty, or has an entry named mark.
+func EmptyOrMarked(dir, mark string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil

@@ -22,7 +22,7 @@ type unclosableServer struct{ failure, closing error }
 func (s unclosableServer) Start(context.Context) error { return nil }
 func (s unclosableServer) Addr() string                { return "" }
 func (s unclosableServer) Close() error                { return s.closing }
-func (s unclosableServer) wait(context.Context) error  { return s.failure }
+func (s unclosableServer) Wait(context.Context) error  { return s.failure }
 
 // TestServeLogsCloseErrors: an interrupted daemon always exits with status 130, so only its log can
 // report a failed Close.
@@ -33,7 +33,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 		want error
 	}{{unclosableServer{nil, closing}, closing}, {unclosableServer{failure, closing}, failure}} {
 		var log strings.Builder
-		if err := serve(t.Context(), c.s, "0.1.0", hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
+		if err := Serve(t.Context(), c.s, "0.1.0", hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v", c.s, err)
 		}
 		if !strings.Contains(log.String(), closing.Error()) || strings.Contains(log.String(), "stopped\n") {
@@ -46,7 +46,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 func TestIDsInLogs(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out strings.Builder
-		log, err := (&environ{err: &out}).logger("chunkserver", logSettings{LogLevel: "info", LogFormat: format})
+		log, err := Logger((&Env{Err: &out}), "chunkserver", LogSettings{LogLevel: "info", LogFormat: format})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,12 +64,12 @@ func TestIDsInLogs(t *testing.T) {
 // even if an earlier release wrote the configuration.
 func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	r := newRig(t)
-	dir, config := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
-	if err := writeConfig(config, [][2]any{{"dir", dir}}); err != nil {
+	dir, file := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
+	if err := WriteConfig(file, [][2]any{{"dir", dir}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ option, value, says string }{
-		{"--cluster", "9bb9ca067c16d358", "is not mounted"}, {"--config", config, "is not mounted"}, {"--cluster", "mine", `cluster is "mine"`},
+		{"--cluster", "9bb9ca067c16d358", "is not mounted"}, {"--config", file, "is not mounted"}, {"--cluster", "mine", `cluster is "mine"`},
 	} {
 		args := []string{"master", "--listen", "127.0.0.1:0", c.option, c.value}
 		if c.option != "--config" {
@@ -82,13 +82,13 @@ func TestMasterRefusesEmptyDataDir(t *testing.T) {
 			t.Errorf("%v: the directory was made: %v", args, err)
 		}
 	}
-	settings := defaultMaster()
-	l := newLayeredConfig("master", settings)
-	if err := l.loadFile(config); err != nil || !l.dirFromInit() {
+	settings := DefaultMaster()
+	l := NewLayered("master", settings)
+	if err := l.LoadFile(file); err != nil || !l.DirFromInit() {
 		t.Errorf("%v", err)
 	}
-	l.origin["dir"] = "--dir"
-	if l.dirFromInit() {
+	l.Origin["dir"] = "--dir"
+	if l.DirFromInit() {
 		t.Error("a directory that is named anew cannot become a cluster's")
 	}
 }
@@ -111,9 +111,9 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		m, c := defaultMaster(), defaultChunkserver()
-		m.Dir, m.Listen, m.existing = dir, "127.0.0.1:0", true
-		s, err := newMaster(&environ{}, m, hclog.NewNullLogger())
+		m, c := DefaultMaster(), DefaultChunkserver()
+		m.Dir, m.Listen, m.Existing = dir, "127.0.0.1:0", true
+		s, err := NewMaster(&Env{}, m, hclog.NewNullLogger())
 		if err == nil {
 			err = s.Start(t.Context())
 		}
@@ -121,7 +121,7 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Errorf("master: %v", err)
 		}
 		c.Dirs, c.Listen, c.Masters = []string{dir}, "127.0.0.1:0", []string{"127.0.0.1:1"}
-		if _, err := newChunkserver(&environ{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
+		if _, err := NewChunkserver(&Env{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
 			t.Errorf("chunkserver: %v", err)
 		}
 	}()

@@ -46,8 +46,8 @@ const (
 
 // demo holds the state and the measurements of one run.
 type demo struct {
-	env     *environ
-	cluster *localCluster
+	env     *Env
+	cluster *LocalCluster
 	tree    string
 	big     int64
 	begin   time.Time
@@ -56,9 +56,9 @@ type demo struct {
 	treeTime                time.Duration
 	bigSum                  [sha256.Size]byte
 	bigTime, stall          time.Duration
-	leader                  *localNode // the leader that was killed
+	leader                  *LocalNode // the leader that was killed
 	failoverTime            time.Duration
-	killed                  *localNode
+	killed                  *LocalNode
 	killedRole              string
 	killedAt                time.Time
 	readFiles, readBytes    int64
@@ -68,7 +68,8 @@ type demo struct {
 	repaired                chan error // receives the result of watchRepair
 }
 
-func demoCommand(env *environ) *cobra.Command {
+// DemoCommand returns `dfs demo`.
+func DemoCommand(env *Env) *cobra.Command {
 	var tree, dir, size string
 	var keep bool
 	c := &cobra.Command{
@@ -80,7 +81,7 @@ again, restarts what is dead, prints a table and stops everything. The exit stat
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var bytes conf.Size
 			if err := bytes.UnmarshalText([]byte(size)); err != nil {
-				return &usageError{text: "--size: " + err.Error()}
+				return &UsageError{Text: "--size: " + err.Error()}
 			}
 			return runDemo(cmd.Context(), env, tree, dir, int64(bytes), keep)
 		},
@@ -92,8 +93,8 @@ again, restarts what is dead, prints a table and stops everything. The exit stat
 	return c
 }
 
-func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, keep bool) (err error) {
-	d := &demo{env: env, tree: tree, big: size, begin: env.now()}
+func runDemo(ctx context.Context, env *Env, tree, dir string, size int64, keep bool) (err error) {
+	d := &demo{env: env, tree: tree, big: size, begin: env.Now()}
 	if d.tree == "" {
 		out, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 		if err != nil {
@@ -111,27 +112,27 @@ func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, ke
 	}
 	defer func() {
 		if keep || err != nil {
-			fmt.Fprintf(env.err, "the cluster's directory is kept: %s\n", dir)
+			fmt.Fprintf(env.Err, "the cluster's directory is kept: %s\n", dir)
 			return
 		}
 		err = os.RemoveAll(dir)
 	}()
 	ctx, cancel := context.WithCancel(ctx)
-	c, release, err := openLocalCluster(ctx, env, dir, true)
+	c, release, err := OpenLocalCluster(ctx, env, dir, true)
 	if err != nil {
 		cancel()
 		return err
 	}
 	defer release()
 	d.cluster = c
-	c.extra = []string{"DFS_MASTER_DEAD_AFTER=" + demoDeadAfter.String()}
-	c.logf = d.logf
+	c.Extra = []string{"DFS_MASTER_DEAD_AFTER=" + demoDeadAfter.String()}
+	c.Logf = d.logf
 	defer func() {
 		cancel()
 		if d.repaired != nil {
 			<-d.repaired // an earlier step failed, and its error is the one to report
 		}
-		if downErr := c.down(context.WithoutCancel(ctx)); downErr != nil {
+		if downErr := c.Down(context.WithoutCancel(ctx)); downErr != nil {
 			err = errors.Join(err, downErr)
 		}
 		d.logf("stopped everything")
@@ -147,20 +148,20 @@ func runDemo(ctx context.Context, env *environ, tree, dir string, size int64, ke
 
 // logf prints a line with the seconds since the start.
 func (d *demo) logf(format string, args ...any) {
-	fmt.Fprintf(d.env.out, "[%5.1f s] %s\n", d.env.now().Sub(d.begin).Seconds(), fmt.Sprintf(format, args...))
+	fmt.Fprintf(d.env.Out, "[%5.1f s] %s\n", d.env.Now().Sub(d.begin).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // connect dials a new client.
 func (d *demo) connect(ctx context.Context) (*client.Client, error) {
-	return d.env.dial(ctx, target{masters: d.cluster.Masters, source: "demo"})
+	return d.env.Dial(ctx, Target{Masters: d.cluster.Masters, Source: "demo"})
 }
 
 func (d *demo) start(ctx context.Context) error {
-	d.cluster.plan(demoMasters, demoServers, false, "")
-	if err := d.cluster.up(ctx); err != nil {
+	d.cluster.Plan(demoMasters, demoServers, false, "")
+	if err := d.cluster.Up(ctx); err != nil {
 		return err
 	}
-	d.logf("%d masters (%s) and %d chunkservers run as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.dir)
+	d.logf("%d masters (%s) and %d chunkservers run as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.Dir)
 	return nil
 }
 
@@ -194,17 +195,17 @@ func (d *demo) storeTree(ctx context.Context) error {
 		return err
 	}
 	d.logf("storing %s: %d files, %s", d.tree, d.files, wording.Size(d.treeBytes))
-	begin := d.env.now()
+	begin := d.env.Now()
 	args := []string{"put", "--masters", strings.Join(d.cluster.Masters, ","), d.tree, "/tree"}
 	quiet := *d.env
-	quiet.errIsTerminal = false
-	if code := runVerb(ctx, &quiet, verbNamed(copyVerbs(), "put"), "put", args[1:]); code != exitDone {
-		if interrupted(ctx) {
+	quiet.ErrIsTerminal = false
+	if code := Run(ctx, &quiet, VerbNamed(CopyVerbs(), "put"), "put", args[1:]); code != ExitDone {
+		if Interrupted(ctx) {
 			return ctx.Err()
 		}
 		return fmt.Errorf("storing the tree failed (exit status %d)", code)
 	}
-	d.treeTime = d.env.now().Sub(begin)
+	d.treeTime = d.env.Now().Sub(begin)
 	d.logf("stored %d files in %.1f s (%.0f files/s)", d.files, d.treeTime.Seconds(), rate(d.files, d.treeTime))
 	return nil
 }
@@ -224,15 +225,15 @@ func (d *demo) storeBig(ctx context.Context) error {
 	}
 	defer fsys.Close() // readBack verifies what was written
 	d.logf("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
-	begin := d.env.now()
+	begin := d.env.Now()
 	f, err := fsys.CreateFile(ctx, bigPath, os.O_WRONLY|os.O_EXCL, 0o644, client.CreateOptions{Large: true})
-	w, err := writing(ctx, f, err)
+	w, err := NewWriter(ctx, f, err)
 	if err != nil {
 		return err
 	}
 	sum := sha256.New()
 	random := rand.NewChaCha8([32]byte{'d', 'e', 'm', 'o'})
-	buf := make([]byte, copyBuffer)
+	buf := make([]byte, BufferSize)
 	killAt, killLeaderAt := min(demoKillAt, d.big*2/5), min(demoKillLeaderAt, d.big*7/10)
 	for at := int64(0); at < d.big; {
 		part := buf[:min(int64(len(buf)), d.big-at)]
@@ -248,21 +249,21 @@ func (d *demo) storeBig(ctx context.Context) error {
 				return err
 			}
 		}
-		before := d.env.now()
+		before := d.env.Now()
 		if _, err := w.Write(part); err != nil {
 			return fmt.Errorf("writing at offset %d: %w", at, err)
 		}
 		if d.killed != nil {
-			d.stall = max(d.stall, d.env.now().Sub(before))
+			d.stall = max(d.stall, d.env.Now().Sub(before))
 		}
 		at += int64(len(part))
 	}
-	before := d.env.now()
+	before := d.env.Now()
 	if err := w.Close(); err != nil {
 		return fmt.Errorf("closing %s: %w", bigPath, err)
 	}
-	d.bigTime = d.env.now().Sub(begin)
-	d.stall = max(d.stall, d.env.now().Sub(before))
+	d.bigTime = d.env.Now().Sub(begin)
+	d.stall = max(d.stall, d.env.Now().Sub(before))
 	sum.Sum(d.bigSum[:0])
 	d.logf("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(),
 		rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
@@ -281,7 +282,7 @@ func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 	}
 	last := chunks[len(chunks)-1]
 	for i, r := range last.Replicas {
-		at := slices.IndexFunc(d.cluster.Nodes, func(n localNode) bool { return n.Address == r.Addr })
+		at := slices.IndexFunc(d.cluster.Nodes, func(n LocalNode) bool { return n.Address == r.Addr })
 		if at < 0 {
 			continue
 		}
@@ -290,11 +291,11 @@ func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 		if i == 0 {
 			d.killedRole = "the primary"
 		}
-		d.killedAt = d.env.now()
-		if err := n.kill(ctx); err != nil {
+		d.killedAt = d.env.Now()
+		if err := n.Kill(ctx); err != nil {
 			return err
 		}
-		d.cluster.reap(n)
+		d.cluster.Reap(n)
 		d.killed = n
 		d.repaired = make(chan error, 1)
 		go func() { d.repaired <- d.watchRepair(ctx) }()
@@ -311,21 +312,21 @@ func (d *demo) killLeader(ctx context.Context, fsys *client.Client) error {
 		return fmt.Errorf("asking which master leads: %w", err)
 	}
 	for _, m := range all {
-		at := slices.IndexFunc(d.cluster.Nodes, func(n localNode) bool { return n.Address == m.Addr })
+		at := slices.IndexFunc(d.cluster.Nodes, func(n LocalNode) bool { return n.Address == m.Addr })
 		if !m.Leads || at < 0 {
 			continue
 		}
 		n := &d.cluster.Nodes[at]
 		pid := n.Pid
-		if err := n.kill(ctx); err != nil {
+		if err := n.Kill(ctx); err != nil {
 			return err
 		}
-		d.cluster.reap(n)
-		begin := d.env.now()
+		d.cluster.Reap(n)
+		begin := d.env.Now()
 		if _, err := fsys.NewDir(ctx, "/after", 0o755); err != nil {
 			return fmt.Errorf("making a directory without %s: %w", n.Name, err)
 		}
-		d.leader, d.failoverTime = n, d.env.now().Sub(begin)
+		d.leader, d.failoverTime = n, d.env.Now().Sub(begin)
 		d.logf("kill -9 %s (pid %d): the leading master. Another one made a directory after %.2f s", n.Name, pid, d.failoverTime.Seconds())
 		return nil
 	}
@@ -340,9 +341,9 @@ func (d *demo) readBack(ctx context.Context) error {
 	}
 	defer fsys.Close() // nothing was written
 	d.logf("reading everything back through a fresh client")
-	begin := d.env.now()
+	begin := d.env.Now()
 	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(filesInFlight)
+	g.SetLimit(FilesInFlight)
 	var files, bytes, links atomic.Int64
 	g.Go(func() error {
 		r, err := fsys.Open(gctx, bigPath)
@@ -351,7 +352,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		}
 		r = r.WithContext(gctx)
 		sum := sha256.New()
-		n, err := copyFrames(gctx, sum, r)
+		n, err := CopyFrames(gctx, sum, r)
 		if err = errors.Join(err, r.Close()); err != nil {
 			return err
 		}
@@ -370,7 +371,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		stored := cleanPath("/tree/" + rel)
+		stored := CleanPath("/tree/" + rel)
 		switch {
 		case e.Type().IsRegular():
 			g.Go(func() error {
@@ -393,7 +394,7 @@ func (d *demo) readBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.readTime, d.readFiles, d.readBytes = d.env.now().Sub(begin), files.Load(), bytes.Load()
+	d.readTime, d.readFiles, d.readBytes = d.env.Now().Sub(begin), files.Load(), bytes.Load()
 	if d.readFiles != d.files+1 || links.Load() != d.links || d.readBytes != d.treeBytes+d.big {
 		return fmt.Errorf("read %d files and %d bytes, stored %d and %d", d.readFiles, d.readBytes, d.files+1, d.treeBytes+d.big)
 	}
@@ -470,7 +471,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		if silent && r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
 			// Confirm with fsck. Right after the server's failure, the report may not count its
 			// chunks yet.
-			at := d.env.now()
+			at := d.env.Now()
 			lacking := 0
 			if _, err := fsys.Fsck(ctx, "/", func(client.Finding) error { lacking++; return nil }); err != nil {
 				return fmt.Errorf("waiting for the cluster to heal: %w", err)
@@ -520,7 +521,7 @@ func (d *demo) verifyReplicas(ctx context.Context, fsys *client.Client) error {
 		return err
 	}
 	for _, c := range chunks {
-		if n := validReplicas(c); n < dfs.DefaultReplication {
+		if n := ValidReplicas(c); n < dfs.DefaultReplication {
 			return fmt.Errorf("chunk %d of %s has %d valid replicas", c.Index, bigPath, n)
 		}
 	}
@@ -529,41 +530,41 @@ func (d *demo) verifyReplicas(ctx context.Context, fsys *client.Client) error {
 }
 
 func (d *demo) restartKilled(ctx context.Context) error {
-	begin := d.env.now()
-	for _, n := range []*localNode{d.leader, d.killed} {
-		if err := d.cluster.start(ctx, n); err != nil {
+	begin := d.env.Now()
+	for _, n := range []*LocalNode{d.leader, d.killed} {
+		if err := d.cluster.Start(ctx, n); err != nil {
 			return err
 		}
 	}
-	if err := d.cluster.waitReady(ctx); err != nil {
+	if err := d.cluster.WaitReady(ctx); err != nil {
 		return err
 	}
-	d.restart = d.env.now().Sub(begin)
+	d.restart = d.env.Now().Sub(begin)
 	d.logf("%s and %s are back", d.leader.Name, d.killed.Name)
 	return nil
 }
 
 // print prints the tables of results.
 func (d *demo) print() {
-	t := table{right: []bool{false, true, true, true, true, true}}
-	t.add("", "files", "bytes", "seconds", "MB/s", "files/s")
+	t := Table{Right: []bool{false, true, true, true, true, true}}
+	t.Add("", "files", "bytes", "seconds", "MB/s", "files/s")
 	row := func(what string, files, bytes int64, took time.Duration) {
-		t.add(what, fmt.Sprint(files), fmt.Sprint(bytes), fmt.Sprintf("%.1f", took.Seconds()),
+		t.Add(what, fmt.Sprint(files), fmt.Sprint(bytes), fmt.Sprintf("%.1f", took.Seconds()),
 			fmt.Sprintf("%.1f", rate(bytes, took)/1e6), fmt.Sprintf("%.0f", rate(files, took)))
 	}
 	row("store the Go tree", d.files, d.treeBytes, d.treeTime)
 	row("store a large file", 1, d.big, d.bigTime)
 	row("read all back", d.readFiles, d.readBytes, d.readTime)
-	fmt.Fprintln(d.env.out)
-	t.print(d.env.out)
-	u := table{right: []bool{false, true}}
-	u.add("writer held up by the kill of "+d.killedRole+", or of the leading master", fmt.Sprintf("%.2f s", d.stall.Seconds()))
-	u.add("next name after the kill of the leading master", fmt.Sprintf("%.2f s", d.failoverTime.Seconds()))
-	u.add("healed after the kill", fmt.Sprintf("%.1f s", d.repairTime.Seconds()))
-	u.add("both back after their restart", fmt.Sprintf("%.1f s", d.restart.Seconds()))
-	u.add("SHA-256 compared", fmt.Sprintf("%d files, 0 differ", d.readFiles))
-	u.add("chunks with all replicas", fmt.Sprintf("%d of %d", d.checked, d.checked))
-	u.add("whole demo", fmt.Sprintf("%.1f s", d.env.now().Sub(d.begin).Seconds()))
-	fmt.Fprintln(d.env.out)
-	u.print(d.env.out)
+	fmt.Fprintln(d.env.Out)
+	t.Print(d.env.Out)
+	u := Table{Right: []bool{false, true}}
+	u.Add("writer held up by the kill of "+d.killedRole+", or of the leading master", fmt.Sprintf("%.2f s", d.stall.Seconds()))
+	u.Add("next name after the kill of the leading master", fmt.Sprintf("%.2f s", d.failoverTime.Seconds()))
+	u.Add("healed after the kill", fmt.Sprintf("%.1f s", d.repairTime.Seconds()))
+	u.Add("both back after their restart", fmt.Sprintf("%.1f s", d.restart.Seconds()))
+	u.Add("SHA-256 compared", fmt.Sprintf("%d files, 0 differ", d.readFiles))
+	u.Add("chunks with all replicas", fmt.Sprintf("%d of %d", d.checked, d.checked))
+	u.Add("whole demo", fmt.Sprintf("%.1f s", d.env.Now().Sub(d.begin).Seconds()))
+	fmt.Fprintln(d.env.Out)
+	u.Print(d.env.Out)
 }

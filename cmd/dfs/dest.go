@@ -13,75 +13,75 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// destination resolves the last argument of mv, cp, put and ln by the rules of HDFS. Several
+// Destination resolves the last argument of mv, cp, put and ln by the rules of HDFS. Several
 // sources need an existing directory. A single source needs an existing directory, an unused name
 // in one, or overwrite.
-func (sh *shell) destination(ctx context.Context, arg string, sources int, overwrite bool) (operand, error) {
-	items, err := sh.expand(ctx, arg, true)
+func Destination(ctx context.Context, sh *Shell, arg string, sources int, overwrite bool) (Operand, error) {
+	items, err := sh.Expand(ctx, arg, true)
 	if err != nil {
-		return operand{}, err
+		return Operand{}, err
 	}
 	if len(items) > 1 {
-		return operand{}, failuref(arg, "Too many matches")
+		return Operand{}, Failuref(arg, "Too many matches")
 	}
 	dst := items[0]
 	switch {
-	case sources > 1 && !dst.exists():
-		return dst, failure(dst.shown, fs.ErrNotExist)
-	case sources > 1 && !dst.isDir():
-		return dst, failure(dst.shown, dfserr.ErrNotDir)
-	case dst.exists() && !dst.isDir() && dst.asDir:
-		return dst, failure(dst.shown, dfserr.ErrNotDir)
-	case dst.exists() && !dst.isDir() && !overwrite:
-		return dst, failure(dst.shown, fs.ErrExist)
-	case !dst.exists():
-		there, err := sh.exists(ctx, parentOf(dst.path))
+	case sources > 1 && !dst.Exists():
+		return dst, Failure(dst.Shown, fs.ErrNotExist)
+	case sources > 1 && !dst.IsDir():
+		return dst, Failure(dst.Shown, dfserr.ErrNotDir)
+	case dst.Exists() && !dst.IsDir() && dst.AsDir:
+		return dst, Failure(dst.Shown, dfserr.ErrNotDir)
+	case dst.Exists() && !dst.IsDir() && !overwrite:
+		return dst, Failure(dst.Shown, fs.ErrExist)
+	case !dst.Exists():
+		there, err := sh.Exists(ctx, ParentOf(dst.Path))
 		if err != nil {
 			return dst, err
 		}
-		if !there || dst.asDir {
-			return dst, &operandError{
-				path: dst.shown, text: describe(fs.ErrNotExist), full: sh.qualified(dst.path), err: fs.ErrNotExist,
+		if !there || dst.AsDir {
+			return dst, &OperandError{
+				Path: dst.Shown, Text: Describe(fs.ErrNotExist), Full: sh.Qualified(dst.Path), Err: fs.ErrNotExist,
 			}
 		}
 	}
 	return dst, nil
 }
 
-// targetIn returns the target for a source named base: an entry of dst if dst is a directory, and
+// TargetIn returns the target for a source named base: an entry of dst if dst is a directory, and
 // otherwise dst itself.
-func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operand, error) {
-	if !dst.isDir() {
+func TargetIn(ctx context.Context, sh *Shell, dst Operand, base string) (Operand, error) {
+	if !dst.IsDir() {
 		return dst, nil
 	}
 	if base == "" || base == "." || base == ".." {
-		return operand{}, failuref(dst.shown, "the source has no name of its own; give the full destination")
+		return Operand{}, Failuref(dst.Shown, "the source has no name of its own; give the full destination")
 	}
-	target := dst.within(base)
-	return target, sh.fill(ctx, &target, false)
+	target := dst.Within(base)
+	return target, sh.Fill(ctx, &target, false)
 }
 
 // A directory must not be copied or moved into itself. Symbolic links and mounts can lead into it
 // under another path, so the check compares inodes.
 
-// intoItselfError returns the error for a source that contains its target.
-func intoItselfError(src, target string) error {
-	return &operandError{path: src, to: target, text: "is a subdirectory of itself", err: dfserr.ErrInvalid}
+// IntoItselfError returns the error for a source that contains its target.
+func IntoItselfError(src, target string) error {
+	return &OperandError{Path: src, To: target, Text: "is a subdirectory of itself", Err: dfserr.ErrInvalid}
 }
 
-// ancestors returns the inodes of the directories above p, which need not exist, and p's own inode
+// Ancestors returns the inodes of the directories above p, which need not exist, and p's own inode
 // if p is a directory.
-func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, error) {
-	info, err := sh.fs.Stat(ctx, p)
+func Ancestors(ctx context.Context, sh *Shell, p string) (map[uint64]bool, error) {
+	info, err := sh.FS.Stat(ctx, p)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode.IsDir() {
-		p = parentOf(p)
-		info, err = sh.fs.Stat(ctx, p)
+		p = ParentOf(p)
+		info, err = sh.FS.Stat(ctx, p)
 	}
 	inodes := map[uint64]bool{}
 	for err == nil && !inodes[uint64(info.Inode)] { // the root is its own parent
 		inodes[uint64(info.Inode)] = true
 		p = strings.TrimRight(p, "/") + "/.."
-		info, err = sh.fs.Stat(ctx, p)
+		info, err = sh.FS.Stat(ctx, p)
 	}
 	if errors.Is(err, dfserr.ErrNameTooLong) {
 		err = nil // the tree is too deep for anything more to be created in it
@@ -90,15 +90,15 @@ func (sh *shell) ancestors(ctx context.Context, p string) (map[uint64]bool, erro
 }
 
 // isInside reports whether target is, or will be, at or below the directory with this inode.
-func (c *copyJob) isInside(ctx context.Context, inode uint64, target operand) (bool, error) {
-	at := target.path
-	if !target.exists() {
-		at = parentOf(at) // many targets share a parent, so the cached result applies
+func (c *copyJob) isInside(ctx context.Context, inode uint64, target Operand) (bool, error) {
+	at := target.Path
+	if !target.Exists() {
+		at = ParentOf(at) // many targets share a parent, so the cached result applies
 	}
 	if c.lastAncestors.path != at {
-		inodes, err := c.sh.ancestors(ctx, at)
+		inodes, err := Ancestors(ctx, c.sh, at)
 		if err != nil {
-			return false, withPath(target.shown, err)
+			return false, WithPath(target.Shown, err)
 		}
 		c.lastAncestors.path, c.lastAncestors.inodes = at, inodes
 	}
@@ -125,7 +125,7 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 	defer m.mu.Unlock()
 	own, known := m.own[st.Dev]
 	if !known {
-		own = mountOf(st.Dev, m.master)
+		own = MountOf(st.Dev, m.master)
 		m.own[st.Dev] = own
 	}
 	if !own {

@@ -10,26 +10,26 @@ import (
 	"dfs/client"
 )
 
-// opTimeout is how long the client retries an operation while servers are unavailable. It exceeds
+// OpTimeout is how long the client retries an operation while servers are unavailable. It exceeds
 // the time of a failover or a restart, and is still short enough for a user to wait.
-const opTimeout = 30 * time.Second
+const OpTimeout = 30 * time.Second
 
-// dialSDK connects to a cluster. Its errors name the addresses and their source.
-func dialSDK(ctx context.Context, where target) (*client.Client, error) {
-	cfg := client.Config{Masters: where.masters, LoginDir: where.loginDir, MachineDir: where.runDir, OpTimeout: opTimeout, Umask: uint32(where.umask)}
+// Dial connects to a cluster. Its errors name the addresses and their source.
+func Dial(ctx context.Context, where Target) (*client.Client, error) {
+	cfg := client.Config{Masters: where.Masters, LoginDir: where.LoginDir, MachineDir: where.RunDir, OpTimeout: OpTimeout, Umask: uint32(where.Umask)}
 	if where.logLevel != "" && where.logLevel != "off" {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(where.logLevel), Output: os.Stderr})
 	}
 	c, err := client.Dial(ctx, cfg)
 	if err != nil {
-		return nil, where.dialError(err)
+		return nil, where.DialError(err)
 	}
 	return c, nil
 }
 
-// clusterAdmin has the calls of client.Client that report or change the state of servers. It is an
+// Admin has the calls of client.Client that report or change the state of servers. It is an
 // interface so that tests can stage states that a real cluster takes hours to reach.
-type clusterAdmin interface {
+type Admin interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)

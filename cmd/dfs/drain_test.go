@@ -48,7 +48,7 @@ func TestDrain(t *testing.T) {
 		{0, false, "0 chunks left"},
 		{0, true, "done. Stop it, and 'dfs admin forget' it when it is dead"},
 	} {
-		if got := drainState(client.ServerReport{ChunksLeft: c.left}, c.scanned); got != c.want {
+		if got := DrainState(client.ServerReport{ChunksLeft: c.left}, c.scanned); got != c.want {
 			t.Errorf("%d left: %q", c.left, got)
 		}
 	}

@@ -4,39 +4,39 @@ import (
 	"context"
 )
 
-func runDu(ctx context.Context, sh *shell, args []string) error {
-	t := table{}
-	if sh.opts.on("v") {
-		t.add("SIZE", "DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS", "FULL_PATH_NAME")
+func runDu(ctx context.Context, sh *Shell, args []string) error {
+	t := Table{}
+	if sh.Opts.On("v") {
+		t.Add("SIZE", "DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS", "FULL_PATH_NAME")
 	}
-	human := sh.opts.on("h")
-	row := func(o operand) error {
-		s, err := sh.summarize(ctx, o)
+	human := sh.Opts.On("h")
+	row := func(o Operand) error {
+		s, err := summarize(ctx, sh, o)
 		if err != nil {
 			return err
 		}
-		if sh.json {
-			sh.printJSON(map[string]any{"path": o.shown, "length": s.length, "disk_bytes": s.disk})
+		if sh.JSON {
+			sh.PrintJSON(map[string]any{"path": o.Shown, "length": s.length, "disk_bytes": s.disk})
 			return nil
 		}
-		t.add(sizeText(s.length, human), sizeText(s.disk, human), sh.text(o.shown))
+		t.Add(SizeText(s.length, human), SizeText(s.disk, human), sh.Text(o.Shown))
 		return nil
 	}
 	flush := func() {
-		t.print(sh.out)
-		t = table{}
+		t.Print(sh.Out)
+		t = Table{}
 	}
-	err := sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		if sh.opts.on("s") || !o.isDir() {
+	err := sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		if sh.Opts.On("s") || !o.IsDir() {
 			return row(o)
 		}
-		items, err := sh.list(ctx, o)
+		items, err := sh.List(ctx, o)
 		if err != nil {
 			return err
 		}
 		for _, item := range items {
 			if err := row(item); err != nil {
-				sh.fail(withPath(item.shown, err))
+				sh.Fail(WithPath(item.Shown, err))
 			}
 		}
 		return nil

@@ -111,17 +111,17 @@ func (w *world) file(name, content string) string {
 }
 
 // cluster reads cluster.json.
-func (w *world) cluster(dir string) map[string]localNode {
+func (w *world) cluster(dir string) map[string]LocalNode {
 	w.t.Helper()
-	b, err := os.ReadFile(filepath.Join(dir, clusterFileName))
+	b, err := os.ReadFile(filepath.Join(dir, ClusterFileName))
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	var c localCluster
+	var c LocalCluster
 	if err := json.Unmarshal(b, &c); err != nil {
 		w.t.Fatal(err)
 	}
-	nodes := map[string]localNode{}
+	nodes := map[string]LocalNode{}
 	for _, n := range c.Nodes {
 		nodes[n.Name] = n
 	}
@@ -154,7 +154,7 @@ func TestCopiedCluster(t *testing.T) {
 	}
 	w.ok("local", "down", "--dir", copied)
 	for name, n := range w.cluster(original) {
-		if !n.alive() || n.Pid != before[name].Pid {
+		if !n.Alive() || n.Pid != before[name].Pid {
 			t.Errorf("%s of the original: %+v, was %+v", name, n, before[name])
 		}
 	}
@@ -177,7 +177,7 @@ func TestLocalCluster(t *testing.T) {
 		t.Fatalf("cluster.json lists %d nodes", len(first))
 	}
 	for name, n := range first {
-		if !n.alive() || n.Address == "" || n.Role == "" {
+		if !n.Alive() || n.Address == "" || n.Role == "" {
 			t.Errorf("%s: %+v", name, n)
 		}
 		for _, path := range []string{n.DataDir, n.LogFile} {
@@ -187,7 +187,7 @@ func TestLocalCluster(t *testing.T) {
 		}
 	}
 
-	large := bytesOf(3*copyBuffer + 17)
+	large := bytesOf(3*BufferSize + 17)
 	w.file("tree/large", large)
 	w.file("tree/sub/small", "small")
 	w.file("tree/sub/a\xff b", "odd")
@@ -234,7 +234,7 @@ func TestLocalCluster(t *testing.T) {
 
 	// Clients do not notice a killed chunkserver.
 	w.ok("local", "kill", "chunkserver2", "--dir", dir)
-	if n := first["chunkserver2"]; n.alive() {
+	if n := first["chunkserver2"]; n.Alive() {
 		t.Error("chunkserver2 lives after kill")
 	}
 	if got := w.ok("local", "status", "--dir", dir, "--json"); strings.Count(got, `"state":"running"`) != 4 {
@@ -245,7 +245,7 @@ func TestLocalCluster(t *testing.T) {
 		t.Errorf("cat returned %d bytes", len(got))
 	}
 	w.ok("local", "start", "chunkserver2", "--dir", dir)
-	if n := w.cluster(dir)["chunkserver2"]; !n.alive() || n.Pid == first["chunkserver2"].Pid {
+	if n := w.cluster(dir)["chunkserver2"]; !n.Alive() || n.Pid == first["chunkserver2"].Pid {
 		t.Errorf("chunkserver2 after start: %+v", n)
 	}
 	if code, _, errOut := w.dfs("local", "stop", "nobody", "--dir", dir); code != 1 || !strings.Contains(errOut, `no node "nobody"`) {
@@ -260,7 +260,7 @@ func TestLocalCluster(t *testing.T) {
 	w.ok("local", "down", "--dir", dir)
 	t.Logf("down: %s", time.Since(begin).Round(time.Millisecond))
 	for name, n := range w.cluster(dir) {
-		if n.alive() {
+		if n.Alive() {
 			t.Errorf("%s lives after down", name)
 		}
 	}
@@ -285,7 +285,7 @@ func (w *world) localDirectories(dir string) {
 	}
 	disk := must(vfs.OS(dir))
 	defer disk.Close()
-	held := must(disk.Lock(lockName))
+	held := must(disk.Lock(LockName))
 	defer held.Close()
 	cmd := w.command(context.Background(), "local", "status", "--dir", dir)
 	specified := must(cmd.StderrPipe())
@@ -299,7 +299,7 @@ func (w *world) localDirectories(dir string) {
 		w.t.Fatal(err)
 	}
 	cmd.Wait() // the test checks the status
-	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
+	if code := cmd.ProcessState.ExitCode(); code != ExitInterrupted {
 		w.t.Errorf("interrupted while waiting: exit %d", code)
 	}
 }
@@ -307,7 +307,7 @@ func (w *world) localDirectories(dir string) {
 // runningMini is `dfs mini` as a process.
 type runningMini struct {
 	cmd    *exec.Cmd
-	banner miniBanner
+	banner MiniBanner
 	errOut bytes.Buffer
 }
 
@@ -352,10 +352,10 @@ func TestMini(t *testing.T) {
 	w := newWorld(t)
 	m := w.startMini()
 	t.Logf("ready in %d ms", m.banner.ReadyMS)
-	if m.banner.DataDir != filepath.Join(w.dir, "dfs-data") || len(m.banner.Chunkservers) != miniServers {
+	if m.banner.DataDir != filepath.Join(w.dir, "dfs-data") || len(m.banner.Chunkservers) != MiniServers {
 		t.Errorf("banner: %+v", m.banner)
 	}
-	large := bytesOf(copyBuffer + 5)
+	large := bytesOf(BufferSize + 5)
 	w.file("README.md", large)
 	w.ok("put", "README.md", "/hello")
 	w.ok("put", "README.md") // into the user's directory, which mini has made
@@ -400,11 +400,11 @@ func (w *world) interruptPut() {
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := io.WriteString(in, bytesOf(3*copyBuffer)); err != nil {
+	if _, err := io.WriteString(in, bytesOf(3*BufferSize)); err != nil {
 		w.t.Fatal(err)
 	}
 	deadline := time.After(30 * time.Second)
-	for !strings.Contains(w.ok("ls", "-C", "/"), temporaryMark) {
+	for !strings.Contains(w.ok("ls", "-C", "/"), TemporaryMark) {
 		select {
 		case <-deadline:
 			w.t.Fatal("the temporary name did not appear")
@@ -415,7 +415,7 @@ func (w *world) interruptPut() {
 		w.t.Fatal(err)
 	}
 	cmd.Wait() // the test checks the status
-	if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
+	if code := cmd.ProcessState.ExitCode(); code != ExitInterrupted {
 		w.t.Errorf("interrupted put: exit %d", code)
 	}
 	if got := w.ok("ls", "-C", "/"); strings.Contains(got, "interrupted") {

@@ -11,13 +11,13 @@ import (
 	"dfs/internal/wording"
 )
 
-func runExpel(ctx context.Context, sh *shell, args []string) error {
+func runExpel(ctx context.Context, sh *Shell, args []string) error {
 	role, name := args[0], args[1]
 	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
-		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
+		return Usagef("expel a %q: want client, monitor, admin or chunkserver", role)
 	}
 	if role == "chunkserver" { // a chunkserver's member name is its id
-		r, err := sh.fs.admin.ClusterReport(ctx)
+		r, err := sh.FS.Admin.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
@@ -29,42 +29,42 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 			return severalServers(found)
 		}
 	}
-	members, err := sh.fs.admin.Members(ctx)
+	members, err := sh.FS.Admin.Members(ctx)
 	if err != nil {
 		return err
 	}
-	if _, force := sh.opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
+	if _, force := sh.Opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
 		return fmt.Errorf("no %s is called %s: 'dfs admin members' lists them. With -f whoever has the name is expelled, as is needed after a restore for who joined since the backup", role, name)
 	}
-	if err := sh.fs.admin.Expel(ctx, role, name); err != nil {
+	if err := sh.FS.Admin.Expel(ctx, role, name); err != nil {
 		return err
 	}
-	if members, err = sh.fs.admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
+	if members, err = sh.FS.Admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
 		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)
-	if sh.json {
+	if sh.JSON {
 		list := []map[string]string{}
 		for _, m := range admitted {
 			list = append(list, map[string]string{"role": m.Role, "name": m.Name})
 		}
-		sh.printJSON(map[string]any{"role": role, "name": name, "expelled": true, "admitted": list, "admitted_by_unknown": unknown})
+		sh.PrintJSON(map[string]any{"role": role, "name": name, "expelled": true, "admitted": list, "admitted_by_unknown": unknown})
 		return nil
 	}
-	fmt.Fprintf(sh.out, "Expelled %s %s\n", role, name)
+	fmt.Fprintf(sh.Out, "Expelled %s %s\n", role, name)
 	if len(admitted) > 0 {
-		fmt.Fprintln(sh.out, "Who has joined by its tokens stays. To end that, too:")
+		fmt.Fprintln(sh.Out, "Who has joined by its tokens stays. To end that, too:")
 		for _, m := range admitted {
-			fmt.Fprintf(sh.out, "  dfs admin expel %s %s  # since %s\n", m.Role, m.Name, m.Since.In(sh.env.zone).Format(time.DateTime))
+			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s  # since %s\n", m.Role, m.Name, m.Since.In(sh.Env.Zone).Format(time.DateTime))
 		}
 	}
 	switch {
 	case role == "admin" && unknown > 0:
-		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
+		fmt.Fprintf(sh.Out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
 	case role == "chunkserver":
-		fmt.Fprintln(sh.out,
+		fmt.Fprintln(sh.Out,
 			"Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
-		fmt.Fprintln(sh.out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
+		fmt.Fprintln(sh.Out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
 	}
 	return nil
 }

@@ -7,19 +7,19 @@ import (
 	"dfs/client"
 )
 
-// reader is a file open for reading. Read uses the context of the Open call.
-type reader interface {
+// Reader is a file open for reading. Read uses the context of the Open call.
+type Reader interface {
 	io.Reader
 	io.ReaderAt
 	Size(ctx context.Context) (int64, error)
 	Close() error
 }
 
-// fileReader is the reader of a file in the cluster.
-type fileReader struct{ *client.File }
+// FileReader is the reader of a file in the cluster.
+type FileReader struct{ *client.File }
 
 // Size returns the file's current length.
-func (r fileReader) Size(ctx context.Context) (int64, error) {
+func (r FileReader) Size(ctx context.Context) (int64, error) {
 	i, err := r.Info(ctx)
 	if err != nil {
 		return 0, err
@@ -27,8 +27,8 @@ func (r fileReader) Size(ctx context.Context) (int64, error) {
 	return i.Size(), nil
 }
 
-// fileWriter is a file open for writing. It uses the context of the call that opened it.
-type fileWriter struct {
+// Writer is a file open for writing. It uses the context of the call that opened it.
+type Writer struct {
 	ctx  context.Context
 	f    *client.File
 	w    *client.BufferedWriter
@@ -37,7 +37,7 @@ type fileWriter struct {
 }
 
 // Write implements io.Writer.
-func (w *fileWriter) Write(p []byte) (int, error) {
+func (w *Writer) Write(p []byte) (int, error) {
 	n, err := w.w.Write(p)
 	w.at += int64(n)
 	w.hole = w.hole && n == 0
@@ -45,14 +45,14 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 }
 
 // Skip leaves a hole of n bytes.
-func (w *fileWriter) Skip(n int64) error {
+func (w *Writer) Skip(n int64) error {
 	w.at += n
 	w.hole = true
 	return w.w.Skip(n)
 }
 
 // end extends the file over a trailing hole.
-func (w *fileWriter) end() error {
+func (w *Writer) end() error {
 	if !w.hole {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (w *fileWriter) end() error {
 }
 
 // Sync puts the data on stable storage on every replica, which Close does not do.
-func (w *fileWriter) Sync() error {
+func (w *Writer) Sync() error {
 	if err := w.end(); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (w *fileWriter) Sync() error {
 }
 
 // Close closes the file. docs/durability.md states what its success guarantees.
-func (w *fileWriter) Close() error {
+func (w *Writer) Close() error {
 	if err := w.end(); err != nil {
 		w.Abandon()
 		return err
@@ -78,7 +78,7 @@ func (w *fileWriter) Close() error {
 }
 
 // CloseAs closes the file and renames it in the same step.
-func (w *fileWriter) CloseAs(path string, replace bool) error {
+func (w *Writer) CloseAs(path string, replace bool) error {
 	if err := w.end(); err != nil {
 		w.Abandon()
 		return err
@@ -87,17 +87,17 @@ func (w *fileWriter) CloseAs(path string, replace bool) error {
 }
 
 // Abandon closes without waiting for anything.
-func (w *fileWriter) Abandon() {
+func (w *Writer) Abandon() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = w.f.WithContext(ctx).Close() // the caller discards the data
 }
 
-// writing wraps the result of an open call in a buffered writer that uses ctx.
-func writing(ctx context.Context, f *client.File, err error) (*fileWriter, error) {
+// NewWriter wraps the result of an open call in a buffered writer that uses ctx.
+func NewWriter(ctx context.Context, f *client.File, err error) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
 	f = f.WithContext(ctx)
-	return &fileWriter{ctx: ctx, f: f, w: f.Buffered()}, nil
+	return &Writer{ctx: ctx, f: f, w: f.Buffered()}, nil
 }

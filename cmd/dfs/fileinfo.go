@@ -8,50 +8,50 @@ import (
 	"dfs/client"
 )
 
-func runFileinfo(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
+func runFileinfo(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
 		var chunks []client.ChunkInfo
-		if o.info.Mode.IsRegular() && !o.info.Inline {
+		if o.Info.Mode.IsRegular() && !o.Info.Inline {
 			var err error
-			if chunks, err = sh.fs.Chunks(ctx, o.path); err != nil {
+			if chunks, err = sh.FS.Chunks(ctx, o.Path); err != nil {
 				return err
 			}
 		}
-		if sh.json {
-			sh.printJSON(sh.fileinfoJSON(o, chunks))
+		if sh.JSON {
+			sh.PrintJSON(fileinfoJSON(sh, o, chunks))
 			return nil
 		}
-		w := sh.out
-		sh.printf("%s: %s, %d bytes, inode %d", o.shown, typeText(o.info.Mode), o.info.Size, o.info.Inode)
+		w := sh.Out
+		sh.Printf("%s: %s, %d bytes, inode %d", o.Shown, TypeText(o.Info.Mode), o.Info.Size, o.Info.Inode)
 		switch {
-		case !o.info.Mode.IsRegular():
+		case !o.Info.Mode.IsRegular():
 			fmt.Fprintln(w)
 			return nil
-		case o.info.Inline:
+		case o.Info.Inline:
 			fmt.Fprintln(w, ", stored in the inode")
 			return nil
 		}
-		sh.printf(", %d chunks of %s, replication %d\n", len(chunks), humanSize(o.info.ChunkSize), o.info.Replication)
+		sh.Printf(", %d chunks of %s, replication %d\n", len(chunks), HumanSize(o.Info.ChunkSize), o.Info.Replication)
 		for _, c := range chunks {
-			sh.printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.Chunk, c.Version,
-				c.Length, validReplicas(c), c.Replication)
-			t := table{}
+			sh.Printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.Chunk, c.Version,
+				c.Length, ValidReplicas(c), c.Replication)
+			t := Table{}
 			for i, r := range c.Replicas {
 				role := ""
 				if i == 0 {
 					role = "primary"
 				}
-				t.add("    replica", sh.text(r.Addr), "server "+r.Server.String(), fmt.Sprintf("version %d", r.Version),
+				t.Add("    replica", sh.Text(r.Addr), "server "+r.Server.String(), fmt.Sprintf("version %d", r.Version),
 					fmt.Sprintf("length %d", r.Length), strings.ToUpper(r.State), role)
 			}
-			t.print(w)
+			t.Print(w)
 		}
 		return nil
 	})
 }
 
 // fileinfoJSON returns the documented output of `dfs fileinfo --json`.
-func (sh *shell) fileinfoJSON(o operand, chunks []client.ChunkInfo) any {
+func fileinfoJSON(sh *Shell, o Operand, chunks []client.ChunkInfo) any {
 	type replicaRow struct {
 		Server  string         `json:"server"`
 		Addr    string         `json:"address"`
@@ -76,7 +76,7 @@ func (sh *shell) fileinfoJSON(o operand, chunks []client.ChunkInfo) any {
 		rows = append(rows, row)
 	}
 	return struct {
-		infoRow
+		InfoRow
 		Chunks []chunkRow `json:"chunks"`
-	}{sh.infoJSON(o), rows}
+	}{sh.InfoJSON(o), rows}
 }

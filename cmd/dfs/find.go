@@ -11,17 +11,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func findVerbs() []*verb {
-	return []*verb{{
-		name: "find", usage: "<path> ... <expression> ...", short: "Find files by name, type, size and time", raw: true, printsJSON: true, run: runFind,
-		long: `Expressions: -name PATTERN, -iname PATTERN (patterns as in ls), -type f|d|l|p|s|b|c,
+func findVerbs() []*Verb {
+	return []*Verb{{
+		Name: "find", Usage: "<path> ... <expression> ...", Short: "Find files by name, type, size and time", Raw: true, PrintsJSON: true, Run: runFind,
+		Long: `Expressions: -name PATTERN, -iname PATTERN (patterns as in ls), -type f|d|l|p|s|b|c,
 -size [+-]N[c|k|M|G|T] (rounded up to the unit; without one, bytes), -mtime [+-]DAYS, -newer FILE,
 -maxdepth N, -print, -print0; joined by -a (or nothing), -o, ! and ( ).`,
 	}}
 }
 
 // findTest is one condition or a combination of conditions.
-type findTest func(ctx context.Context, o operand) bool
+type findTest func(ctx context.Context, o Operand) bool
 
 // findParser parses an expression with this grammar:
 //
@@ -29,14 +29,14 @@ type findTest func(ctx context.Context, o operand) bool
 //	and := not {[-a] not}
 //	not := ! not | ( or ) | test
 type findParser struct {
-	sh       *shell
+	sh       *Shell
 	ctx      context.Context
 	words    []string
 	acts     bool // the expression contains -print or -print0
 	maxDepth int
 }
 
-func runFind(ctx context.Context, sh *shell, args []string) error {
+func runFind(ctx context.Context, sh *Shell, args []string) error {
 	at := slices.IndexFunc(args, func(a string) bool {
 		return strings.HasPrefix(a, "-") && a != "-" || a == "(" || a == "!"
 	})
@@ -48,28 +48,28 @@ func runFind(ctx context.Context, sh *shell, args []string) error {
 		paths = []string{"."}
 	}
 	p := &findParser{sh: sh, ctx: ctx, words: args[at:], maxDepth: -1}
-	test := func(context.Context, operand) bool { return true }
+	test := func(context.Context, Operand) bool { return true }
 	if len(p.words) > 0 {
 		parsed, err := p.or()
 		if err != nil {
 			return err
 		}
 		if len(p.words) > 0 {
-			return usagef("Unexpected argument: %s", p.words[0])
+			return Usagef("Unexpected argument: %s", p.words[0])
 		}
 		test = parsed
 	}
 	if !p.acts {
 		inner := test
-		test = func(ctx context.Context, o operand) bool {
+		test = func(ctx context.Context, o Operand) bool {
 			if inner(ctx, o) {
-				sh.printFound(o, '\n')
+				printFound(sh, o, '\n')
 			}
 			return true
 		}
 	}
-	return sh.eachOperand(ctx, paths, true, nil, func(o operand) error {
-		return sh.walkDepth(ctx, o, p.maxDepth, func(ctx context.Context, item operand) error {
+	return sh.EachOperand(ctx, paths, true, nil, func(o Operand) error {
+		return walkDepth(ctx, sh, o, p.maxDepth, func(ctx context.Context, item Operand) error {
 			test(ctx, item)
 			return nil
 		})
@@ -77,37 +77,37 @@ func runFind(ctx context.Context, sh *shell, args []string) error {
 }
 
 // walkDepth is like walk, but descends at most limit levels. A negative limit means no limit.
-func (sh *shell) walkDepth(ctx context.Context, o operand, limit int, do func(context.Context, operand) error) error {
+func walkDepth(ctx context.Context, sh *Shell, o Operand, limit int, do func(context.Context, Operand) error) error {
 	if limit < 0 {
-		return sh.walk(ctx, o, do)
+		return sh.Walk(ctx, o, do)
 	}
 	if err := do(ctx, o); err != nil {
 		return err
 	}
-	if limit == 0 || !o.isDir() {
+	if limit == 0 || !o.IsDir() {
 		return ctx.Err()
 	}
-	items, err := sh.list(ctx, o)
+	items, err := sh.List(ctx, o)
 	if err != nil {
 		return err
 	}
 	for _, item := range items {
-		if err := sh.walkDepth(ctx, item, limit-1, do); err != nil {
+		if err := walkDepth(ctx, sh, item, limit-1, do); err != nil {
 			if ctx.Err() != nil {
 				return err
 			}
-			sh.fail(withPath(item.shown, err))
+			sh.Fail(WithPath(item.Shown, err))
 		}
 	}
 	return ctx.Err()
 }
 
-func (sh *shell) printFound(o operand, end byte) {
-	if sh.json {
-		sh.printJSON(sh.infoJSON(o))
+func printFound(sh *Shell, o Operand, end byte) {
+	if sh.JSON {
+		sh.PrintJSON(sh.InfoJSON(o))
 		return
 	}
-	sh.printf("%s%c", o.shown, end)
+	sh.Printf("%s%c", o.Shown, end)
 }
 
 func (p *findParser) next() (string, bool) {
@@ -122,7 +122,7 @@ func (p *findParser) next() (string, bool) {
 func (p *findParser) value(of string) (string, error) {
 	w, ok := p.next()
 	if !ok {
-		return "", usagef("%s needs an argument", of)
+		return "", Usagef("%s needs an argument", of)
 	}
 	return w, nil
 }
@@ -134,7 +134,7 @@ func (p *findParser) or() (findTest, error) {
 		var right findTest
 		right, err = p.and()
 		first := left
-		left = func(ctx context.Context, o operand) bool { return first(ctx, o) || right(ctx, o) }
+		left = func(ctx context.Context, o Operand) bool { return first(ctx, o) || right(ctx, o) }
 	}
 	return left, err
 }
@@ -148,7 +148,7 @@ func (p *findParser) and() (findTest, error) {
 		var right findTest
 		right, err = p.not()
 		first := left
-		left = func(ctx context.Context, o operand) bool { return first(ctx, o) && right(ctx, o) }
+		left = func(ctx context.Context, o Operand) bool { return first(ctx, o) && right(ctx, o) }
 	}
 	return left, err
 }
@@ -157,17 +157,17 @@ func (p *findParser) not() (findTest, error) {
 	word, ok := p.next()
 	switch {
 	case !ok:
-		return nil, usagef("the expression ends too early")
+		return nil, Usagef("the expression ends too early")
 	case word == "!" || word == "-not":
 		inner, err := p.not()
-		return func(ctx context.Context, o operand) bool { return !inner(ctx, o) }, err
+		return func(ctx context.Context, o Operand) bool { return !inner(ctx, o) }, err
 	case word == "(":
 		inner, err := p.or()
 		if err != nil {
 			return nil, err
 		}
 		if end, _ := p.next(); end != ")" {
-			return nil, usagef("( without )")
+			return nil, Usagef("( without )")
 		}
 		return inner, nil
 	}
@@ -182,13 +182,13 @@ func (p *findParser) test(word string) (findTest, error) {
 		if word == "-print0" {
 			end = 0
 		}
-		return func(_ context.Context, o operand) bool {
-			p.sh.printFound(o, end)
+		return func(_ context.Context, o Operand) bool {
+			printFound(p.sh, o, end)
 			return true
 		}, nil
 	}
 	if !slices.Contains([]string{"-name", "-iname", "-type", "-size", "-mtime", "-newer", "-maxdepth"}, word) {
-		return nil, usagef("Unexpected argument: %s", word)
+		return nil, Usagef("Unexpected argument: %s", word)
 	}
 	value, err := p.value(word)
 	if err != nil {
@@ -206,10 +206,10 @@ func (p *findParser) test(word string) (findTest, error) {
 	case "-maxdepth":
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 0 {
-			return nil, usagef("-maxdepth needs a number of levels, not %q", value)
+			return nil, Usagef("-maxdepth needs a number of levels, not %q", value)
 		}
 		p.maxDepth = n
-		return func(context.Context, operand) bool { return true }, nil
+		return func(context.Context, Operand) bool { return true }, nil
 	}
 	return nameTest(value, word == "-iname")
 }
@@ -218,19 +218,19 @@ func nameTest(pattern string, fold bool) (findTest, error) {
 	if fold {
 		pattern = strings.ToLower(pattern)
 	}
-	patterns, err := expandBraces(pattern)
+	patterns, err := ExpandBraces(pattern)
 	if err == nil {
 		for _, p := range patterns {
-			if _, matchErr := matchName(p, ""); matchErr != nil {
+			if _, matchErr := MatchName(p, ""); matchErr != nil {
 				err = matchErr
 			}
 		}
 	}
 	if err != nil {
-		return nil, usagef("-name: %s", describe(err))
+		return nil, Usagef("-name: %s", Describe(err))
 	}
-	return func(_ context.Context, o operand) bool {
-		name := o.base()
+	return func(_ context.Context, o Operand) bool {
+		name := o.Base()
 		if name == "" {
 			name = "/"
 		}
@@ -238,7 +238,7 @@ func nameTest(pattern string, fold bool) (findTest, error) {
 			name = strings.ToLower(name)
 		}
 		return slices.ContainsFunc(patterns, func(p string) bool {
-			ok, _ := matchName(p, name)
+			ok, _ := MatchName(p, name)
 			return ok
 		})
 	}, nil
@@ -256,9 +256,9 @@ func typeTest(letter string) (findTest, error) {
 	}
 	is, ok := kinds[letter]
 	if !ok {
-		return nil, usagef("-type needs one of f d l p s b c, not %q", letter)
+		return nil, Usagef("-type needs one of f d l p s b c, not %q", letter)
 	}
-	return func(_ context.Context, o operand) bool { return is(o.info.Mode) }, nil
+	return func(_ context.Context, o Operand) bool { return is(o.Info.Mode) }, nil
 }
 
 // compareTo splits +N, -N or N into a comparison sign and the number.
@@ -288,14 +288,14 @@ func sizeTest(text string) (findTest, error) {
 	}
 	n, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || n < 0 {
-		return nil, usagef("-size needs [+-]N[ckMGT], not %q", text)
+		return nil, Usagef("-size needs [+-]N[ckMGT], not %q", text)
 	}
-	return func(_ context.Context, o operand) bool {
-		if !o.info.Mode.IsRegular() {
+	return func(_ context.Context, o Operand) bool {
+		if !o.Info.Mode.IsRegular() {
 			return false
 		}
-		units := o.info.Size / unit
-		if o.info.Size%unit != 0 {
+		units := o.Info.Size / unit
+		if o.Info.Size%unit != 0 {
 			units++
 		}
 		return compared(sign, units, n)
@@ -306,25 +306,25 @@ func (p *findParser) mtimeTest(text string) (findTest, error) {
 	sign, number := compareTo(text)
 	n, err := strconv.ParseInt(number, 10, 32)
 	if err != nil || n < 0 {
-		return nil, usagef("-mtime needs [+-]DAYS, not %q", text)
+		return nil, Usagef("-mtime needs [+-]DAYS, not %q", text)
 	}
-	now := p.sh.env.now()
-	return func(_ context.Context, o operand) bool {
-		return compared(sign, int64(now.Sub(o.info.Mtime)/(24*time.Hour)), n)
+	now := p.sh.Env.Now()
+	return func(_ context.Context, o Operand) bool {
+		return compared(sign, int64(now.Sub(o.Info.Mtime)/(24*time.Hour)), n)
 	}, nil
 }
 
 func (p *findParser) newerTest(path string) (findTest, error) {
-	if err := refuseScheme(path); err != nil {
+	if err := RefuseScheme(path); err != nil {
 		return nil, err
 	}
-	o := p.sh.env.locate(path)
-	if err := p.sh.fill(p.ctx, &o, true); err != nil {
+	o := Locate(p.sh.Env, path)
+	if err := p.sh.Fill(p.ctx, &o, true); err != nil {
 		return nil, err
 	}
-	if !o.exists() {
-		return nil, &operandError{path: o.shown, text: describe(fs.ErrNotExist), err: dfserr.ErrNotExist}
+	if !o.Exists() {
+		return nil, &OperandError{Path: o.Shown, Text: Describe(fs.ErrNotExist), Err: dfserr.ErrNotExist}
 	}
-	than := o.info.Mtime
-	return func(_ context.Context, o operand) bool { return o.info.Mtime.After(than) }, nil
+	than := o.Info.Mtime
+	return func(_ context.Context, o Operand) bool { return o.Info.Mtime.After(than) }, nil
 }

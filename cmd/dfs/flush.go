@@ -13,7 +13,8 @@ import (
 	"dfs/internal/quote"
 )
 
-func flushCommand(env *environ) *cobra.Command {
+// FlushCommand returns `dfs flush`.
+func FlushCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "flush [PATH...]", Short: "Wait until all that was done on mounts is on stable storage",
 		Long: `Wait until the cluster has on stable storage everything that programs have done on the mounts that hold each PATH.
@@ -41,7 +42,7 @@ It does for dfs what sync(1) does for local disks: the kernel does not pass sync
 }
 
 // flushMount flushes the mount that contains path, and prints a notice periodically while it waits.
-func flushMount(ctx context.Context, env *environ, path string) error {
+func flushMount(ctx context.Context, env *Env, path string) error {
 	done := make(chan error, 1)
 	go func() { done <- fusefs.Flush(path) }() // only the process's exit interrupts this call
 	for {
@@ -52,7 +53,7 @@ func flushMount(ctx context.Context, env *environ, path string) error {
 			}
 			return err
 		case <-time.After(pendingReportInterval):
-			printWrapped(env.err, "%s: still waiting for the cluster\n", quote.Shell(path))
+			PrintWrapped(env.Err, "%s: still waiting for the cluster\n", quote.Shell(path))
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

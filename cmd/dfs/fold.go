@@ -10,42 +10,42 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helpWidth is the width of help text, that of a standard terminal.
-const helpWidth = 80
+// HelpWidth is the width of help text, that of a standard terminal.
+const HelpWidth = 80
 
-// printHelp prints help text, and wraps lines that are longer than env.columns. An option's
+// PrintHelp prints help text, and wraps lines that are longer than env.columns. An option's
 // description keeps its indentation, unless it starts far to the right.
-func (env *environ) printHelp(text string) {
-	if env.columns == 0 {
-		fmt.Fprint(env.out, text)
+func (env *Env) PrintHelp(text string) {
+	if env.Columns == 0 {
+		fmt.Fprint(env.Out, text)
 		return
 	}
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(line, " \n")
 		indent := len(line) - len(strings.TrimLeft(line, " "))
-		if m := termAndMeaning.FindStringSubmatchIndex(line); m != nil && m[4] > 0 {
-			if at := utf8.RuneCountInString(line[:m[4]]); at < env.columns*2/3 {
+		if m := TermAndMeaning.FindStringSubmatchIndex(line); m != nil && m[4] > 0 {
+			if at := utf8.RuneCountInString(line[:m[4]]); at < env.Columns*2/3 {
 				indent = at
 			} else {
 				indent += 4
 			}
 			// Move the default value forward, so that it stays on the option's first line.
-			if rest, standard, ok := strings.Cut(line, " (default "); ok && len(line) > env.columns {
+			if rest, standard, ok := strings.Cut(line, " (default "); ok && len(line) > env.Columns {
 				line = rest[:m[4]] + "(default " + standard + " " + rest[m[4]:]
 			}
 		}
-		fmt.Fprintln(env.out, fold(line, indent, env.columns))
+		fmt.Fprintln(env.Out, fold(line, indent, env.Columns))
 	}
 }
 
-// printWrapped prints a message, and wraps long lines if w is a terminal. A line that begins with a
+// PrintWrapped prints a message, and wraps long lines if w is a terminal. A line that begins with a
 // space is a command for the user to copy, so it is never wrapped.
-func printWrapped(w io.Writer, format string, args ...any) {
-	fmt.Fprint(w, wrapped(w, fmt.Sprintf(format, args...)))
+func PrintWrapped(w io.Writer, format string, args ...any) {
+	fmt.Fprint(w, Wrapped(w, fmt.Sprintf(format, args...)))
 }
 
-// wrapped returns text as printWrapped would print it on w.
-func wrapped(w io.Writer, text string) string {
+// Wrapped returns text as PrintWrapped would print it on w.
+func Wrapped(w io.Writer, text string) string {
 	columns := columnsOf(w)
 	if columns == 0 {
 		return text
@@ -98,4 +98,5 @@ func fold(line string, indent, columns int) string {
 	return b.String()
 }
 
-var termAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)
+// TermAndMeaning matches an indented line of help that has a term and, optionally, its meaning.
+var TermAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)

@@ -5,21 +5,21 @@ import (
 	"fmt"
 )
 
-func runForget(ctx context.Context, sh *shell, args []string) error {
-	r, err := sh.fs.admin.ClusterReport(ctx)
+func runForget(ctx context.Context, sh *Shell, args []string) error {
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
-	_, plan := sh.opts["plan"]
+	_, plan := sh.Opts["plan"]
 	for _, arg := range args {
-		s, err := findServer(r.Servers, arg)
+		s, err := FindServer(r.Servers, arg)
 		if err != nil {
-			sh.fail(withPath(arg, err))
+			sh.Fail(WithPath(arg, err))
 			continue
 		}
-		forget := sh.fs.admin.ForgetServer
+		forget := sh.FS.Admin.ForgetServer
 		if plan {
-			forget = sh.fs.admin.MayForgetServer
+			forget = sh.FS.Admin.MayForgetServer
 		}
 		refusal, err := forget(ctx, s.Server)
 		if err == nil && refusal != "" {
@@ -27,13 +27,13 @@ func runForget(ctx context.Context, sh *shell, args []string) error {
 		}
 		switch {
 		case err != nil:
-			sh.fail(withPath(arg, err))
-		case sh.json:
-			sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
+			sh.Fail(WithPath(arg, err))
+		case sh.JSON:
+			sh.PrintJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
 		case plan:
-			sh.printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.Server, s.Addr)
+			sh.Printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.Server, s.Addr)
 		default:
-			sh.printf("Forgot chunkserver %s at %s\n", s.Server, s.Addr)
+			sh.Printf("Forgot chunkserver %s at %s\n", s.Server, s.Addr)
 		}
 	}
 	return nil

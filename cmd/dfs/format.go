@@ -12,12 +12,12 @@ import (
 	"dfs/internal/wording"
 )
 
-// humanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple
+// HumanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple
 // without decimals, anything else with one decimal, rounded half up, and a space before the letter.
-func humanSize(n int64) string { return binarySize(n, 1, "") }
+func HumanSize(n int64) string { return binarySize(n, 1, "") }
 
-// byteDesc prints a byte count as `hdfs dfsadmin -report` does: two decimals and the unit B.
-func byteDesc(n int64) string { return binarySize(n, 2, "B") }
+// ByteDesc prints a byte count as `hdfs dfsadmin -report` does: two decimals and the unit B.
+func ByteDesc(n int64) string { return binarySize(n, 2, "B") }
 
 // binarySize is Hadoop's TraditionalBinaryPrefix.long2String.
 func binarySize(n int64, decimals int, unit string) string {
@@ -52,16 +52,16 @@ func binarySize(n int64, decimals int, unit string) string {
 	return fmt.Sprintf("%s%d.%0*d %c%s", sign, scaled/pow, decimals, scaled%pow, letters[i-1], unit)
 }
 
-// sizeText formats n as a plain number, or with a unit if human is set.
-func sizeText(n int64, human bool) string {
+// SizeText formats n as a plain number, or with a unit if human is set.
+func SizeText(n int64, human bool) string {
 	if human {
-		return humanSize(n)
+		return HumanSize(n)
 	}
 	return strconv.FormatInt(n, 10)
 }
 
-// modeText prints type and permission bits as ls -l does.
-func modeText(m fs.FileMode) string {
+// ModeText prints type and permission bits as ls -l does.
+func ModeText(m fs.FileMode) string {
 	t := byte('-')
 	switch {
 	case m.IsDir():
@@ -80,8 +80,8 @@ func modeText(m fs.FileMode) string {
 	return string(t) + wording.Permissions(m)
 }
 
-// modeBits returns the twelve permission bits of chmod(1).
-func modeBits(m fs.FileMode) uint32 {
+// ModeBits returns the twelve permission bits of chmod(1).
+func ModeBits(m fs.FileMode) uint32 {
 	bits := uint32(m.Perm())
 	if m&fs.ModeSetuid != 0 {
 		bits |= 0o4000
@@ -95,8 +95,8 @@ func modeBits(m fs.FileMode) uint32 {
 	return bits
 }
 
-// bitsMode is the inverse of modeBits.
-func bitsMode(bits uint32) fs.FileMode {
+// BitsMode is the inverse of ModeBits.
+func BitsMode(bits uint32) fs.FileMode {
 	m := fs.FileMode(bits & 0o777)
 	if bits&0o4000 != 0 {
 		m |= fs.ModeSetuid
@@ -110,8 +110,8 @@ func bitsMode(bits uint32) fs.FileMode {
 	return m
 }
 
-// typeText names the type of a file in words, as `stat -c %F` does.
-func typeText(m fs.FileMode) string {
+// TypeText names the type of a file in words, as `stat -c %F` does.
+func TypeText(m fs.FileMode) string {
 	switch {
 	case m.IsDir():
 		return "directory"
@@ -130,8 +130,8 @@ func typeText(m fs.FileMode) string {
 	}
 }
 
-// typeWord names the type of a file in one word, for JSON.
-func typeWord(m fs.FileMode) string {
+// TypeWord names the type of a file in one word, for JSON.
+func TypeWord(m fs.FileMode) string {
 	switch {
 	case m.IsDir():
 		return "directory"
@@ -148,17 +148,19 @@ func typeWord(m fs.FileMode) string {
 	}
 }
 
-// table prints rows in columns two spaces apart, without trailing blanks.
-type table struct {
-	right []bool // by column: align right
-	rows  [][]string
+// Table prints rows in columns two spaces apart, without trailing blanks.
+type Table struct {
+	Right []bool // by column: align right
+	Rows  [][]string
 }
 
-func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
+// Add appends a row.
+func (t *Table) Add(cells ...string) { t.Rows = append(t.Rows, cells) }
 
-func (t *table) print(w io.Writer) {
+// Print writes the rows with aligned columns.
+func (t *Table) Print(w io.Writer) {
 	var width []int
-	for _, row := range t.rows {
+	for _, row := range t.Rows {
 		for i, c := range row {
 			if i == len(width) {
 				width = append(width, 0)
@@ -166,20 +168,20 @@ func (t *table) print(w io.Writer) {
 			width[i] = max(width[i], utf8.RuneCountInString(c))
 		}
 	}
-	for _, row := range t.rows {
+	for _, row := range t.Rows {
 		var b strings.Builder
 		for i, c := range row {
 			if i > 0 {
 				b.WriteString("  ")
 			}
-			b.WriteString(pad(c, width[i], i < len(t.right) && t.right[i]))
+			b.WriteString(Pad(c, width[i], i < len(t.Right) && t.Right[i]))
 		}
 		fmt.Fprintln(w, strings.TrimRight(b.String(), " "))
 	}
 }
 
-// pad fills s with blanks to width characters.
-func pad(s string, width int, right bool) string {
+// Pad fills s with blanks to width characters.
+func Pad(s string, width int, right bool) string {
 	fill := strings.Repeat(" ", max(0, width-utf8.RuneCountInString(s)))
 	if right {
 		return fill + s
@@ -187,8 +189,8 @@ func pad(s string, width int, right bool) string {
 	return s + fill
 }
 
-// percent formats part/whole as a percentage with the given decimals. It is 0 if whole is 0.
-func percent(part, whole int64, decimals int) string {
+// Percent formats part/whole as a percentage with the given decimals. It is 0 if whole is 0.
+func Percent(part, whole int64, decimals int) string {
 	v := 0.0
 	if whole > 0 {
 		v = float64(part) / float64(whole) * 100

@@ -49,10 +49,10 @@ func parseFsck(args []string) (fsckOptions, string, error) {
 			o.listCorrupt = true
 		default:
 			if strings.HasPrefix(a, "-") {
-				return o, "", usagef("fsck: Illegal option '%s'", a)
+				return o, "", Usagef("fsck: Illegal option '%s'", a)
 			}
 			if path != "" {
-				return o, "", usagef("fsck: can only operate on one path at a time '%s'", a)
+				return o, "", Usagef("fsck: can only operate on one path at a time '%s'", a)
 			}
 			path = a
 		}
@@ -61,37 +61,37 @@ func parseFsck(args []string) (fsckOptions, string, error) {
 		path = "/"
 	}
 	if o.locations && !o.blocks || o.blocks && !o.files {
-		return o, "", usagef("fsck: -locations needs -blocks, and -blocks needs -files")
+		return o, "", Usagef("fsck: -locations needs -blocks, and -blocks needs -files")
 	}
 	return o, path, nil
 }
 
-func runFsck(ctx context.Context, sh *shell, args []string) error {
+func runFsck(ctx context.Context, sh *Shell, args []string) error {
 	opts, path, err := parseFsck(args)
 	if err != nil {
 		return err
 	}
-	items, err := sh.expand(ctx, path, true)
+	items, err := sh.Expand(ctx, path, true)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err != nil || !items[0].exists() {
-		sh.notify("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
+	if err != nil || !items[0].Exists() {
+		sh.Notify("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
 		return nil
 	}
 	o := items[0]
-	begin := sh.env.now()
+	begin := sh.Env.Now()
 	var found []finding
-	totals, err := sh.fs.Fsck(ctx, o.path, func(f client.Finding) error {
+	totals, err := sh.FS.Fsck(ctx, o.Path, func(f client.Finding) error {
 		found = append(found, findingOf(f))
 		return nil
 	})
 	if err != nil {
-		return withPath(o.shown, err)
+		return WithPath(o.Shown, err)
 	}
-	unnamed, err := sh.lostAndFound(ctx, o)
+	unnamed, err := lostAndFound(ctx, sh, o)
 	if err != nil {
-		return withPath(o.shown, err)
+		return WithPath(o.Shown, err)
 	}
 	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
 	verdict := "HEALTHY"
@@ -99,43 +99,43 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		verdict = "CORRUPT"
 	}
 	switch {
-	case sh.json:
+	case sh.JSON:
 		for _, f := range found {
-			sh.printJSON(f)
+			sh.PrintJSON(f)
 		}
-		end := map[string]any{"path": o.shown, "status": verdict, "totals": totals}
+		end := map[string]any{"path": o.Shown, "status": verdict, "totals": totals}
 		if len(unnamed) > 0 {
 			end["found"] = unnamed
 		}
-		sh.printJSON(end)
+		sh.PrintJSON(end)
 	case opts.listCorrupt:
-		sh.listCorrupt(o, found)
+		listCorrupt(sh, o, found)
 	default:
 		from := "(auth:SIMPLE) from /127.0.0.1" // the text that HDFS prints
-		if member := sh.fs.Member(); member != "" {
+		if member := sh.FS.Member(); member != "" {
 			from = "(auth:CERTIFICATE) from " + member
 		}
-		sh.printf("FSCK started by %s %s for path %s at %s\n\n", sh.env.user, from, o.shown, begin.In(sh.env.zone).Format(hadoopDate))
+		sh.Printf("FSCK started by %s %s for path %s at %s\n\n", sh.Env.User, from, o.Shown, begin.In(sh.Env.Zone).Format(hadoopDate))
 		if opts.files {
-			if err := sh.fsckFiles(ctx, o, opts); err != nil {
+			if err := fsckFiles(ctx, sh, o, opts); err != nil {
 				return err
 			}
 		}
-		sh.fsckFindings(found)
+		fsckFindings(sh, found)
 		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
-			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
+			sh.Printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
 				dir, wording.Count(unnamed[dir], "file"))
 		}
-		sh.printf("\nStatus: %s\n", verdict)
-		if err := sh.fsckTotals(ctx, totals); err != nil {
+		sh.Printf("\nStatus: %s\n", verdict)
+		if err := fsckTotals(ctx, sh, totals); err != nil {
 			return err
 		}
-		end := sh.env.now()
-		sh.printf("FSCK ended at %s in %d milliseconds\n\n\nThe filesystem under path '%s' is %s\n",
-			end.In(sh.env.zone).Format(hadoopDate), end.Sub(begin).Milliseconds(), o.shown, verdict)
+		end := sh.Env.Now()
+		sh.Printf("FSCK ended at %s in %d milliseconds\n\n\nThe filesystem under path '%s' is %s\n",
+			end.In(sh.Env.Zone).Format(hadoopDate), end.Sub(begin).Milliseconds(), o.Shown, verdict)
 	}
 	if !healthy {
-		return &exitError{exitFailed}
+		return &ExitError{ExitFailed}
 	}
 	return nil
 }
@@ -143,12 +143,12 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 // lostAndFound returns the lost+found directories, with the number of files in each. A restored
 // master creates them for data that had no name in its backup. The result is empty unless o is the
 // root.
-func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, error) {
+func lostAndFound(ctx context.Context, sh *Shell, o Operand) (map[string]int, error) {
 	found := map[string]int{}
-	if o.path != "/" {
+	if o.Path != "/" {
 		return found, nil
 	}
-	err := sh.fs.ReadDir(ctx, "/", func(i fileInfo) error {
+	err := sh.FS.ReadDir(ctx, "/", func(i FileInfo) error {
 		if i.Mode.IsDir() && strings.HasPrefix(i.Name, "lost+found-") {
 			found["/"+i.Name] = 0
 		}
@@ -156,7 +156,7 @@ func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, e
 	})
 	for dir := range found {
 		if err == nil {
-			err = sh.fs.ReadDir(ctx, dir, func(fileInfo) error { found[dir]++; return nil })
+			err = sh.FS.ReadDir(ctx, dir, func(FileInfo) error { found[dir]++; return nil })
 		}
 	}
 	if errors.Is(err, fs.ErrPermission) {
@@ -165,56 +165,56 @@ func (sh *shell) lostAndFound(ctx context.Context, o operand) (map[string]int, e
 	return found, err
 }
 
-func (sh *shell) listCorrupt(o operand, found []finding) {
+func listCorrupt(sh *Shell, o Operand, found []finding) {
 	files := map[string]bool{}
 	for _, f := range found {
 		if f.Problem == "missing" || f.Problem == "corrupt" {
-			sh.printf("%s\t%s\n", f.Chunk, f.Path)
+			sh.Printf("%s\t%s\n", f.Chunk, f.Path)
 			files[f.Path] = true
 		}
 	}
-	sh.printf("The filesystem under path '%s' has %d CORRUPT files\n", o.shown, len(files))
+	sh.Printf("The filesystem under path '%s' has %d CORRUPT files\n", o.Shown, len(files))
 }
 
 // fsckFindings prints a line per problem, in HDFS's words.
-func (sh *shell) fsckFindings(found []finding) {
+func fsckFindings(sh *Shell, found []finding) {
 	for i, f := range found {
 		switch f.Problem {
 		case "missing":
-			sh.printf("\n%s: MISSING chunk %d %s of size %d B\n", f.Path, f.Index, f.Chunk, f.Length)
+			sh.Printf("\n%s: MISSING chunk %d %s of size %d B\n", f.Path, f.Index, f.Chunk, f.Length)
 		case "corrupt":
-			sh.printf("\n%s: CORRUPT chunk %d %s: %d of %d replicas are good\n", f.Path, f.Index, f.Chunk, f.Live, f.Want)
+			sh.Printf("\n%s: CORRUPT chunk %d %s: %d of %d replicas are good\n", f.Path, f.Index, f.Chunk, f.Live, f.Want)
 		default:
-			sh.printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
+			sh.Printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
 		}
-		sh.printRemnants(f.Left)
+		printRemnants(sh, f.Left)
 		if i+1 == len(found) || found[i+1].Path != f.Path {
-			sh.advise(found[:i+1])
+			advise(sh, found[:i+1])
 		}
 	}
 }
 
 // fsckTotals prints the block of totals.
-func (sh *shell) fsckTotals(ctx context.Context, t *client.FsckTotals) error {
-	report, err := sh.fs.admin.ClusterReport(ctx)
+func fsckTotals(ctx context.Context, sh *Shell, t *client.FsckTotals) error {
+	report, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
-	w := sh.out
-	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n",
+	w := sh.Out
+	sh.Printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n",
 		t.LiveServers, t.Racks, t.Directories, t.Symlinks)
-	sh.printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
+	sh.Printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
 	if t.Chunks > 0 {
-		sh.printf(" (avg. block size %d B)", t.Bytes/t.Chunks)
+		sh.Printf(" (avg. block size %d B)", t.Bytes/t.Chunks)
 	}
 	fmt.Fprintln(w)
 	if t.MissingFiles > 0 || t.CorruptChunks > 0 {
-		sh.printf("  ********************************\n  CORRUPT FILES:\t%d\n", t.MissingFiles)
+		sh.Printf("  ********************************\n  CORRUPT FILES:\t%d\n", t.MissingFiles)
 		if t.MissingChunks > 0 {
-			sh.printf("  MISSING BLOCKS:\t%d\n  MISSING SIZE:\t\t%d B\n", t.MissingChunks, t.MissingBytes)
+			sh.Printf("  MISSING BLOCKS:\t%d\n  MISSING SIZE:\t\t%d B\n", t.MissingChunks, t.MissingBytes)
 		}
 		if t.CorruptChunks > 0 {
-			sh.printf("  CORRUPT BLOCKS: \t%d\n", t.CorruptChunks)
+			sh.Printf("  CORRUPT BLOCKS: \t%d\n", t.CorruptChunks)
 		}
 		fmt.Fprintln(w, "  ********************************")
 	}
@@ -222,56 +222,56 @@ func (sh *shell) fsckTotals(ctx context.Context, t *client.FsckTotals) error {
 	if t.Chunks > 0 {
 		average = float32(t.Replicas) / float32(t.Chunks)
 	}
-	sh.printf(" Minimally replicated blocks:\t%s\n", share(t.MinimallyReplicated, t.Chunks))
-	sh.printf(" Over-replicated blocks:\t%s\n", share(t.OverReplicated, t.Chunks))
-	sh.printf(" Under-replicated blocks:\t%s\n", share(t.UnderReplicated, t.Chunks))
-	sh.printf(" Default replication factor:\t%d\n", t.DefaultReplication)
-	sh.printf(" Average block replication:\t%s\n", javaFloat(average))
-	sh.printf(" Missing blocks:\t\t%d\n Corrupt blocks:\t\t%d\n", t.MissingChunks, t.CorruptChunks)
-	sh.printf(" Missing replicas:\t\t%s\n", share(t.MissingReplicas, t.Replicas+t.MissingReplicas))
-	sh.printf(" Blocks queued for replication:\t%d\n", report.RepairsRunning)
+	sh.Printf(" Minimally replicated blocks:\t%s\n", share(t.MinimallyReplicated, t.Chunks))
+	sh.Printf(" Over-replicated blocks:\t%s\n", share(t.OverReplicated, t.Chunks))
+	sh.Printf(" Under-replicated blocks:\t%s\n", share(t.UnderReplicated, t.Chunks))
+	sh.Printf(" Default replication factor:\t%d\n", t.DefaultReplication)
+	sh.Printf(" Average block replication:\t%s\n", javaFloat(average))
+	sh.Printf(" Missing blocks:\t\t%d\n Corrupt blocks:\t\t%d\n", t.MissingChunks, t.CorruptChunks)
+	sh.Printf(" Missing replicas:\t\t%s\n", share(t.MissingReplicas, t.Replicas+t.MissingReplicas))
+	sh.Printf(" Blocks queued for replication:\t%d\n", report.RepairsRunning)
 	return nil
 }
 
 // fsckFiles lists what was checked, as -files, -blocks and -locations do.
-func (sh *shell) fsckFiles(ctx context.Context, o operand, opts fsckOptions) error {
-	return sh.walk(ctx, o, func(ctx context.Context, item operand) error {
+func fsckFiles(ctx context.Context, sh *Shell, o Operand, opts fsckOptions) error {
+	return sh.Walk(ctx, o, func(ctx context.Context, item Operand) error {
 		switch {
-		case item.isDir():
-			sh.printf("%s <dir>\n", item.shown)
+		case item.IsDir():
+			sh.Printf("%s <dir>\n", item.Shown)
 			return nil
-		case !item.info.Mode.IsRegular():
+		case !item.Info.Mode.IsRegular():
 			return nil
 		}
-		chunks, err := sh.fs.Chunks(ctx, item.path)
+		chunks, err := sh.FS.Chunks(ctx, item.Path)
 		if err != nil {
 			return err
 		}
 		state := " OK"
 		for _, c := range chunks {
-			switch live := validReplicas(c); {
+			switch live := ValidReplicas(c); {
 			case live == 0:
 				state = "MISSING"
 			case live < c.Replication && state == " OK":
 				state = fmt.Sprintf(" Under replicated %s", c.Chunk)
 			}
 		}
-		sh.printf("%s %d bytes, replicated: replication=%d, %d block(s): %s\n", item.shown, item.info.Size, item.info.Replication, len(chunks), state)
+		sh.Printf("%s %d bytes, replicated: replication=%d, %d block(s): %s\n", item.Shown, item.Info.Size, item.Info.Replication, len(chunks), state)
 		if !opts.blocks {
 			return nil
 		}
 		for _, c := range chunks {
-			sh.printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.Chunk, c.Version, c.Length, validReplicas(c))
+			sh.Printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.Chunk, c.Version, c.Length, ValidReplicas(c))
 			if opts.locations {
 				var at []string
 				for _, r := range c.Replicas {
 					at = append(at, r.Addr)
 				}
-				sh.printf("  [%s]", strings.Join(at, ", "))
+				sh.Printf("  [%s]", strings.Join(at, ", "))
 			}
-			fmt.Fprintln(sh.out)
+			fmt.Fprintln(sh.Out)
 		}
-		fmt.Fprintln(sh.out)
+		fmt.Fprintln(sh.Out)
 		return nil
 	})
 }

@@ -15,9 +15,10 @@ import (
 	"dfs/internal/join"
 )
 
-func gatewayCommand(env *environ) *cobra.Command {
-	settings := defaultGateway()
-	l := newLayeredConfig("gateway", settings)
+// GatewayCommand returns `dfs gateway`.
+func GatewayCommand(env *Env) *cobra.Command {
+	settings := DefaultGateway()
+	l := NewLayered("gateway", settings)
 	c := &cobra.Command{
 		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
 		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
@@ -28,82 +29,83 @@ func gatewayCommand(env *environ) *cobra.Command {
 
 It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), l.installedLookup(env, cmd.Flags())); err != nil {
+			if err := l.Load(cmd.Flags(), installedLookup(l, env, cmd.Flags())); err != nil {
 				return err
 			}
-			log, err := env.logger("gateway", settings.logSettings)
+			log, err := Logger(env, "gateway", settings.LogSettings)
 			if err != nil {
 				return err
 			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
-			g, err := newGateway(cmd.Context(), env, settings, log)
+			g, err := NewGateway(cmd.Context(), env, settings, log)
 			if err != nil {
 				return err
 			}
 			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
-			return serveWith(cmd.Context(), g, env.version, log,
-				pprofEndpoint(settings.Pprof), metricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.version, g))
+			return serveWith(cmd.Context(), g, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.Version, g))
 		},
 	}
-	l.addFlags(c.Flags())
+	l.AddFlags(c.Flags())
 	return c
 }
 
-// gatewayServer owns its client.
-type gatewayServer struct {
+// GatewayServer owns its client.
+type GatewayServer struct {
 	*gateway.Gateway
 	cluster     *client.Client
 	userMetrics bool
 }
 
-// newGateway connects to the cluster, and constructs its gateway.
-func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog.Logger) (*gatewayServer, error) {
-	opts := options{}
+// NewGateway connects to the cluster, and constructs its gateway.
+func NewGateway(ctx context.Context, env *Env, s *GatewaySettings, log hclog.Logger) (*GatewayServer, error) {
+	opts := Options{}
 	if len(s.Masters) > 0 {
 		opts["masters"] = strings.Join(s.Masters, ",")
 	}
-	where, err := findCluster(env, opts, nil)
-	dir := cmp.Or(s.TLSDir, env.loginDir())
+	where, err := FindCluster(env, opts, nil)
+	dir := cmp.Or(s.TLSDir, env.LoginDir())
 	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
 		dir)
-	if errors.Is(err, errNoCluster) {
+	if errors.Is(err, ErrNoCluster) {
 		return nil, noLogin
 	}
 	if err != nil {
 		return nil, err
 	}
 	cluster, err := client.Dial(ctx, client.Config{
-		Masters: where.masters, LoginDir: dir, MachineDir: env.runDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
+		Masters: where.Masters, LoginDir: dir, MachineDir: env.RunDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
 	})
-	if kept, _ := join.Kept(dir, where.masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
+	if kept, _ := join.Kept(dir, where.Masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
 		return nil, noLogin
 	}
 	if err != nil {
-		return nil, env.unreachable(where, where.dialError(err))
+		return nil, env.Unreachable(where, where.DialError(err))
 	}
 	cfg := gateway.Config{
-		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names,
-		Version: env.version, Logger: log, AccessLog: s.AccessLog,
-		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+GatewayPort), URL: s.URL, Names: env.Names,
+		Version: env.Version, Logger: log, AccessLog: s.AccessLog,
+		Self: client.Caller{UID: env.IDs.UID, GID: env.IDs.GID, Groups: env.IDs.Groups},
 	}
 	encrypted := cluster.Member() != ""
 	if s.HTTPS == "on" || s.HTTPS == "auto" && (encrypted || s.Cert != "" || s.Key != "") {
 		cfg.HTTPS = &gateway.HTTPS{CertFile: s.Cert, KeyFile: s.Key, Dir: dir}
 		if encrypted {
-			cfg.Listen = cmp.Or(s.Listen, ":"+gatewayHTTPSPort)
+			cfg.Listen = cmp.Or(s.Listen, ":"+GatewayHTTPSPort)
 		}
 	}
 	g, err := gateway.New(cfg)
 	if err != nil {
 		return nil, errors.Join(err, cluster.Close())
 	}
-	return &gatewayServer{g, cluster, s.UserMetrics == "on"}, nil
+	return &GatewayServer{g, cluster, s.UserMetrics == "on"}, nil
 }
 
 // Addr returns the gateway's URL, for the log.
-func (g *gatewayServer) Addr() string { return g.URL() }
+func (g *GatewayServer) Addr() string { return g.URL() }
 
-func (g *gatewayServer) wait(ctx context.Context) error {
+// Wait implements Server.
+func (g *GatewayServer) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
@@ -113,9 +115,10 @@ func (g *gatewayServer) wait(ctx context.Context) error {
 }
 
 // Close stops serving, and ends the session.
-func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
+func (g *GatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
 
-func (g *gatewayServer) collectMetrics(s metricSink) error {
+// CollectMetrics sends the gateway's metrics to a sink.
+func (g *GatewayServer) CollectMetrics(s MetricSink) error {
 	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
 	m := g.Metrics()
 	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))

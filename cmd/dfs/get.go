@@ -15,51 +15,51 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runGet(ctx context.Context, sh *shell, args []string) error {
+func runGet(ctx context.Context, sh *Shell, args []string) error {
 	dst, from := ".", args
 	if last := len(args) - 1; last > 0 {
 		dst, from = args[last], args[:last]
 	}
 	if dst == "-" {
-		return runCat(ctx, sh, from)
+		return RunCat(ctx, sh, from)
 	}
 	asDir := len(dst) > 1 && dst[len(dst)-1] == '/'
-	dst = localPath(dst)
-	sources := sh.expandAll(ctx, from, true)
-	into, err := localDestination(dst, len(sources), sh.opts.on("f"), asDir)
+	dst = LocalPath(dst)
+	sources := sh.ExpandAll(ctx, from, true)
+	into, err := localDestination(dst, len(sources), sh.Opts.On("f"), asDir)
 	if err != nil {
 		return err
 	}
 	var inside *localDir
 	if into {
 		if inside, err = entryForPath(dst).openDir(); err != nil {
-			return withPath(dst, err)
+			return WithPath(dst, err)
 		}
 		defer inside.done() // without an end function, done cannot fail
 	}
-	keep := sh.opts.on("p")
-	c, work, err := sh.startCopying(ctx, preserved{times: keep, owner: keep, mode: keep}, false)
+	keep := sh.Opts.On("p")
+	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, false)
 	if err != nil {
 		return err
 	}
 	defer c.showProgress(work, c.remoteSources(sources))()
-	err = sh.eachItem(work, sources, nil, func(src operand) error {
-		to, base := entryForPath(dst), src.base()
+	err = sh.EachItem(work, sources, nil, func(src Operand) error {
+		to, base := entryForPath(dst), src.Base()
 		switch {
-		case !into || base == "" && src.isDir(): // the root's entries go directly into dst
+		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
-			return failuref(src.shown, "has no name of its own; give the full destination")
+			return Failuref(src.Shown, "has no name of its own; give the full destination")
 		default:
 			to = inside.within(base)
 		}
-		if src.isDir() && c.mounts.ancestors(to.shown)[uint64(src.info.Inode)] { // the target is on a mount
-			return intoItselfError(src.shown, to.shown)
+		if src.IsDir() && c.mounts.ancestors(to.shown)[uint64(src.Info.Inode)] { // the target is on a mount
+			return IntoItselfError(src.Shown, to.shown)
 		}
 		return c.download(work, remoteSource{sh: sh, o: src}, to)
 	})
 	err = cmp.Or(c.wait(ctx), err)
 	if c.tree {
-		err = cmp.Or(err, withPath(dst, syncFileSystem(dst)))
+		err = cmp.Or(err, WithPath(dst, syncFileSystem(dst)))
 	}
 	return err
 }
@@ -72,20 +72,20 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 	case err == nil && info.IsDir():
 		return true, nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return false, withPath(dst, err)
+		return false, WithPath(dst, err)
 	case sources > 1 && err != nil:
-		return false, failure(dst, fs.ErrNotExist)
+		return false, Failure(dst, fs.ErrNotExist)
 	case sources > 1 || err == nil && asDir:
-		return false, failure(dst, dfserr.ErrNotDir)
+		return false, Failure(dst, dfserr.ErrNotDir)
 	case err == nil && !overwrite && info.Mode().IsRegular():
-		return false, failure(dst, fs.ErrExist)
+		return false, Failure(dst, fs.ErrExist)
 	case err != nil:
 		if _, parentErr := os.Stat(filepath.Dir(dst)); parentErr != nil || asDir {
 			full, absErr := filepath.Abs(dst)
 			if absErr != nil {
 				full = dst
 			}
-			return false, &operandError{path: dst, text: describe(fs.ErrNotExist), full: "file://" + full, err: fs.ErrNotExist}
+			return false, &OperandError{Path: dst, Text: Describe(fs.ErrNotExist), Full: "file://" + full, Err: fs.ErrNotExist}
 		}
 	}
 	return false, nil
@@ -103,7 +103,7 @@ func (c *copyJob) download(ctx context.Context, src source, to localEntry) error
 	case info.mode&fs.ModeSymlink != 0:
 		c.spawnInto(to.dir, func() error { return c.downloadLink(src, to) })
 	case info.mode.IsRegular():
-		t := localTarget{perm: 0o666 &^ c.sh.env.umask, replace: c.force, syncsLater: c.tree}
+		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.force, syncsLater: c.tree}
 		c.spawnInto(to.dir, func() error { return c.downloadFile(ctx, src, to, t) })
 	default:
 		return kindError(src)
@@ -116,7 +116,7 @@ func (c *copyJob) spawnInto(dir *localDir, one func() error) {
 	dir.use()
 	c.spawn(func() error {
 		err := one()
-		c.sh.fail(dir.done())
+		c.sh.Fail(dir.done())
 		return err
 	})
 }
@@ -126,30 +126,30 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 		return err
 	}
 	c.tree = true
-	dir, err := to.makeDir(0o777&^c.sh.env.umask|0o700, c.force)
+	dir, err := to.makeDir(0o777&^c.sh.Env.Umask|0o700, c.force)
 	if err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
-	defer func() { c.sh.fail(dir.done()) }()
+	defer func() { c.sh.Fail(dir.done()) }()
 	if info, err := dir.file.Stat(); err == nil {
 		c.recordTargetDir(c.mounts.inode(info))
 	}
-	items, err := src.List(ctx, c.sh.fail)
+	items, err := src.List(ctx, c.sh.Fail)
 	if err != nil {
-		return withPath(src.Shown(), err)
+		return WithPath(src.Shown(), err)
 	}
 	for _, item := range items {
 		err := c.download(ctx, item, dir.within(item.Base()))
 		if err != nil && (fatal(err) || ctx.Err() != nil) {
 			return err
 		}
-		c.sh.fail(err)
+		c.sh.Fail(err)
 	}
 	dir.end = func() error {
 		if ctx.Err() != nil {
 			return nil // the directory is incomplete
 		}
-		return withPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
+		return WithPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
 	}
 	return nil
 }
@@ -157,16 +157,16 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 func (c *copyJob) downloadLink(src source, to localEntry) error {
 	target, err := src.Target()
 	if err != nil {
-		return withPath(src.Shown(), err)
+		return WithPath(src.Shown(), err)
 	}
 	if err = to.symlink(target); errors.Is(err, fs.ErrExist) {
 		err = c.replaceByLink(target, to)
 	}
 	if err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
 	c.progress.finished()
-	return withPath(to.shown, c.preserveLocal(src, to, nil))
+	return WithPath(to.shown, c.preserveLocal(src, to, nil))
 }
 
 // replaceByLink creates a symbolic link under a temporary name and renames it over to.
@@ -192,7 +192,7 @@ func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t
 	if c.keep != (preserved{}) {
 		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(src, temp, f.Chmod) }
 	}
-	err := c.sh.storeLocal(ctx, to, t, func(w io.Writer) error {
+	err := storeLocal(ctx, c.sh, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)
 		if err != nil {
 			return err
@@ -204,7 +204,7 @@ func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t
 	if err == nil {
 		c.progress.finished()
 	}
-	return withPath(to.shown, err)
+	return WithPath(to.shown, err)
 }
 
 // namedReader adds the file's name to read errors.
@@ -241,7 +241,7 @@ func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMod
 		}
 	}
 	if c.keep.mode && chmod != nil { // last, because the mode may lock this user out of a directory
-		return chmod(bitsMode(modeBits(info.mode)))
+		return chmod(BitsMode(ModeBits(info.mode)))
 	}
 	return nil
 }
@@ -288,7 +288,7 @@ type localTarget struct {
 // storeLocal writes a local file atomically: fill writes to a temporary name in the same directory,
 // which storeLocal syncs (but see syncsLater) and renames. It writes directly to a device or pipe
 // that the command line names.
-func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
+func storeLocal(ctx context.Context, sh *Shell, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
 	info, err := to.stat()
 	if err == nil {
 		if mode := info.Mode(); to.dir == nil && !mode.IsDir() && !mode.IsRegular() {
@@ -301,7 +301,7 @@ func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, f
 	temp := to.tempSibling()
 	f, err := temp.open(os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
 	defer func() {
 		if err == nil {
@@ -309,7 +309,7 @@ func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, f
 		}
 		f.Close() //nolint:errcheck // already failed, or closed
 		if removeErr := temp.remove(); removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
-			sh.notify("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.as, temp.shown, describe(removeErr))
+			sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.As, temp.shown, Describe(removeErr))
 		}
 	}()
 	w := &localWriter{File: f}
@@ -317,40 +317,40 @@ func (sh *shell) storeLocal(ctx context.Context, to localEntry, t localTarget, f
 		return err
 	}
 	if err := w.end(); err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
 	if err := f.Chmod(t.perm); err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
 	if t.finish != nil {
 		if err := t.finish(temp, f); err != nil {
-			return withPath(to.shown, err)
+			return WithPath(to.shown, err)
 		}
 	}
 	if info != nil || !t.syncsLater {
 		if err := f.Sync(); err != nil {
-			return withPath(to.shown, err)
+			return WithPath(to.shown, err)
 		}
 	}
 	if err := f.Close(); err != nil {
-		return withPath(to.shown, err)
+		return WithPath(to.shown, err)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return withPath(to.shown, temp.rename(to, t.replace))
+	return WithPath(to.shown, temp.rename(to, t.replace))
 }
 
 func fillDevice(path string, fill func(io.Writer) error) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		return withPath(path, err)
+		return WithPath(path, err)
 	}
 	err = fill(f)
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
-	return withPath(path, err)
+	return WithPath(path, err)
 }
 
 // syncFileSystem syncs the whole file system that contains path. For thousands of files this is

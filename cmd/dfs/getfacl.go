@@ -10,38 +10,38 @@ import (
 	"dfs/internal/aclspec"
 )
 
-func aclVerbs() []*verb {
-	recursive := flagDef{name: "R", long: "recursive", help: "also what is below"}
-	return []*verb{
+func aclVerbs() []*Verb {
+	recursive := Flag{Name: "R", Long: "recursive", Help: "also what is below"}
+	return []*Verb{
 		{
-			name: "getfacl", usage: "[-R] <path> ...", short: "Print access control lists",
-			flags: []flagDef{recursive}, min: 1, printsJSON: true, run: runGetfacl,
+			Name: "getfacl", Usage: "[-R] <path> ...", Short: "Print access control lists",
+			Flags: []Flag{recursive}, Min: 1, PrintsJSON: true, Run: runGetfacl,
 		},
 		{
-			name: "setfacl", usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", short: "Change access control lists",
-			long: "<acl_spec> is a list such as user:ann:rw-,group:ops:r-x,default:other::---. An ACL has at most 32 entries.\n" +
+			Name: "setfacl", Usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", Short: "Change access control lists",
+			Long: "<acl_spec> is a list such as user:ann:rw-,group:ops:r-x,default:other::---. An ACL has at most 32 entries.\n" +
 				"On a mount, getfacl(1) and setfacl(1) work too, unless it has the option noacl.",
-			flags: []flagDef{
+			Flags: []Flag{
 				recursive,
-				{name: "b", long: "remove-all", help: "remove all entries but those of owner, group and others"},
-				{name: "k", long: "remove-default", help: "remove the default ACL"},
-				{name: "m", long: "modify", value: "acl_spec", help: "add entries, or change them"},
-				{name: "x", long: "remove", value: "acl_spec", help: "remove entries, which are named without permissions"},
-				{name: "set", value: "acl_spec", help: "replace the ACL; the list has user::, group:: and other::"},
-			}, min: 1, run: runSetfacl,
+				{Name: "b", Long: "remove-all", Help: "remove all entries but those of owner, group and others"},
+				{Name: "k", Long: "remove-default", Help: "remove the default ACL"},
+				{Name: "m", Long: "modify", Value: "acl_spec", Help: "add entries, or change them"},
+				{Name: "x", Long: "remove", Value: "acl_spec", Help: "remove entries, which are named without permissions"},
+				{Name: "set", Value: "acl_spec", Help: "replace the ACL; the list has user::, group:: and other::"},
+			}, Min: 1, Run: runSetfacl,
 		},
 	}
 }
 
-func runGetfacl(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		if !sh.opts.on("R") {
-			sh.printACL(o)
+func runGetfacl(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		if !sh.Opts.On("R") {
+			printACL(sh, o)
 			return nil
 		}
-		return sh.walk(ctx, o, func(_ context.Context, item operand) error {
-			if item.info.Mode&fs.ModeSymlink == 0 {
-				sh.printACL(item)
+		return sh.Walk(ctx, o, func(_ context.Context, item Operand) error {
+			if item.Info.Mode&fs.ModeSymlink == 0 {
+				printACL(sh, item)
 			}
 			return nil
 		})
@@ -49,35 +49,35 @@ func runGetfacl(ctx context.Context, sh *shell, args []string) error {
 }
 
 // printACL prints as getfacl(1) and HDFS do.
-func (sh *shell) printACL(o operand) {
-	i, names := o.info, sh.env.names
-	if sh.json {
-		sh.printJSON(map[string]any{
-			"path": o.shown, "owner": names.User(i.UID), "group": names.Group(i.GID),
-			"entries": append(sh.aclLines("", i.ACLEntries(), false), sh.aclLines("default:", i.DefaultACL.Entries(), false)...),
+func printACL(sh *Shell, o Operand) {
+	i, names := o.Info, sh.Env.Names
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{
+			"path": o.Shown, "owner": names.User(i.UID), "group": names.Group(i.GID),
+			"entries": append(aclLines(sh, "", i.ACLEntries(), false), aclLines(sh, "default:", i.DefaultACL.Entries(), false)...),
 		})
 		return
 	}
-	sh.printf("# file: %s\n# owner: %s\n# group: %s\n", o.shown, names.User(i.UID), names.Group(i.GID))
-	if special := modeBits(i.Mode) >> 9; special != 0 {
-		sh.printf("# flags: %s\n", letters(special, "sst"))
+	sh.Printf("# file: %s\n# owner: %s\n# group: %s\n", o.Shown, names.User(i.UID), names.Group(i.GID))
+	if special := ModeBits(i.Mode) >> 9; special != 0 {
+		sh.Printf("# flags: %s\n", letters(special, "sst"))
 	}
-	for _, line := range append(sh.aclLines("", i.ACLEntries(), true), sh.aclLines("default:", i.DefaultACL.Entries(), true)...) {
+	for _, line := range append(aclLines(sh, "", i.ACLEntries(), true), aclLines(sh, "default:", i.DefaultACL.Entries(), true)...) {
 		entry, effective, masked := strings.Cut(line, "\t")
-		if sh.printf("%s", entry); masked {
-			sh.printf("\t%s", effective)
+		if sh.Printf("%s", entry); masked {
+			sh.Printf("\t%s", effective)
 		}
-		sh.printf("\n")
+		sh.Printf("\n")
 	}
-	sh.printf("\n")
+	sh.Printf("\n")
 }
 
 // aclLines formats ACL entries. With effective it adds the effective permissions of the entries
 // that the mask limits.
-func (sh *shell) aclLines(prefix string, entries []client.ACLEntry, effective bool) (lines []string) {
+func aclLines(sh *Shell, prefix string, entries []client.ACLEntry, effective bool) (lines []string) {
 	mask := slices.IndexFunc(entries, func(e client.ACLEntry) bool { return e.Tag == client.ACLMask })
 	for _, e := range entries {
-		line := prefix + aclspec.Format(sh.env.names, e)
+		line := prefix + aclspec.Format(sh.Env.Names, e)
 		masked := mask >= 0 && effective && e.Tag != client.ACLOwner && e.Tag != client.ACLOther
 		if masked && e.Perm&^entries[mask].Perm != 0 {
 			line += "\t#effective:" + letters(uint32(e.Perm&entries[mask].Perm), "rwx")

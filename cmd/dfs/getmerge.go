@@ -5,43 +5,44 @@ import (
 	"io"
 )
 
-func runGetmerge(ctx context.Context, sh *shell, args []string) error {
+// RunGetmerge implements `dfs getmerge`.
+func RunGetmerge(ctx context.Context, sh *Shell, args []string) error {
 	last := len(args) - 1
 	merge := func(w io.Writer) error {
-		one := func(o operand) error {
-			return sh.withReader(ctx, o, func(r reader) error {
-				n, err := copyFrames(ctx, w, r)
-				if err == nil && sh.opts.on("nl") && (n > 0 || !sh.opts.on("skip-empty-file")) {
+		one := func(o Operand) error {
+			return WithReader(ctx, sh, o, func(r Reader) error {
+				n, err := CopyFrames(ctx, w, r)
+				if err == nil && sh.Opts.On("nl") && (n > 0 || !sh.Opts.On("skip-empty-file")) {
 					_, err = w.Write([]byte("\n"))
 				}
 				return err
 			})
 		}
-		err := sh.eachOperand(ctx, args[:last], true, nil, func(o operand) error {
-			if !o.isDir() {
+		err := sh.EachOperand(ctx, args[:last], true, nil, func(o Operand) error {
+			if !o.IsDir() {
 				return one(o)
 			}
-			items, err := sh.list(ctx, o)
+			items, err := sh.List(ctx, o)
 			if err != nil {
 				return err
 			}
 			for _, item := range items {
-				if item.isDir() {
+				if item.IsDir() {
 					continue
 				}
 				if err := one(item); err != nil {
-					return withPath(item.shown, err)
+					return WithPath(item.Shown, err)
 				}
 			}
 			return nil
 		})
-		if err == nil && sh.failed {
-			return &exitError{exitFailed} // the failures are already reported; do not create the local file
+		if err == nil && sh.Failed {
+			return &ExitError{ExitFailed} // the failures are already reported; do not create the local file
 		}
 		return err
 	}
 	if args[last] == "-" {
-		return merge(sh.out)
+		return merge(sh.Out)
 	}
-	return sh.storeLocal(ctx, entryForPath(localPath(args[last])), localTarget{perm: 0o666 &^ sh.env.umask, replace: true}, merge)
+	return storeLocal(ctx, sh, entryForPath(LocalPath(args[last])), localTarget{perm: 0o666 &^ sh.Env.Umask, replace: true}, merge)
 }

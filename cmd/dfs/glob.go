@@ -10,8 +10,8 @@ import (
 // maxPatterns bounds what one argument's braces may expand to.
 const maxPatterns = 10_000
 
-// hasMeta reports whether s has an unescaped pattern character.
-func hasMeta(s string) bool {
+// HasMeta reports whether s has an unescaped pattern character.
+func HasMeta(s string) bool {
 	for i := 0; i < len(s); i++ {
 		switch s[i] {
 		case '\\':
@@ -38,9 +38,9 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// expandBraces expands {a,b} into separate patterns. Braces may nest and may contain slashes. It
+// ExpandBraces expands {a,b} into separate patterns. Braces may nest and may contain slashes. It
 // returns ErrInvalid for an unclosed brace or for more than maxPatterns patterns.
-func expandBraces(pattern string) ([]string, error) {
+func ExpandBraces(pattern string) ([]string, error) {
 	open := -1
 	depth := 0
 	var parts []string
@@ -70,7 +70,7 @@ func expandBraces(pattern string) ([]string, error) {
 			parts = append(parts, pattern[begin:i])
 			var all []string
 			for _, p := range parts {
-				more, err := expandBraces(pattern[:open] + p + pattern[i+1:])
+				more, err := ExpandBraces(pattern[:open] + p + pattern[i+1:])
 				if err != nil {
 					return nil, err
 				}
@@ -83,15 +83,15 @@ func expandBraces(pattern string) ([]string, error) {
 		}
 	}
 	if open >= 0 {
-		return nil, &operandError{path: pattern, text: "Unclosed group in pattern", err: dfserr.ErrInvalid}
+		return nil, &OperandError{Path: pattern, Text: "Unclosed group in pattern", Err: dfserr.ErrInvalid}
 	}
 	return []string{pattern}, nil
 }
 
-// matchName reports whether a name matches one component of a pattern. It supports * ? [abc] [a-z]
+// MatchName reports whether a name matches one component of a pattern. It supports * ? [abc] [a-z]
 // [^a] [!a] and \ as HDFS does; unlike in a shell, * also matches a leading dot. Names are bytes: ?
 // matches one character, or one byte of invalid UTF-8.
-func matchName(pattern, name string) (bool, error) {
+func MatchName(pattern, name string) (bool, error) {
 	ok, err := path.Match(shellClass(pattern), name)
 	if err != nil {
 		return false, dfserr.Errorf(dfserr.ErrInvalid, "pattern %q", pattern)

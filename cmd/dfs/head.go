@@ -8,21 +8,21 @@ import (
 	"strconv"
 )
 
-func runHead(ctx context.Context, sh *shell, args []string) error {
-	size, lines, err := sh.endOptions()
+func runHead(ctx context.Context, sh *Shell, args []string) error {
+	size, lines, err := endOptions(sh)
 	if err != nil {
 		return err
 	}
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.withReader(ctx, o, func(r reader) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		return WithReader(ctx, sh, o, func(r Reader) error {
 			if lines < 0 {
-				_, err := copyFrames(ctx, sh.out, io.LimitReader(r, size))
+				_, err := CopyFrames(ctx, sh.Out, io.LimitReader(r, size))
 				return err
 			}
 			lineReader := bufio.NewReaderSize(r, 64<<10)
 			for n := int64(0); n < lines; {
 				part, err := lineReader.ReadSlice('\n')
-				if _, writeErr := sh.out.Write(part); writeErr != nil {
+				if _, writeErr := sh.Out.Write(part); writeErr != nil {
 					return writeErr
 				}
 				switch {
@@ -44,20 +44,20 @@ func runHead(ctx context.Context, sh *shell, args []string) error {
 const endBytes = 1024
 
 // endOptions reads -c and -n; lines is -1 unless -n was given.
-func (sh *shell) endOptions() (size, lines int64, err error) {
+func endOptions(sh *Shell) (size, lines int64, err error) {
 	size, lines = endBytes, -1
 	for name, into := range map[string]*int64{"c": &size, "n": &lines} {
-		if !sh.opts.on(name) {
+		if !sh.Opts.On(name) {
 			continue
 		}
-		n, err := strconv.ParseInt(sh.opts[name], 10, 64)
+		n, err := strconv.ParseInt(sh.Opts[name], 10, 64)
 		if err != nil || n < 0 {
-			return 0, 0, usagef("Option -%s needs a number of at least 0, not %q", name, sh.opts[name])
+			return 0, 0, Usagef("Option -%s needs a number of at least 0, not %q", name, sh.Opts[name])
 		}
 		*into = n
 	}
-	if sh.opts.on("c") && sh.opts.on("n") {
-		return 0, 0, usagef("Options -c and -n exclude each other")
+	if sh.Opts.On("c") && sh.Opts.On("n") {
+		return 0, 0, Usagef("Options -c and -n exclude each other")
 	}
 	return size, lines, nil
 }

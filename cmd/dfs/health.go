@@ -16,20 +16,20 @@ import (
 // plugin.
 const healthTimeout = 8 * time.Second
 
-func runHealth(ctx context.Context, sh *shell, args []string) error {
+func runHealth(ctx context.Context, sh *Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	r, err := sh.fs.admin.ClusterReport(ctx)
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
-		return sh.healthUnknown(err)
+		return healthUnknown(sh, err)
 	}
-	masters, err := sh.fs.admin.ListMasters(ctx)
+	masters, err := sh.FS.Admin.ListMasters(ctx)
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
-		return sh.healthUnknown(err)
+		return healthUnknown(sh, err)
 	}
-	v := health.Judge(r, masters, sh.env.now())
-	if sh.json {
+	v := health.Judge(r, masters, sh.Env.Now())
+	if sh.JSON {
 		line := map[string]any{
 			"status": v.Status, "problems": append([]health.Problem{}, v.Problems...),
 			"chunkservers": v.All, "live": v.Live, "short": v.Short, "missing": v.Missing, "full_percent": v.Full,
@@ -40,23 +40,23 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 		if v.Note != "" {
 			line["note"] = v.Note
 		}
-		sh.printJSON(line)
+		sh.PrintJSON(line)
 	} else {
-		sh.printf("%s\n", v.String())
+		sh.Printf("%s\n", v.String())
 	}
 	if v.Status == health.OK {
 		return nil
 	}
-	return &exitError{int(v.Status)}
+	return &ExitError{int(v.Status)}
 }
 
 // healthUnknown reports that no master answers.
-func (sh *shell) healthUnknown(err error) error {
-	text := firstLine(describe(err))
-	if sh.json {
-		sh.printJSON(map[string]any{"status": health.Unknown, "problems": []health.Problem{{Status: health.Unknown, Text: text}}})
+func healthUnknown(sh *Shell, err error) error {
+	text := FirstLine(Describe(err))
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"status": health.Unknown, "problems": []health.Problem{{Status: health.Unknown, Text: text}}})
 	} else {
-		sh.printf("%s: %s\n", health.Unknown, strings.ReplaceAll(text, "|", "/"))
+		sh.Printf("%s: %s\n", health.Unknown, strings.ReplaceAll(text, "|", "/"))
 	}
-	return &exitError{int(health.Unknown)}
+	return &ExitError{int(health.Unknown)}
 }

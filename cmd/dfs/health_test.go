@@ -41,9 +41,9 @@ func checkAdvice(t *testing.T, r *rig) {
 				verbs = verbsOfAdmin()
 			}
 			words := strings.Fields(line)
-			if v := verbNamed(verbs, words[0]); v == nil {
+			if v := VerbNamed(verbs, words[0]); v == nil {
 				t.Errorf("%s: no such command", step.Command)
-			} else if _, _, err := v.parse(words[1:]); err != nil {
+			} else if _, _, err := v.Parse(words[1:]); err != nil {
 				t.Errorf("%s: %v", step.Command, err)
 			}
 		}
@@ -150,7 +150,7 @@ func TestHealth(t *testing.T) {
 // output and exits with status 3.
 func TestHealthUnknown(t *testing.T) {
 	r := newRig(t)
-	r.env.dial = func(ctx context.Context, _ target) (*client.Client, error) {
+	r.env.Dial = func(ctx context.Context, _ Target) (*client.Client, error) {
 		if _, ok := ctx.Deadline(); !ok {
 			t.Error("a master may take for ever")
 		}
@@ -163,7 +163,7 @@ func TestHealthUnknown(t *testing.T) {
 		out != `{"problems":[{"status":"UNKNOWN","text":"No master answers"}],"status":"UNKNOWN"}`+"\n" {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}
-	r.env.configDir = t.TempDir()
+	r.env.ConfigDir = t.TempDir()
 	if code, out, _ := r.run("admin", "health"); code != 3 || !strings.HasPrefix(out, "UNKNOWN: No cluster is known") {
 		t.Errorf("without a cluster: exit %d\n%s", code, out)
 	}

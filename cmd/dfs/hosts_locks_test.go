@@ -136,7 +136,7 @@ func TestLocksInAnOutage(t *testing.T) {
 	}
 	goOn()
 
-	down := []*daemon{c.h2.server("master"), c.h3.server("master")}
+	down := []*hostDaemon{c.h2.server("master"), c.h3.server("master")}
 	for _, d := range down {
 		_ = d.end(syscall.SIGKILL) // the error only reports the kill
 	}

@@ -117,7 +117,7 @@ func TestBadLine(t *testing.T) {
 	user.login(first)
 	inside(t, user.ns, func() error {
 		begin := time.Now()
-		conn, err := net.Dial("tcp", net.JoinHostPort(first.addr, defaultMasterPort))
+		conn, err := net.Dial("tcp", net.JoinHostPort(first.addr, DefaultMasterPort))
 		if err != nil {
 			return err
 		}

@@ -44,7 +44,7 @@ type host struct {
 	port     string // of the bridge, where this host's cable is plugged in
 	names    string // the file that serves as its /etc/hosts; "" for the machine's
 	program  string // the dfs binary; "" for the test binary itself
-	servers  []*daemon
+	servers  []*hostDaemon
 }
 
 const (
@@ -179,8 +179,8 @@ func (h *host) dirs() []string {
 	return []string{"--config-dir", filepath.Join(h.dir, "etc"), "--data-dir", filepath.Join(h.dir, "var")}
 }
 
-// daemon is a server of a host, or a mount.
-type daemon struct {
+// hostDaemon is a server of a host, or a mount.
+type hostDaemon struct {
 	host *host
 	line string
 	log  string // a file
@@ -189,14 +189,14 @@ type daemon struct {
 }
 
 // daemon starts a server, which runs until the test ends.
-func (h *host) daemon(line string) *daemon {
+func (h *host) daemon(line string) *hostDaemon {
 	h.t.Helper()
 	d := h.start(line, func() *exec.Cmd { return h.on(context.Background(), strings.Fields(line)[1:]...) })
 	h.servers = append(h.servers, d)
 	return d
 }
 
-func (h *host) start(line string, command func() *exec.Cmd) *daemon {
+func (h *host) start(line string, command func() *exec.Cmd) *hostDaemon {
 	h.t.Helper()
 	log, err := os.CreateTemp(h.dir, "log")
 	if err == nil {
@@ -205,7 +205,7 @@ func (h *host) start(line string, command func() *exec.Cmd) *daemon {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	d := &daemon{host: h, line: line, log: log.Name(), make: command}
+	d := &hostDaemon{host: h, line: line, log: log.Name(), make: command}
 	d.start()
 	h.t.Cleanup(func() {
 		if err := d.end(syscall.SIGTERM); err != nil || h.t.Failed() {
@@ -215,7 +215,7 @@ func (h *host) start(line string, command func() *exec.Cmd) *daemon {
 	return d
 }
 
-func (d *daemon) start() {
+func (d *hostDaemon) start() {
 	d.host.t.Helper()
 	log, err := os.OpenFile(d.log, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
@@ -231,7 +231,7 @@ func (d *daemon) start() {
 }
 
 // end ends the process, if it runs, and returns how it ended.
-func (d *daemon) end(with syscall.Signal) error {
+func (d *hostDaemon) end(with syscall.Signal) error {
 	if d.cmd == nil {
 		return nil
 	}
@@ -243,7 +243,7 @@ func (d *daemon) end(with syscall.Signal) error {
 }
 
 // logText returns the log.
-func (d *daemon) logText() string {
+func (d *hostDaemon) logText() string {
 	text, err := os.ReadFile(d.log)
 	if err != nil {
 		return err.Error()
@@ -367,14 +367,14 @@ func (h *host) mount(options ...string) *hostMount {
 	}
 	unmountAfter(h.t, m.dir)
 	args := append(append([]string{"mount"}, options...), m.dir)
-	m.daemon = h.start("dfs mount", func() *exec.Cmd { return h.on(context.Background(), args...) })
+	m.hostDaemon = h.start("dfs mount", func() *exec.Cmd { return h.on(context.Background(), args...) })
 	m.await()
 	return m
 }
 
 // hostMount is a mount with its process.
 type hostMount struct {
-	*daemon
+	*hostDaemon
 	dir string
 }
 

@@ -147,7 +147,7 @@ func (r *runbook) scrape() {
 	file := r.h3.path("etc/chunkserver.toml")
 	text, err := os.ReadFile(file)
 	if err == nil {
-		err = os.WriteFile(file, setTOMLKey(text, "http_listen", "0.0.0.0:7490"), 0o644)
+		err = os.WriteFile(file, SetTOMLKey(text, "http_listen", "0.0.0.0:7490"), 0o644)
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -333,7 +333,7 @@ func (r *runbook) clone() {
 		for _, file := range []string{h.path("etc/master.toml"), h.path("etc/chunkserver.toml")} {
 			text, err := os.ReadFile(file)
 			if err == nil {
-				err = os.WriteFile(file, setTOMLKey(text, "masters", strings.Split(addresses(clones...), ",")), 0o644)
+				err = os.WriteFile(file, SetTOMLKey(text, "masters", strings.Split(addresses(clones...), ",")), 0o644)
 			}
 			if err != nil {
 				r.t.Fatal(err)

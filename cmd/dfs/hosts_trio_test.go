@@ -194,7 +194,7 @@ func (h *host) refused(line string, words ...string) {
 }
 
 // server returns the host's master or chunkserver.
-func (h *host) server(role string) *daemon {
+func (h *host) server(role string) *hostDaemon {
 	h.t.Helper()
 	for _, d := range h.servers {
 		if strings.HasPrefix(d.line, "dfs "+role) {
@@ -206,7 +206,7 @@ func (h *host) server(role string) *daemon {
 }
 
 // stop ends a server as systemctl stop does.
-func (d *daemon) stop() {
+func (d *hostDaemon) stop() {
 	d.host.t.Helper()
 	if err := d.end(syscall.SIGTERM); err != nil {
 		d.host.t.Fatalf("stopping %s: %v", d.line, err)
@@ -214,7 +214,7 @@ func (d *daemon) stop() {
 }
 
 // awaitLog waits until the server has logged a text.
-func (d *daemon) awaitLog(text string) {
+func (d *hostDaemon) awaitLog(text string) {
 	d.host.t.Helper()
 	eventually(d.host.t, func() error {
 		if !strings.Contains(d.logText(), text) {
@@ -254,7 +254,7 @@ func (h *host) retire(role string) {
 	h.t.Helper()
 	d := h.server(role)
 	_ = d.end(syscall.SIGKILL) // the error only reports the kill
-	h.servers = slices.DeleteFunc(h.servers, func(other *daemon) bool { return other == d })
+	h.servers = slices.DeleteFunc(h.servers, func(other *hostDaemon) bool { return other == d })
 	h.remove("etc/"+role+".toml", "var/tls/"+role, "var/"+map[string]string{"master": "master", "chunkserver": "chunks"}[role])
 }
 

@@ -31,15 +31,15 @@ func pprofEndpoint(address string) httpEndpoint {
 	return httpEndpoint{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
 }
 
-// metricsEndpoint serves /metrics for Prometheus, and /healthz, which answers 503 while the server
+// MetricsEndpoint serves /metrics for Prometheus, and /healthz, which answers 503 while the server
 // is not serving. Its address may face the network without authentication: add no other route here.
-func metricsEndpoint(address, prefix, version string, of metricsSource) httpEndpoint {
+func MetricsEndpoint(address, prefix, version string, of metricsSource) httpEndpoint {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{of, prefix, version}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := of.collectMetrics(metricSink{prefix, func(prometheus.Metric) {}}); err != nil {
+		if err := of.CollectMetrics(MetricSink{prefix, func(prometheus.Metric) {}}); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -51,12 +51,12 @@ func metricsEndpoint(address, prefix, version string, of metricsSource) httpEndp
 // announcingServer logs the addresses of its HTTP endpoints only after it has started, so that a
 // startup error is the first thing in the log.
 type announcingServer struct {
-	server
+	Server
 	announcements []func()
 }
 
 func (a *announcingServer) Start(ctx context.Context) error {
-	err := a.server.Start(ctx)
+	err := a.Server.Start(ctx)
 	for _, say := range a.announcements {
 		if err == nil {
 			say()
@@ -65,9 +65,9 @@ func (a *announcingServer) Start(ctx context.Context) error {
 	return err
 }
 
-// start serves the endpoint until the caller calls stop, and returns the listen address.
-func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
-	if err := listenRule(p.key, false)(p.address); err != nil {
+// Start serves the endpoint until the caller calls stop, and returns the listen address.
+func (p httpEndpoint) Start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
+	if err := ListenRule(p.key, false)(p.address); err != nil {
 		return "", nil, fmt.Errorf("%s: %w", p.key, err)
 	}
 	var lc net.ListenConfig
@@ -88,18 +88,18 @@ func (p httpEndpoint) start(ctx context.Context, log hclog.Logger) (address stri
 }
 
 // serveWith is like serve, and also runs the given HTTP endpoints.
-func serveWith(ctx context.Context, s server, version string, log hclog.Logger, pages ...httpEndpoint) error {
-	told := &announcingServer{server: s}
+func serveWith(ctx context.Context, s Server, version string, log hclog.Logger, pages ...httpEndpoint) error {
+	told := &announcingServer{Server: s}
 	for _, p := range pages {
 		if p.address == "" {
 			continue
 		}
-		address, stop, err := p.start(ctx, log)
+		address, stop, err := p.Start(ctx, log)
 		if err != nil {
 			return err
 		}
 		defer stop()
 		told.announcements = append(told.announcements, func() { log.Info("serving HTTP", "for", p.key, "address", address) })
 	}
-	return serve(ctx, told, version, log)
+	return Serve(ctx, told, version, log)
 }

@@ -64,7 +64,7 @@ func (l *connLimiter) track(c net.Conn, state http.ConnState) {
 	defer l.mu.Unlock()
 	switch state {
 	case http.StateNew:
-		host, sameHost := hostOf(c.RemoteAddr().String()), 0
+		host, sameHost := HostOf(c.RemoteAddr().String()), 0
 		for _, h := range l.hosts {
 			if h == host {
 				sameHost++

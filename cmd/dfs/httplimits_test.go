@@ -29,7 +29,7 @@ func withScraped(t *testing.T, test func(t *testing.T, s scraped)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		server := metricsEndpoint("", "dfs_x_", "0.1.0", gauges{}).server
+		server := MetricsEndpoint("", "dfs_x_", "0.1.0", gauges{}).server
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = server.Serve(l) })
 		test(t, s)

@@ -20,17 +20,17 @@ import (
 // TestInitOutput checks that the output matches the address and the disks.
 func TestInitOutput(t *testing.T) {
 	for _, c := range []struct {
-		made initResult
+		made InitResult
 		says string
 		not  string
 	}{
-		{initResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
-		{initResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
-		{initResult{Cluster: "c1", Address: "10.77.1.4:7400", existingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
-		{initResult{Address: "10.77.1.4:7400", Backups: "/b", oneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
+		{InitResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
+		{InitResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
+		{InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
+		{InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
 	} {
 		var out strings.Builder
-		c.made.print(&environ{out: &out})
+		c.made.Print(&Env{Out: &out})
 		if !strings.Contains(out.String(), c.says) || strings.Contains(out.String(), c.not) {
 			t.Errorf("%+v:\n%s", c.made, out.String())
 		}
@@ -41,13 +41,13 @@ func TestInitOutput(t *testing.T) {
 // creates or removes anything.
 func TestInitRefusesExistingData(t *testing.T) {
 	for name, c := range map[string]struct {
-		there func(s installDirs) error
+		there func(s InstallDirs) error
 		says  string
 	}{
-		"a master":      {func(s installDirs) error { return writeConfig(s.file("master"), nil) }, "chunkserver.toml, and empty "},
-		"a chunkserver": {func(s installDirs) error { return writeConfig(s.file("chunkserver"), nil) }, "'dfs init' was cut short"},
-		"chunks": {func(s installDirs) error {
-			dir := filepath.Join(s.data, "chunks")
+		"a master":      {func(s InstallDirs) error { return WriteConfig(s.File("master"), nil) }, "chunkserver.toml, and empty "},
+		"a chunkserver": {func(s InstallDirs) error { return WriteConfig(s.File("chunkserver"), nil) }, "'dfs init' was cut short"},
+		"chunks": {func(s InstallDirs) error {
+			dir := filepath.Join(s.Data, "chunks")
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
@@ -58,15 +58,15 @@ func TestInitRefusesExistingData(t *testing.T) {
 			return errors.Join(store.Format(store.Disk{Name: dir, FS: disk}, store.Identity{Cluster: 0xc, Server: 1, Disk: 1}), disk.Close())
 		}, "has data of cluster 000000000000000c"},
 	} {
-		s := installDirs{config: filepath.Join(t.TempDir(), "etc"), data: filepath.Join(t.TempDir(), "var")}
+		s := InstallDirs{Config: filepath.Join(t.TempDir(), "etc"), Data: filepath.Join(t.TempDir(), "var")}
 		if err := c.there(s); err != nil {
 			t.Fatal(err)
 		}
-		f := initializer{installDirs: s, advertise: "127.0.0.1:1"} // init refuses this address next, so it opens no port even if the check is missing
-		if _, err := f.createCluster(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
+		f := Initializer{InstallDirs: s, Advertise: "127.0.0.1:1"} // init refuses this address next, so it opens no port even if the check is missing
+		if _, err := f.CreateCluster(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, err := os.Stat(filepath.Join(s.data, "master")); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(s.Data, "master")); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s: a master's directory was made", name)
 		}
 	}
@@ -76,15 +76,15 @@ func TestInitRefusesExistingData(t *testing.T) {
 // read their configuration and certificates.
 func TestStrictUmask(t *testing.T) {
 	dir := t.TempDir()
-	s := installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "lib")}
+	s := InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "lib")}
 	defer syscall.Umask(syscall.Umask(0o027))
-	if err := s.prepare(); err != nil {
+	if err := s.Prepare(); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeConfig(s.file("master"), [][2]any{{"dir", s.data}}); err != nil {
+	if err := WriteConfig(s.File("master"), [][2]any{{"dir", s.Data}}); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{s.config, s.data, filepath.Join(s.data, "tls")} {
+	for _, path := range []string{s.Config, s.Data, filepath.Join(s.Data, "tls")} {
 		info, err := os.Stat(path)
 		if err != nil {
 			t.Fatal(err)
@@ -98,11 +98,11 @@ func TestStrictUmask(t *testing.T) {
 // TestRelativeSite: the configuration must hold absolute paths. Otherwise a master that starts in
 // another directory reports an unmounted disk, and a chunkserver finds no certificate.
 func TestRelativeSite(t *testing.T) {
-	var s installDirs
+	var s InstallDirs
 	c := &cobra.Command{Run: func(*cobra.Command, []string) {}}
-	s.addFlags(c)
+	s.AddFlags(c)
 	c.SetArgs([]string{"--config-dir", "etc", "--data-dir", "var"})
-	if err := c.Execute(); err != nil || !filepath.IsAbs(s.config) || !filepath.IsAbs(s.data) {
+	if err := c.Execute(); err != nil || !filepath.IsAbs(s.Config) || !filepath.IsAbs(s.Data) {
 		t.Errorf("%+v, %v", s, err)
 	}
 }
@@ -117,7 +117,7 @@ func TestSiteOfRoot(t *testing.T) {
 	go func() {
 		runtime.LockOSThread()            // never unlocked: the thread exits with the goroutine
 		_, _ = unix.SetfsuidRetUid(65534) // a user other than root is refused anyway
-		done <- (&installDirs{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "var")}).prepare()
+		done <- (&InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "var")}).Prepare()
 	}()
 	if err := <-done; err == nil || !strings.Contains(err.Error(), "--data-dir") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("it says: %v", err)

@@ -17,35 +17,37 @@ import (
 	"dfs/internal/quote"
 )
 
-// installDirs are the directories of dfs on a machine.
-type installDirs struct {
-	config string // the daemons' TOML files
-	data   string // everything else
+// InstallDirs are the directories of dfs on a machine.
+type InstallDirs struct {
+	Config string // the daemons' TOML files
+	Data   string // everything else
 }
 
-func (s *installDirs) addFlags(c *cobra.Command) {
-	c.Flags().StringVar(&s.config, "config-dir", defaultConfigDir, "where the configuration files go")
-	c.Flags().StringVar(&s.data, "data-dir", "/var/lib/dfs", "where data and certificates go")
+// AddFlags adds the options that set the directories.
+func (s *InstallDirs) AddFlags(c *cobra.Command) {
+	c.Flags().StringVar(&s.Config, "config-dir", DefaultConfigDir, "where the configuration files go")
+	c.Flags().StringVar(&s.Data, "data-dir", "/var/lib/dfs", "where data and certificates go")
 	c.PreRunE = func(*cobra.Command, []string) (err error) { // absolute, because a daemon may start in any directory
-		if s.config, err = filepath.Abs(s.config); err == nil {
-			s.data, err = filepath.Abs(s.data)
+		if s.Config, err = filepath.Abs(s.Config); err == nil {
+			s.Data, err = filepath.Abs(s.Data)
 		}
 		return err
 	}
 }
 
-func (s *installDirs) file(section string) string   { return filepath.Join(s.config, section+".toml") }
-func (s *installDirs) tlsDir(section string) string { return filepath.Join(s.data, "tls", section) }
+// File returns the path of a daemon's configuration file.
+func (s *InstallDirs) File(section string) string   { return filepath.Join(s.Config, section+".toml") }
+func (s *InstallDirs) tlsDir(section string) string { return filepath.Join(s.Data, "tls", section) }
 
-// prepare creates the directories that every daemon's user must traverse, and checks that the
+// Prepare creates the directories that every daemon's user must traverse, and checks that the
 // configuration is writable. Callers run it before they create a cluster or consume a token.
-func (s *installDirs) prepare() error {
-	err := join.MakePublicDir(s.config)
+func (s *InstallDirs) Prepare() error {
+	err := join.MakePublicDir(s.Config)
 	if err == nil {
-		err = checkWritableDir(s.config)
+		err = checkWritableDir(s.Config)
 	}
 	if err == nil {
-		err = join.MakePublicDir(filepath.Join(s.data, "tls"))
+		err = join.MakePublicDir(filepath.Join(s.Data, "tls"))
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: type this as root, or name directories of your own with --config-dir and --data-dir", err)
@@ -55,17 +57,17 @@ func (s *installDirs) prepare() error {
 
 // command returns the command that starts a daemon. It uses the systemd unit if the package has
 // installed one.
-func (s *installDirs) command(section string) string {
+func (s *InstallDirs) command(section string) string {
 	unit := "dfs-" + section
-	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.config == defaultConfigDir {
+	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.Config == DefaultConfigDir {
 		return "systemctl enable --now " + unit
 	}
-	return "dfs " + section + " --config " + quote.Shell(s.file(section))
+	return "dfs " + section + " --config " + quote.Shell(s.File(section))
 }
 
 // chownTo recursively gives directories to the user that a systemd unit runs as. It does nothing
 // unless that user exists and the caller is root.
-func (s *installDirs) chownTo(name string, dirs ...string) error {
+func (s *InstallDirs) chownTo(name string, dirs ...string) error {
 	u, err := user.Lookup(name)
 	if err != nil || os.Geteuid() != 0 {
 		return nil
@@ -98,22 +100,22 @@ func checkWritableDir(dir string) error {
 		return err
 	}
 	name := filepath.Join(dir, ".try")
-	if err := writeFileAtomic(name, nil); err != nil {
+	if err := WriteFileAtomic(name, nil); err != nil {
 		return err
 	}
 	return os.Remove(name)
 }
 
-// writeConfig writes a TOML file with the given keys.
-func writeConfig(name string, keys [][2]any) error {
-	text := generatedMark + " 'dfs config show' prints every key.\n"
+// WriteConfig writes a TOML file with the given keys.
+func WriteConfig(name string, keys [][2]any) error {
+	text := GeneratedMark + " 'dfs config show' prints every key.\n"
 	for _, k := range keys {
-		text += fmt.Sprintf("%s = %s\n", k[0], tomlText(conf.Key{Value: reflect.ValueOf(k[1])}))
+		text += fmt.Sprintf("%s = %s\n", k[0], TOMLText(conf.Key{Value: reflect.ValueOf(k[1])}))
 	}
 	if err := join.MakePublicDir(filepath.Dir(name)); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
-	if err := writeFileAtomic(name, []byte(text)); err != nil {
+	if err := WriteFileAtomic(name, []byte(text)); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
 	return nil

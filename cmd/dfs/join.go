@@ -23,7 +23,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-func joinCommand(env *environ) *cobra.Command {
+// JoinCommand returns `dfs join`.
+func JoinCommand(env *Env) *cobra.Command {
 	j := joiner{env: env}
 	var asJSON bool
 	c := &cobra.Command{
@@ -36,7 +37,7 @@ With a token from 'dfs admin token master' this machine becomes a master as well
 With --replace it takes the place of a chunkserver that is dead: it gets its id and rack, and then copies of what that one had. The old machine gets in no more. It is refused while the old one is alive,
 which 'dfs admin drain' empties first, and while it has data that no other chunkserver has. After a failure the same command goes on.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			masters, token, err := env.tokenArgs(cmd.Context(), args, auth.Chunkserver, auth.Master)
+			masters, token, err := tokenArgs(cmd.Context(), env, args, auth.Chunkserver, auth.Master)
 			if err != nil {
 				return err
 			}
@@ -48,14 +49,14 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 				return err
 			}
 			if asJSON {
-				encodeJSON(env.out, map[string]any{"server": j.id.String(), "command": command}, "")
+				EncodeJSON(env.Out, map[string]any{"server": j.id.String(), "command": command}, "")
 				return nil
 			}
-			printWrapped(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
+			PrintWrapped(env.Out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
 			return nil
 		},
 	}
-	j.addFlags(c)
+	j.AddFlags(c)
 	c.Flags().StringVar(&j.advertise, "advertise", "", "the address, or name, by which the other machines reach this one")
 	c.Flags().BoolVar(&j.masterOnly, "no-chunkserver", false, "with a master's token: keep no files' bytes here")
 	c.Flags().StringVar(&j.replace, "replace", "", "id or address of a dead chunkserver whose place this machine takes")
@@ -65,8 +66,8 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 
 // joiner makes this machine a chunkserver.
 type joiner struct {
-	installDirs
-	env       *environ
+	InstallDirs
+	env       *Env
 	advertise string
 	replace   string // the chunkserver that this machine replaces; "" if none
 	id        dfs.ServerID
@@ -78,9 +79,9 @@ type joiner struct {
 // chunkserver gets a certificate, writes the configuration, and returns the command that starts the
 // chunkserver.
 func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
-	name := j.file("chunkserver")
-	data := filepath.Join(j.data, "chunks")
-	known, err := identityIn(data)
+	name := j.File("chunkserver")
+	data := filepath.Join(j.Data, "chunks")
+	known, err := IdentityIn(data)
 	if err != nil {
 		return "", err
 	}
@@ -91,20 +92,20 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 		return "", fmt.Errorf("%s exists: this machine is a chunkserver already, and %s has data of cluster %s. To have it join that cluster anew, with the data, remove that file. "+
 			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
 	}
-	listen := anyAddress(hostOf(masters[0]), chunkserverPort)
-	advertise, err := advertisedAddr(j.advertise, listen, masters...)
+	listen := anyAddress(HostOf(masters[0]), ChunkserverPort)
+	advertise, err := AdvertisedAddr(j.advertise, listen, masters...)
 	if err != nil {
 		return "", err
 	}
-	if err := j.prepare(); err != nil {
+	if err := j.Prepare(); err != nil {
 		return "", err
 	}
 	member, rack, err := j.member(ctx, masters, token, data, known)
 	if err != nil {
 		return "", err
 	}
-	j.env.warnOfClockSkew(member)
-	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), chunkserverFile)); err != nil {
+	warnOfClockSkew(j.env, member)
+	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), ChunkserverFile)); err != nil {
 		return "", fmt.Errorf("certificate: %w", err)
 	}
 	keys := [][2]any{
@@ -123,12 +124,12 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	}
 	err = j.chownTo("dfs", data, j.tlsDir("chunkserver"))
 	if err == nil { // last, because this file makes a rerun after a failure refuse to start
-		err = writeConfig(name, keys)
+		err = WriteConfig(name, keys)
 	}
 	if err == nil {
 		err = os.Remove(j.keyFile())
 	}
-	return j.installDirs.command("chunkserver"), err
+	return j.InstallDirs.command("chunkserver"), err
 }
 
 // keyFile returns the file that holds this machine's private key until the join completes.
@@ -159,12 +160,12 @@ func (j *joiner) member(
 		}
 		j.id = cmp.Or(known.Server, dfs.ServerID(key.Server()))
 		m, err = key.Join(ctx, nil, masters, token, j.id.String())
-		return m, "", noMaster(masters, err)
+		return m, "", NoMaster(masters, err)
 	}
 	if m, rack, err = key.Replace(ctx, nil, masters, token, j.replace); err == nil {
 		j.id, err = dfs.ParseServerID(m.Holder.Identity().ID)
 	}
-	return m, rack, noMaster(masters, err)
+	return m, rack, NoMaster(masters, err)
 }
 
 // checkSameCluster refuses a chunkserver whose data belongs to a cluster other than the master's,
@@ -178,8 +179,8 @@ func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 		data, had, answers)
 }
 
-// identityIn returns the identity of the chunkserver whose data is in dir, or zero if dir has none.
-func identityIn(dir string) (store.Identity, error) {
+// IdentityIn returns the identity of the chunkserver whose data is in dir, or zero if dir has none.
+func IdentityIn(dir string) (store.Identity, error) {
 	disk, err := vfs.OS(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return store.Identity{}, nil
@@ -195,7 +196,8 @@ func identityIn(dir string) (store.Identity, error) {
 	return id, err
 }
 
-func loginCommand(env *environ) *cobra.Command {
+// LoginCommand returns `dfs login`.
+func LoginCommand(env *Env) *cobra.Command {
 	var asJSON bool
 	var keyFile string
 	c := &cobra.Command{
@@ -205,18 +207,18 @@ func loginCommand(env *environ) *cobra.Command {
 
 When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' makes one, with the master's tls/master/ca.pem or a copy of it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			member, err := env.login(cmd.Context(), args, keyFile)
+			member, err := Login(cmd.Context(), env, args, keyFile)
 			if err != nil {
 				return err
 			}
-			env.warnOfClockSkew(member)
-			if err := env.saveLogin(member); err != nil {
+			warnOfClockSkew(env, member)
+			if err := env.SaveLogin(member); err != nil {
 				return err
 			}
 			who := member.Holder.Identity()
 			_, until := member.Holder.Validity()
 			if asJSON {
-				encodeJSON(env.out, map[string]any{
+				EncodeJSON(env.Out, map[string]any{
 					"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339),
 				}, "")
 				return nil
@@ -228,7 +230,7 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if member.Holder.Users().Gateway {
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
-			printWrapped(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
+			PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},
 	}
@@ -237,26 +239,26 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 	return c
 }
 
-// login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
-func (env *environ) login(ctx context.Context, args []string, keyFile string) (*join.Membership, error) {
+// Login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
+func Login(ctx context.Context, env *Env, args []string, keyFile string) (*join.Membership, error) {
 	if keyFile == "" {
-		masters, token, err := env.tokenArgs(ctx, args, auth.Client, auth.Admin, auth.Monitor)
+		masters, token, err := tokenArgs(ctx, env, args, auth.Client, auth.Admin, auth.Monitor)
 		if err != nil {
 			return nil, err
 		}
-		if err := checkWritableDir(env.configDir); err != nil {
+		if err := checkWritableDir(env.ConfigDir); err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
-		key, err := join.KeptKey(env.pendingKeyFile())
+		key, err := join.KeptKey(env.PendingKeyFile())
 		if err != nil {
 			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
 		}
 		m, err := key.Join(ctx, nil, masters, token, "")
-		return m, noMaster(masters, err)
+		return m, NoMaster(masters, err)
 	}
-	masters, err := parseMasters(args[0])
+	masters, err := ParseMasters(args[0])
 	if err != nil {
-		return nil, &usageError{text: fmt.Sprintf("address: %v", err)}
+		return nil, &UsageError{Text: fmt.Sprintf("address: %v", err)}
 	}
 	text, err := os.ReadFile(keyFile)
 	if err != nil {
@@ -267,18 +269,18 @@ func (env *environ) login(ctx context.Context, args []string, keyFile string) (*
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
 	m, err := join.JoinByKey(ctx, nil, masters, ca, args[1])
-	return m, noMaster(masters, err)
+	return m, NoMaster(masters, err)
 }
 
 // tokenArgs parses the master addresses and a token, which must be for one of the roles.
-func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
-	masters, err := parseMasters(args[0])
+func tokenArgs(ctx context.Context, env *Env, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
+	masters, err := ParseMasters(args[0])
 	if err != nil {
-		return nil, auth.Token{}, &usageError{text: fmt.Sprintf("address: %v", err)}
+		return nil, auth.Token{}, &UsageError{Text: fmt.Sprintf("address: %v", err)}
 	}
 	text := args[1]
 	if text == "-" {
-		if text, err = env.readToken(ctx); err != nil {
+		if text, err = readToken(ctx, env); err != nil {
 			return nil, auth.Token{}, err
 		}
 	}
@@ -300,29 +302,29 @@ func (env *environ) tokenArgs(ctx context.Context, args []string, roles ...auth.
 // maxClockSkew is the largest offset from the master's clock that causes no warning.
 const maxClockSkew = time.Minute
 
-func (env *environ) warnOfClockSkew(m *join.Membership) {
+func warnOfClockSkew(env *Env, m *join.Membership) {
 	if d := m.ClockBehind.Round(time.Second); d.Abs() > maxClockSkew {
 		word := "behind"
 		if d < 0 {
 			word = "ahead of"
 		}
-		printWrapped(env.err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+		PrintWrapped(env.Err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
 	}
 }
 
 // readToken reads a token from standard input. A pasted token may span several lines, so it reads
 // until the token parses, the input ends, or the user enters an empty line.
-func (env *environ) readToken(ctx context.Context) (string, error) {
-	f, ok := env.in.(*os.File)
-	asks := ok && isTerminal(f)
-	text, lines := "", bufio.NewReader(io.LimitReader(interruptibleReader{ctx, env.in}, 4096))
+func readToken(ctx context.Context, env *Env) (string, error) {
+	f, ok := env.In.(*os.File)
+	asks := ok && IsTerminal(f)
+	text, lines := "", bufio.NewReader(io.LimitReader(InterruptibleReader{ctx, env.In}, 4096))
 	for {
 		if asks {
-			fmt.Fprint(env.err, "Token: ")
+			fmt.Fprint(env.Err, "Token: ")
 		}
 		line, err := lines.ReadString('\n')
 		if asks && ctx.Err() != nil {
-			fmt.Fprintln(env.err) // start the shell's prompt on a new line
+			fmt.Fprintln(env.Err) // start the shell's prompt on a new line
 		}
 		text += line
 		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {

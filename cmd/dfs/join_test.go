@@ -68,14 +68,14 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	chunks, config := filepath.Join(data, "chunks"), filepath.Join(etc, "chunkserver.toml")
 	join := []string{"join", "--config-dir", etc, "--data-dir", data, address, token}
 	hasChunks(t, chunks, 1)
-	if err := writeConfig(config, nil); err != nil {
+	if err := WriteConfig(config, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, says := range []string{
 		config + " exists: this machine is a chunkserver already, and " + chunks + " has data of cluster 0000000000000001",
 		"dfs: " + chunks + " has data of cluster 0000000000000001, and the master is of cluster 0000000000000002. To give up that data, empty the directory",
 	} {
-		if code, _, errOut := r.run(join...); code != exitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
+		if code, _, errOut := r.run(join...); code != ExitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)
 		}
 		_ = os.Remove(config) // as the first error advises
@@ -83,7 +83,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(chunks), os.Mkdir(chunks, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := r.run(join...); code != exitFailed || g.asked != 1 {
+	if code, _, errOut := r.run(join...); code != ExitFailed || g.asked != 1 {
 		t.Errorf("with an empty directory: exit %d, %s", code, errOut)
 	}
 }
@@ -98,10 +98,10 @@ func TestInterruptedAtToken(t *testing.T) {
 		}
 		defer in.Close()    //nolint:errcheck // nothing is typed
 		defer typed.Close() //nolint:errcheck // nothing is typed
-		r.env.in = in
+		r.env.In = in
 		ctx, cancel := context.WithCancelCause(t.Context())
-		time.AfterFunc(50*time.Millisecond, func() { cancel(errInterrupted) })
-		if code, _, errOut := r.runContext(ctx, strings.Fields(line)...); code != exitInterrupted || errOut != "" {
+		time.AfterFunc(50*time.Millisecond, func() { cancel(ErrInterrupted) })
+		if code, _, errOut := r.runContext(ctx, strings.Fields(line)...); code != ExitInterrupted || errOut != "" {
 			t.Errorf("%s: exit %d, %s", line, code, errOut)
 		}
 	}
@@ -117,7 +117,7 @@ func TestNoMasterYet(t *testing.T) {
 	} {
 		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
 		want := "dfs: no cluster runs at 127.0.0.1:1: connection refused: is 'dfs master' running there?\n"
-		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != exitFailed || errOut != want {
+		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != ExitFailed || errOut != want {
 			t.Errorf("%s: exit %d\n%s", line, code, errOut)
 		}
 	}

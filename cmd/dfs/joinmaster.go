@@ -20,9 +20,9 @@ import (
 // asMaster makes this machine a master. It also makes it a chunkserver, unless it already is one or
 // masterOnly is set.
 func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
-	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
-		return &usageError{
-			text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
+	if _, err := os.Stat(j.File("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
+		return &UsageError{
+			Text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
 		}
 	}
 	ca, command, err := j.master(ctx, masters, token)
@@ -30,7 +30,7 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 		return err
 	}
 	commands := []string{command}
-	if _, err := os.Stat(j.file("chunkserver")); errors.Is(err, fs.ErrNotExist) && !j.masterOnly {
+	if _, err := os.Stat(j.File("chunkserver")); errors.Is(err, fs.ErrNotExist) && !j.masterOnly {
 		token, err := join.TokenByKey(ctx, nil, masters, ca)
 		if err == nil {
 			command, err = j.chunkserver(ctx, masters, token)
@@ -41,10 +41,10 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 		commands = append(commands, command)
 	}
 	if asJSON {
-		encodeJSON(j.env.out, map[string]any{"master": j.masterID, "commands": commands}, "")
+		EncodeJSON(j.env.Out, map[string]any{"master": j.masterID, "commands": commands}, "")
 		return nil
 	}
-	printWrapped(j.env.out,
+	PrintWrapped(j.env.Out,
 		"Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n",
 		j.masterID, strings.Join(commands, "\n  "))
 	return nil
@@ -53,7 +53,7 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 // master fetches the CA's key, initializes the data directory, writes the configuration, and
 // returns the command that starts the master.
 func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
-	name, data, tls := j.file("master"), filepath.Join(j.data, "master"), j.tlsDir("master")
+	name, data, tls := j.File("master"), filepath.Join(j.Data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {
 		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
 	}
@@ -64,7 +64,7 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 				data, cluster), err)
 		}
 	}
-	if err := j.prepare(); err != nil {
+	if err := j.Prepare(); err != nil {
 		return nil, "", err
 	}
 	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
@@ -77,23 +77,23 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	j.masterID = dfs.ServerID(key.Server()).String()
 	member, err := key.Join(ctx, nil, masters, token, j.masterID)
 	if err != nil {
-		return nil, "", noMaster(masters, err)
+		return nil, "", NoMaster(masters, err)
 	}
-	j.env.warnOfClockSkew(member)
+	warnOfClockSkew(j.env, member)
 	if ca, err = auth.ParseCA(member.Authority); err != nil {
 		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
 	}
-	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.data, "backups")
-	err = errors.Join(os.WriteFile(filepath.Join(tls, authorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),
+	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.Data, "backups")
+	err = errors.Join(os.WriteFile(filepath.Join(tls, AuthorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),
 		master.Join(data, cluster, key.Server()))
 	if err == nil {
 		err = j.chownTo("dfs-master", data, tls, backups)
 	}
 	if err == nil { // last, because this file makes a rerun after a failure refuse to start
-		err = writeConfig(name, append([][2]any{
+		err = WriteConfig(name, append([][2]any{
 			{"dir", data},
 			{"cluster", cluster.String()},
-			{"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)},
+			{"listen", anyAddress(HostOf(masters[0]), DefaultMasterPort)},
 			{"masters", member.Masters},
 			{"tls_dir", tls},
 			{"backup_dir", backups},

@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// Everything that --json prints goes through encodeJSON.
+// Everything that --json prints goes through EncodeJSON.
 
-// encodeJSON writes v without HTML escapes, and always writes an empty list as []. Encoding cannot
+// EncodeJSON writes v without HTML escapes, and always writes an empty list as []. Encoding cannot
 // fail for the types that the commands print.
-func encodeJSON(w io.Writer, v any, indent string) {
+func EncodeJSON(w io.Writer, v any, indent string) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)

@@ -16,7 +16,7 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	type inner struct{ List []int }
 	shared := &inner{}
 	var out strings.Builder
-	encodeJSON(&out, struct {
+	EncodeJSON(&out, struct {
 		inner
 		Pointer, None *inner
 		Map           map[string]any
@@ -29,7 +29,7 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	}
 }
 
-// TestOnlyOneJSONEncoder checks that every command, including new ones, prints through encodeJSON.
+// TestOnlyOneJSONEncoder checks that every command, including new ones, prints through EncodeJSON.
 func TestOnlyOneJSONEncoder(t *testing.T) {
 	allowed := map[string]int{"json.go": 1, "local.go": 1 /* cluster.json */, "mount.go": 1 /* a message to the parent process */}
 	files, err := filepath.Glob("*.go")
@@ -86,19 +86,19 @@ func TestJSONHasNoNullLists(t *testing.T) {
 		"admin forget": "-plan " + server.ID, "admin expel": "-f client nobody", "admin revert": "-plan /empty", "key token": key.ID, "key remove": key.ID,
 	}
 	lines := []string{"version", "config show", "local status --dir cluster"}
-	add := func(under string, verbs ...*verb) {
+	add := func(under string, verbs ...*Verb) {
 		for _, v := range slices.Backward(verbs) { // a key is used before it is removed
-			if line := under + v.name; v.printsJSON {
-				if operands[line] == "" && v.min > 0 || v.name == "find" {
+			if line := under + v.Name; v.PrintsJSON {
+				if operands[line] == "" && v.Min > 0 || v.Name == "find" {
 					operands[line] = "/empty"
 				}
 				lines = append(lines, line)
 			}
 		}
 	}
-	add("", append(shellVerbs(), webVerb())...)
+	add("", append(shellVerbs(), WebVerb())...)
 	add("admin ", verbsOfAdmin()...)
-	add("key ", keyVerbs()...)
+	add("key ", KeyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {
 		code, out, specified := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)

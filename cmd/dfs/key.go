@@ -18,147 +18,149 @@ import (
 
 const day = 24 * time.Hour
 
-func keyVerbs() []*verb {
-	return []*verb{
+// KeyVerbs returns the verbs of `dfs key`.
+func KeyVerbs() []*Verb {
+	return []*Verb{
 		{
-			name: "new", parent: "key",
-			usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]",
-			short: "Make a key by which a program asks as you, through a gateway",
-			long:  "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
-			flags: []flagDef{
-				{name: "name", value: "text", help: "what it is for"},
-				{name: "path", value: "dir", help: "it stays below this directory"},
-				{name: "read-only", help: "it can change nothing"},
-				{name: "days", value: "n", help: "for how many days it is good, up to 3660 (90)"},
-				{name: "until", value: "day", help: "the last day on which it is good, as in 2027-03-22"},
-				{name: "uids", value: "first-last", help: "for administrators: it asks not as you but for any of these users, as Hue does"},
+			Name: "new", Parent: "key",
+			Usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]",
+			Short: "Make a key by which a program asks as you, through a gateway",
+			Long:  "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
+			Flags: []Flag{
+				{Name: "name", Value: "text", Help: "what it is for"},
+				{Name: "path", Value: "dir", Help: "it stays below this directory"},
+				{Name: "read-only", Help: "it can change nothing"},
+				{Name: "days", Value: "n", Help: "for how many days it is good, up to 3660 (90)"},
+				{Name: "until", Value: "day", Help: "the last day on which it is good, as in 2027-03-22"},
+				{Name: "uids", Value: "first-last", Help: "for administrators: it asks not as you but for any of these users, as Hue does"},
 			},
-			max: noLimit, printsJSON: true, run: runKeyNew,
+			Max: NoLimit, PrintsJSON: true, Run: runKeyNew,
 		},
 		{
-			name: "list", aliases: []string{"ls"}, parent: "key", usage: "[--tokens] [--all]", short: "List your keys and sign-ins",
-			flags: []flagDef{
-				{name: "tokens", help: "also the tokens that were made of the keys"},
-				{name: "all", help: "those of all users, for administrators"},
+			Name: "list", Aliases: []string{"ls"}, Parent: "key", Usage: "[--tokens] [--all]", Short: "List your keys and sign-ins",
+			Flags: []Flag{
+				{Name: "tokens", Help: "also the tokens that were made of the keys"},
+				{Name: "all", Help: "those of all users, for administrators"},
 			},
-			max: noLimit, printsJSON: true, run: runKeyList,
+			Max: NoLimit, PrintsJSON: true, Run: runKeyList,
 		},
 		{
-			name: "remove", aliases: []string{"rm"}, parent: "key", usage: "<id> ...", short: "End keys, tokens or sign-ins",
-			long: "The tokens of a key end with it, and so does what is under way by it, within 30 seconds. An administrator can remove everybody's.",
-			min:  1, max: noLimit, printsJSON: true, run: runKeyRemove,
+			Name: "remove", Aliases: []string{"rm"}, Parent: "key", Usage: "<id> ...", Short: "End keys, tokens or sign-ins",
+			Long: "The tokens of a key end with it, and so does what is under way by it, within 30 seconds. An administrator can remove everybody's.",
+			Min:  1, Max: NoLimit, PrintsJSON: true, Run: runKeyRemove,
 		},
 		{
-			name: "token", parent: "key", usage: "[--days <n>] <id>", short: "Make a token of a key: one word that may stand in an address, and ends",
-			long:  "WebHDFS takes it as delegation. It is made on the machine that has made the key.",
-			flags: []flagDef{{name: "days", value: "n", help: "for how many days it is good, up to 30 (7)"}},
-			min:   1, max: 1, printsJSON: true, run: runKeyToken,
+			Name: "token", Parent: "key", Usage: "[--days <n>] <id>", Short: "Make a token of a key: one word that may stand in an address, and ends",
+			Long:  "WebHDFS takes it as delegation. It is made on the machine that has made the key.",
+			Flags: []Flag{{Name: "days", Value: "n", Help: "for how many days it is good, up to 30 (7)"}},
+			Min:   1, Max: 1, PrintsJSON: true, Run: runKeyToken,
 		},
 	}
 }
 
-func webVerb() *verb {
-	return &verb{
-		name: "web", short: "Print a link that signs your browser in to the cluster's web page",
-		long: "The link works once, within a minute, and the sign-in lasts 12 hours. It allows what you may do on this machine.",
-		max:  noLimit, printsJSON: true, run: runWeb,
+// WebVerb returns `dfs web`.
+func WebVerb() *Verb {
+	return &Verb{
+		Name: "web", Short: "Print a link that signs your browser in to the cluster's web page",
+		Long: "The link works once, within a minute, and the sign-in lasts 12 hours. It allows what you may do on this machine.",
+		Max:  NoLimit, PrintsJSON: true, Run: runWeb,
 	}
 }
 
 // keyLife parses the lifetime of a key or token from --days or --until.
-func (sh *shell) keyLife(standard time.Duration) (time.Duration, error) {
-	days, inDays := sh.opts["days"]
-	until, byDay := sh.opts["until"]
+func keyLife(sh *Shell, standard time.Duration) (time.Duration, error) {
+	days, inDays := sh.Opts["days"]
+	until, byDay := sh.Opts["until"]
 	switch {
 	case inDays && byDay:
-		return 0, usagef("give --days or --until, not both")
+		return 0, Usagef("give --days or --until, not both")
 	case inDays:
 		n, err := strconv.ParseUint(strings.TrimSpace(days), 10, 16)
 		if err != nil || n == 0 {
-			return 0, usagef("--days %s: want a number of days", days)
+			return 0, Usagef("--days %s: want a number of days", days)
 		}
 		return time.Duration(n) * day, nil
 	case byDay:
-		last, err := time.ParseInLocation(time.DateOnly, strings.TrimSpace(until), sh.env.zone)
-		life := last.AddDate(0, 0, 1).Sub(sh.env.now())
+		last, err := time.ParseInLocation(time.DateOnly, strings.TrimSpace(until), sh.Env.Zone)
+		life := last.AddDate(0, 0, 1).Sub(sh.Env.Now())
 		if err != nil || life <= 0 {
-			return 0, usagef("--until %s: want today or a later day, as in %s", until, sh.env.now().Add(standard).Format(time.DateOnly))
+			return 0, Usagef("--until %s: want today or a later day, as in %s", until, sh.Env.Now().Add(standard).Format(time.DateOnly))
 		}
 		return life, nil
 	}
 	return standard, nil
 }
 
-func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
+func runKeyNew(ctx context.Context, sh *Shell, args []string) (err error) {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	o := client.KeyOptions{Name: sh.opts["name"], ReadOnly: sh.opts.on("read-only")}
-	if o.Life, err = sh.keyLife(90 * day); err != nil {
+	o := client.KeyOptions{Name: sh.Opts["name"], ReadOnly: sh.Opts.On("read-only")}
+	if o.Life, err = keyLife(sh, 90*day); err != nil {
 		return err
 	}
-	if path, given := sh.opts["path"]; given {
-		if o.Path, err = sh.keyPath(ctx, path); err != nil {
+	if path, given := sh.Opts["path"]; given {
+		if o.Path, err = keyPath(ctx, sh, path); err != nil {
 			return err
 		}
 	}
-	if ids, given := sh.opts["uids"]; given {
+	if ids, given := sh.Opts["uids"]; given {
 		var ok bool
 		if o.FirstUID, o.LastUID, ok = uidRange(ids); !ok {
-			return usagef("--uids %s: want the ids of users as in 1000-59999, without root", quote.Shell(ids))
+			return Usagef("--uids %s: want the ids of users as in 1000-59999, without root", quote.Shell(ids))
 		}
 	}
-	k, secret, err := sh.fs.MakeKey(ctx, o)
+	k, secret, err := sh.FS.MakeKey(ctx, o)
 	if err != nil {
 		return err
 	}
 	if len(k.Gateways) == 0 {
-		sh.notify("The key is of no use yet: %v", noGateway("this key"))
+		sh.Notify("The key is of no use yet: %v", noGateway("this key"))
 	}
-	if sh.json {
-		line := sh.keyJSON(k)
+	if sh.JSON {
+		line := keyJSON(sh, k)
 		line["secret"], line["gateways"] = secret, append([]string{}, k.Gateways...)
-		sh.printJSON(line)
+		sh.PrintJSON(line)
 		return nil
 	}
-	t := table{}
-	t.add("Key", k.ID)
-	t.add("Secret", secret)
+	t := Table{}
+	t.Add("Key", k.ID)
+	t.Add("Secret", secret)
 	if len(k.Gateways) > 0 {
-		t.add("Gateway", k.Gateways[0])
+		t.Add("Gateway", k.Gateways[0])
 	}
-	t.print(sh.out)
-	sh.printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", sh.keyUser(k), keyLimits(k), sh.keyEnd(k))
+	t.Print(sh.Out)
+	sh.Printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", keyUser(sh, k), keyLimits(k), keyEnd(sh, k))
 	return nil
 }
 
 // keyPath validates the directory that --path names. Otherwise a mistake would show only when a
 // program uses the key.
-func (sh *shell) keyPath(ctx context.Context, arg string) (string, error) {
+func keyPath(ctx context.Context, sh *Shell, arg string) (string, error) {
 	if !strings.HasPrefix(arg, "/") {
-		return "", usagef("--path %s: want a directory, by its path from the root", quote.Shell(arg))
+		return "", Usagef("--path %s: want a directory, by its path from the root", quote.Shell(arg))
 	}
-	switch info, err := sh.fs.Lstat(ctx, arg); {
+	switch info, err := sh.FS.Lstat(ctx, arg); {
 	case err != nil:
-		return "", withPath(arg, err)
+		return "", WithPath(arg, err)
 	case !info.Mode.IsDir():
-		return "", failuref(arg, "is no directory; a symbolic link does not count as one here")
+		return "", Failuref(arg, "is no directory; a symbolic link does not count as one here")
 	}
 	return arg, nil
 }
 
-func (sh *shell) keyUser(k client.Key) string {
+func keyUser(sh *Shell, k client.Key) string {
 	if k.Proxy() {
 		return fmt.Sprintf("any of the users %d-%d", k.FirstUID, k.LastUID)
 	}
-	if name := sh.env.names.User(k.UID); name != fmt.Sprint(k.UID) {
+	if name := sh.Env.Names.User(k.UID); name != fmt.Sprint(k.UID) {
 		return fmt.Sprintf("%s (%d)", name, k.UID)
 	}
 	return fmt.Sprint("user ", k.UID)
 }
 
-func (sh *shell) keyEnd(k client.Key) string {
-	return k.Ends.In(sh.env.zone).Format("2006-01-02 15:04")
+func keyEnd(sh *Shell, k client.Key) string {
+	return k.Ends.In(sh.Env.Zone).Format("2006-01-02 15:04")
 }
 
 func keyLimits(k client.Key) string {
@@ -167,12 +169,12 @@ func keyLimits(k client.Key) string {
 		text = "only reads"
 	}
 	if k.Path != "" {
-		text += " below " + printable(k.Path)
+		text += " below " + Printable(k.Path)
 	}
 	return text
 }
 
-func (sh *shell) keyJSON(k client.Key) map[string]any {
+func keyJSON(sh *Shell, k client.Key) map[string]any {
 	kind := "key"
 	if k.Kind != client.KindKey {
 		kind = "token"
@@ -182,40 +184,40 @@ func (sh *shell) keyJSON(k client.Key) map[string]any {
 		uids = fmt.Sprintf("%d-%d", k.FirstUID, k.LastUID)
 	}
 	return map[string]any{
-		"id": k.ID, "kind": kind, "name": k.Name, "user": sh.env.names.User(k.UID), "uid": k.UID, "path": cmp.Or(k.Path, "/"), "read_only": k.ReadOnly,
+		"id": k.ID, "kind": kind, "name": k.Name, "user": sh.Env.Names.User(k.UID), "uid": k.UID, "path": cmp.Or(k.Path, "/"), "read_only": k.ReadOnly,
 		"made": k.Made.Format(time.RFC3339), "until": k.Ends.Format(time.RFC3339), "made_on": k.MadeOn, "of": k.Of, "uids": uids,
 	}
 }
 
-func runKeyList(ctx context.Context, sh *shell, args []string) error {
+func runKeyList(ctx context.Context, sh *Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	keys, err := sh.fs.Keys(ctx, sh.opts.on("all"))
+	keys, err := sh.FS.Keys(ctx, sh.Opts.On("all"))
 	if err != nil {
 		return err
 	}
-	t, listed := table{}, 0
-	t.add("Key", "Name", "User", "May", "Until", "Made on")
+	t, listed := Table{}, 0
+	t.Add("Key", "Name", "User", "May", "Until", "Made on")
 	for _, k := range keys {
-		if k.Kind == client.KindCode || k.Of != "" && !sh.opts.on("tokens") {
+		if k.Kind == client.KindCode || k.Of != "" && !sh.Opts.On("tokens") {
 			continue
 		}
-		if listed++; sh.json {
-			sh.printJSON(sh.keyJSON(k))
+		if listed++; sh.JSON {
+			sh.PrintJSON(keyJSON(sh, k))
 		}
-		name := cmp.Or(printable(k.Name), "-")
+		name := cmp.Or(Printable(k.Name), "-")
 		if k.Of != "" {
 			name = cmp.Or(k.Name, "token") + " of " + k.Of
 		}
-		t.add(k.ID, name, sh.keyUser(k), keyLimits(k), sh.keyEnd(k), cmp.Or(k.MadeOn, "-"))
+		t.Add(k.ID, name, keyUser(sh, k), keyLimits(k), keyEnd(sh, k), cmp.Or(k.MadeOn, "-"))
 	}
 	switch {
-	case sh.json:
+	case sh.JSON:
 	case listed == 0:
-		sh.notify("There are no keys: 'dfs key new' makes one.")
+		sh.Notify("There are no keys: 'dfs key new' makes one.")
 	default:
-		t.print(sh.out)
+		t.Print(sh.Out)
 	}
 	return nil
 }
@@ -231,41 +233,41 @@ func noSuchKey(id string, err error) error {
 	return fmt.Errorf("you have no key %s: 'dfs key list' shows them", id)
 }
 
-func runKeyRemove(ctx context.Context, sh *shell, args []string) error {
+func runKeyRemove(ctx context.Context, sh *Shell, args []string) error {
 	for _, arg := range args {
 		id := client.TokenProof(arg).ID // the argument may be a whole token
-		k, err := sh.fs.RemoveKey(ctx, id)
+		k, err := sh.FS.RemoveKey(ctx, id)
 		switch {
 		case err != nil:
-			sh.fail(noSuchKey(id, err))
-		case sh.json:
-			sh.printJSON(sh.keyJSON(k))
+			sh.Fail(noSuchKey(id, err))
+		case sh.JSON:
+			sh.PrintJSON(keyJSON(sh, k))
 		default:
-			sh.printf("Removed %s; gateways end its use within 30 seconds\n", k.ID)
+			sh.Printf("Removed %s; gateways end its use within 30 seconds\n", k.ID)
 		}
 	}
 	return nil
 }
 
-func runKeyToken(ctx context.Context, sh *shell, args []string) error {
-	life, err := sh.keyLife(7 * day)
+func runKeyToken(ctx context.Context, sh *Shell, args []string) error {
+	life, err := keyLife(sh, 7*day)
 	if err != nil {
 		return err
 	}
 	id := client.TokenProof(args[0]).ID
-	k, token, err := sh.fs.MakeKeyToken(ctx, id, life)
+	k, token, err := sh.FS.MakeKeyToken(ctx, id, life)
 	switch {
 	case err != nil:
 		return noSuchKey(id, err)
-	case sh.json:
-		line := sh.keyJSON(k)
+	case sh.JSON:
+		line := keyJSON(sh, k)
 		line["token"] = token
-		sh.printJSON(line)
+		sh.PrintJSON(line)
 	default:
 		if k.Proxy() {
-			sh.notify("The token asks as %s, as its key does.", sh.keyUser(k))
+			sh.Notify("The token asks as %s, as its key does.", keyUser(sh, k))
 		}
-		sh.printf("%s\n", token)
+		sh.Printf("%s\n", token)
 	}
 	return nil
 }
@@ -277,12 +279,12 @@ func noGateway(whom string) error {
 	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
 }
 
-// gateway returns the address of a gateway, and waits for one to register if necessary.
-func (sh *shell) gateway(ctx context.Context) (string, error) {
-	tick := time.NewTicker(readyPoll * 5)
+// findGateway returns the address of a gateway, and waits for one to register if necessary.
+func findGateway(ctx context.Context, sh *Shell) (string, error) {
+	tick := time.NewTicker(ReadyPoll * 5)
 	defer tick.Stop()
 	for giveUp := time.After(gatewayRegisterTimeout); ; {
-		gateways, err := sh.fs.Gateways(ctx)
+		gateways, err := sh.FS.Gateways(ctx)
 		if err != nil {
 			return "", err
 		}
@@ -292,33 +294,33 @@ func (sh *shell) gateway(ctx context.Context) (string, error) {
 		select {
 		case <-tick.C:
 		case <-giveUp:
-			return "", noGateway(sh.env.names.User(sh.fs.ids.uid))
+			return "", noGateway(sh.Env.Names.User(sh.FS.IDs.UID))
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
 	}
 }
 
-func runWeb(ctx context.Context, sh *shell, args []string) error {
+func runWeb(ctx context.Context, sh *Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	address, err := sh.gateway(ctx)
+	address, err := findGateway(ctx, sh)
 	if err != nil {
 		return err
 	}
-	code, err := sh.fs.MakeCode(ctx)
+	code, err := sh.FS.MakeCode(ctx)
 	if err != nil {
 		return err
 	}
 	link := address + "/in#" + code // browsers do not send the fragment to the server
-	if sh.json {
-		sh.printJSON(map[string]any{"url": link, "gateway": address})
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"url": link, "gateway": address})
 		return nil
 	}
-	if sh.env.errIsTerminal {
-		sh.notify("Open this link within a minute. It works once.")
+	if sh.Env.ErrIsTerminal {
+		sh.Notify("Open this link within a minute. It works once.")
 	}
-	sh.printf("%s\n", link)
+	sh.Printf("%s\n", link)
 	return nil
 }

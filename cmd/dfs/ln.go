@@ -6,38 +6,38 @@ import (
 	"io/fs"
 )
 
-func runLn(ctx context.Context, sh *shell, args []string) error {
-	symbolic, force := sh.opts.on("s"), sh.opts.on("f")
+func runLn(ctx context.Context, sh *Shell, args []string) error {
+	symbolic, force := sh.Opts.On("s"), sh.Opts.On("f")
 	last := len(args) - 1
-	dst, err := sh.destination(ctx, args[last], last, true)
+	dst, err := Destination(ctx, sh, args[last], last, true)
 	if err != nil {
 		return err
 	}
 	for _, t := range args[:last] {
-		from := sh.env.locate(t)
-		link, err := sh.targetIn(ctx, dst, from.base())
+		from := Locate(sh.Env, t)
+		link, err := TargetIn(ctx, sh, dst, from.Base())
 		if err != nil {
-			sh.fail(err)
+			sh.Fail(err)
 			continue
 		}
 		if force {
-			if err := sh.fs.Remove(ctx, link.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				sh.fail(withPath(link.shown, err))
+			if err := sh.FS.Remove(ctx, link.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				sh.Fail(WithPath(link.Shown, err))
 				continue
 			}
 		}
 		if symbolic {
-			_, target, _ := splitURI(t)
-			sh.fail(withPath(link.shown, sh.fs.Symlink(ctx, target, link.path)))
+			_, target, _ := SplitURI(t)
+			sh.Fail(WithPath(link.Shown, sh.FS.Symlink(ctx, target, link.Path)))
 			continue
 		}
-		if err = refuseScheme(t); err == nil {
-			err = sh.fs.Link(ctx, from.path, link.path)
+		if err = RefuseScheme(t); err == nil {
+			err = sh.FS.Link(ctx, from.Path, link.Path)
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
-			err = withPath(from.shown, err)
+			err = WithPath(from.Shown, err)
 		}
-		sh.fail(withPath(link.shown, err))
+		sh.Fail(WithPath(link.Shown, err))
 	}
 	return ctx.Err()
 }

@@ -15,12 +15,12 @@ import (
 // shownClients is the number of busiest clients that the text report lists.
 const shownClients = 3
 
-func (sh *shell) reportLoad(r *client.ClusterReport) {
+func reportLoad(sh *Shell, r *client.ClusterReport) {
 	l := r.Load
 	if l == nil {
 		return
 	}
-	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
+	sh.Printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
 	var busiest, refused []string
 	for _, c := range l.Clients[:min(len(l.Clients), shownClients)] {
 		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, wording.Rate(c.Read+c.Written), c.Calls))
@@ -31,20 +31,20 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 		}
 	}
 	if len(busiest) > 0 {
-		sh.printf("Busiest clients: %s\n", strings.Join(busiest, ", "))
+		sh.Printf("Busiest clients: %s\n", strings.Join(busiest, ", "))
 	}
 	if len(refused) > 0 {
-		sh.printf("Refused: %s\n", strings.Join(refused, ", "))
+		sh.Printf("Refused: %s\n", strings.Join(refused, ", "))
 	}
 	if left := r.Moves.Repair + r.Moves.Drain + r.Moves.Rebalance; left > 0 {
 		end := ""
 		if d, ok := r.TimeToCopy(left); ok {
 			end = fmt.Sprintf(", in about %v", max(time.Second, d.Round(time.Second)))
 		}
-		sh.printf("Left to copy: %s%s\n", wording.Size(left), end)
+		sh.Printf("Left to copy: %s%s\n", wording.Size(left), end)
 	}
 	if g, ok := r.Growth(); ok && g.FullIn > 0 {
-		sh.printf("Growth: %s a day, full in %s\n", wording.Size(g.PerDay), wording.Count(int64(math.Ceil(g.FullIn.Hours()/24)), "day"))
+		sh.Printf("Growth: %s a day, full in %s\n", wording.Size(g.PerDay), wording.Count(int64(math.Ceil(g.FullIn.Hours()/24)), "day"))
 	}
 }
 

@@ -46,14 +46,14 @@ const (
 	roleMaster      = "master"
 	roleChunkserver = "chunkserver"
 	roleGateway     = "gateway"
-	roleMount       = "mount"
+	RoleMount       = "mount"
 )
 
 // Names of files in a cluster's directory.
 const (
-	clusterFileName = "cluster.json"
+	ClusterFileName = "cluster.json"
 	backupsName     = "backups"
-	lockName        = "lock"
+	LockName        = "lock"
 	logsName        = "logs" // made first, so it marks the directory as a cluster's
 )
 
@@ -63,8 +63,8 @@ const (
 	stopTimeout  = 10 * time.Second // between SIGTERM and SIGKILL
 )
 
-// localNode is one process of a local cluster. A stopped node keeps its last process.
-type localNode struct {
+// LocalNode is one process of a local cluster. A stopped node keeps its last process.
+type LocalNode struct {
 	Role    string `json:"role"`
 	Name    string `json:"name"`
 	Address string `json:"address"` // "" for a mount
@@ -73,36 +73,36 @@ type localNode struct {
 	LogFile string `json:"log_file"`
 }
 
-// localCluster is the content of cluster.json.
-type localCluster struct {
+// LocalCluster is the content of cluster.json.
+type LocalCluster struct {
 	Masters   []string    `json:"masters"`
-	Nodes     []localNode `json:"nodes"`
+	Nodes     []LocalNode `json:"nodes"`
 	Encrypted bool        `json:"encrypted,omitempty"` // if set, access also needs a certificate
 	// Deployment changes when several masters have to move to other ports.
 	Deployment dfs.Deployment `json:"deployment,omitempty"`
 
-	dir string
-	env *environ
+	Dir string `json:"-"`
+	env *Env
 	// children maps the pid of each process that this command started to a channel that is closed
 	// when the process exits.
 	children map[int]<-chan struct{}
-	// extra is added to the environment of started processes.
-	extra []string
-	// logf prints a progress message.
-	logf func(format string, args ...any)
+	// Extra is added to the environment of started processes.
+	Extra []string `json:"-"`
+	// Logf prints a progress message.
+	Logf func(format string, args ...any) `json:"-"`
 }
 
-// openLocalCluster reads the cluster of a directory and takes its lock until release is called.
+// OpenLocalCluster reads the cluster of a directory and takes its lock until release is called.
 // With create, a missing or empty directory becomes a cluster's.
-func openLocalCluster(ctx context.Context, env *environ, dir string, create bool) (c *localCluster, release func(), err error) {
+func OpenLocalCluster(ctx context.Context, env *Env, dir string, create bool) (c *LocalCluster, release func(), err error) {
 	dir, err = filepath.Abs(dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	c = &localCluster{dir: dir, env: env, children: map[int]<-chan struct{}{}}
-	c.logf = func(format string, args ...any) { printWrapped(env.err, format+"\n", args...) }
+	c = &LocalCluster{Dir: dir, env: env, children: map[int]<-chan struct{}{}}
+	c.Logf = func(format string, args ...any) { PrintWrapped(env.Err, format+"\n", args...) }
 	if create {
-		ours, err := emptyOrMarked(dir, logsName)
+		ours, err := EmptyOrMarked(dir, logsName)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -112,13 +112,13 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 		if err := os.MkdirAll(c.path(logsName), 0o755); err != nil {
 			return nil, nil, err
 		}
-	} else if _, err := os.Stat(c.path(clusterFileName)); err != nil {
-		return nil, nil, fmt.Errorf("no local cluster in %s: %w; dfs local up --dir %s makes one", dir, cause(err), quote.Shell(dir))
+	} else if _, err := os.Stat(c.path(ClusterFileName)); err != nil {
+		return nil, nil, fmt.Errorf("no local cluster in %s: %w; dfs local up --dir %s makes one", dir, Cause(err), quote.Shell(dir))
 	}
 	if release, err = c.lock(ctx); err != nil {
 		return nil, nil, fmt.Errorf("locking %s: %w", dir, err)
 	}
-	b, err := os.ReadFile(c.path(clusterFileName))
+	b, err := os.ReadFile(c.path(ClusterFileName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && create:
 	case err != nil:
@@ -127,7 +127,7 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 	default:
 		if err := json.Unmarshal(b, c); err != nil {
 			release()
-			return nil, nil, fmt.Errorf("%s is damaged: %w", c.path(clusterFileName), err)
+			return nil, nil, fmt.Errorf("%s is damaged: %w", c.path(ClusterFileName), err)
 		}
 		c.fixMovedPaths()
 	}
@@ -136,11 +136,11 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 
 // fixMovedPaths corrects the recorded paths after the directory was moved or copied. A copy forgets
 // the processes and mounts, which belong to the original.
-func (c *localCluster) fixMovedPaths() {
+func (c *LocalCluster) fixMovedPaths() {
 	copied := false
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Role == roleMount || n.DataDir == c.path(n.Name) {
+		if n.Role == RoleMount || n.DataDir == c.path(n.Name) {
 			continue
 		}
 		if _, err := os.Stat(n.DataDir); err == nil {
@@ -149,41 +149,41 @@ func (c *localCluster) fixMovedPaths() {
 		n.DataDir, n.LogFile = c.path(n.Name), c.logFile(n.Name)
 	}
 	if copied {
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(n localNode) bool { return n.Role == roleMount })
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(n LocalNode) bool { return n.Role == RoleMount })
 	}
 }
 
-func (c *localCluster) logFile(name string) string {
-	return filepath.Join(c.dir, logsName, name+".log")
+func (c *LocalCluster) logFile(name string) string {
+	return filepath.Join(c.Dir, logsName, name+".log")
 }
 
 // lock waits until no other command works on the cluster.
-func (c *localCluster) lock(ctx context.Context) (release func(), err error) {
-	disk, err := vfs.OS(c.dir)
+func (c *LocalCluster) lock(ctx context.Context) (release func(), err error) {
+	disk, err := vfs.OS(c.Dir)
 	if err != nil {
 		return nil, err
 	}
 	defer disk.Close()
 	var l vfs.Unlocker
 	locked := func(err error) bool { return errors.Is(err, vfs.ErrLocked) }
-	err = retryWhileBusy(ctx, locked, func() (err error) {
-		l, err = disk.Lock(lockName)
+	err = RetryWhileBusy(ctx, locked, func() (err error) {
+		l, err = disk.Lock(LockName)
 		return err
-	}, func() { c.logf("waiting for another dfs local that works on %s", c.dir) })
+	}, func() { c.Logf("waiting for another dfs local that works on %s", c.Dir) })
 	return func() { l.Close() }, err // closing releases the lock
 }
 
-func (c *localCluster) path(name string) string { return filepath.Join(c.dir, name) }
+func (c *LocalCluster) path(name string) string { return filepath.Join(c.Dir, name) }
 
-func (c *localCluster) save() error {
+func (c *LocalCluster) save() error {
 	b, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
 	}
-	return writeFileAtomic(c.path(clusterFileName), append(b, '\n'))
+	return WriteFileAtomic(c.path(ClusterFileName), append(b, '\n'))
 }
 
-func (c *localCluster) node(name string) (*localNode, error) {
+func (c *LocalCluster) node(name string) (*LocalNode, error) {
 	var names []string
 	for i := range c.Nodes {
 		if c.Nodes[i].Name == name {
@@ -194,14 +194,14 @@ func (c *localCluster) node(name string) (*localNode, error) {
 	return nil, fmt.Errorf("no node %q; there are %s", name, strings.Join(names, ", "))
 }
 
-// plan adds nodes until the cluster has the given numbers of masters and chunkservers, a gateway if
+// Plan adds nodes until the cluster has the given numbers of masters and chunkservers, a gateway if
 // requested, and a mount on mountDir unless that is "".
-func (c *localCluster) plan(masters, chunkservers int, gateway bool, mountDir string) {
+func (c *LocalCluster) Plan(masters, chunkservers int, gateway bool, mountDir string) {
 	add := func(role, name, dir string) {
 		if _, err := c.node(name); err == nil {
 			return
 		}
-		c.Nodes = append(c.Nodes, localNode{Role: role, Name: name, DataDir: dir, LogFile: c.logFile(name)})
+		c.Nodes = append(c.Nodes, LocalNode{Role: role, Name: name, DataDir: dir, LogFile: c.logFile(name)})
 	}
 	for i := range masters {
 		name := fmt.Sprintf("master%d", i+1)
@@ -214,14 +214,14 @@ func (c *localCluster) plan(masters, chunkservers int, gateway bool, mountDir st
 	if gateway {
 		add(roleGateway, "gateway1", c.path("gateway1"))
 	}
-	mounts := c.nodesOf(roleMount)
-	if mountDir != "" && !slices.ContainsFunc(mounts, func(n *localNode) bool { return n.DataDir == mountDir }) {
-		add(roleMount, fmt.Sprintf("mount%d", len(mounts)+1), mountDir)
+	mounts := c.nodesOf(RoleMount)
+	if mountDir != "" && !slices.ContainsFunc(mounts, func(n *LocalNode) bool { return n.DataDir == mountDir }) {
+		add(RoleMount, fmt.Sprintf("mount%d", len(mounts)+1), mountDir)
 	}
 }
 
-func (c *localCluster) nodesOf(role string) []*localNode {
-	var nodes []*localNode
+func (c *LocalCluster) nodesOf(role string) []*LocalNode {
+	var nodes []*LocalNode
 	for i := range c.Nodes {
 		if c.Nodes[i].Role == role {
 			nodes = append(nodes, &c.Nodes[i])
@@ -230,21 +230,21 @@ func (c *localCluster) nodesOf(role string) []*localNode {
 	return nodes
 }
 
-// up starts the stopped nodes. It returns when the cluster serves, every chunkserver has registered
+// Up starts the stopped nodes. It returns when the cluster serves, every chunkserver has registered
 // and every mount is ready.
-func (c *localCluster) up(ctx context.Context) error {
+func (c *LocalCluster) Up(ctx context.Context) error {
 	start := func(role string) error {
 		for _, n := range c.nodesOf(role) {
-			if n.alive() {
+			if n.Alive() {
 				continue
 			}
-			if err := c.start(ctx, n); err != nil {
+			if err := c.Start(ctx, n); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	release, err := lockPorts(ctx, c.logf)
+	release, err := LockPorts(ctx, c.Logf)
 	if err != nil {
 		return err
 	}
@@ -261,7 +261,7 @@ func (c *localCluster) up(ctx context.Context) error {
 	if err := start(roleChunkserver); err != nil {
 		return err
 	}
-	if err := c.waitReady(ctx); err != nil {
+	if err := c.WaitReady(ctx); err != nil {
 		return err
 	}
 	if err := start(roleGateway); err != nil {
@@ -271,21 +271,21 @@ func (c *localCluster) up(ctx context.Context) error {
 		return err
 	}
 	release()
-	if err := start(roleMount); err != nil {
+	if err := start(RoleMount); err != nil {
 		return err
 	}
 	return c.waitMounted(ctx)
 }
 
 // exitedError returns the error for a node whose process exited unexpectedly.
-func (n *localNode) exitedError() error {
+func (n *LocalNode) exitedError() error {
 	return fmt.Errorf("%s ended by itself; the end of %s:\n%s", n.Name, n.LogFile, tailOf(n.LogFile, 10))
 }
 
-// start launches the process of a node on its address, or on the next free one if that is taken.
-func (c *localCluster) start(ctx context.Context, n *localNode) error {
-	if n.Role == roleMount {
-		if _, err := makeMountPoint(n.DataDir); err != nil {
+// Start launches the process of a node on its address, or on the next free one if that is taken.
+func (c *LocalCluster) Start(ctx context.Context, n *LocalNode) error {
+	if n.Role == RoleMount {
+		if _, err := MakeMountPoint(n.DataDir); err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
 		if err := c.launch(n); err != nil {
@@ -295,16 +295,16 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 	}
 	reserved := c.reservedAddrs(n)
 	wanted := cmp.Or(n.Address, c.defaultAddress(n.Role))
-	address, err := nextFreePort(ctx, wanted, reserved)
+	address, err := NextFreePort(ctx, wanted, reserved)
 	if err != nil {
 		return err
 	}
 	if address != n.Address && n.Address != "" && n.Role == roleMaster && c.anyAlive(roleChunkserver) {
 		return fmt.Errorf("%s: %s is taken by another program, and chunkservers that run expect the master there; dfs local down --dir %s first",
-			n.Name, wanted, quote.Shell(c.dir))
+			n.Name, wanted, quote.Shell(c.Dir))
 	}
 	if address != wanted && !reserved[wanted] {
-		c.logf("%s: %s is taken, using %s", n.Name, wanted, address)
+		c.Logf("%s: %s is taken, using %s", n.Name, wanted, address)
 	}
 	n.Address = address
 	if n.Role == roleMaster {
@@ -323,7 +323,7 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		for _, other := range c.nodesOf(roleChunkserver) {
 			chunkDirs = append(chunkDirs, other.DataDir)
 		}
-		if err := checkNoOrphanedData(n.DataDir, c.path(backupsName), chunkDirs); err != nil {
+		if err := CheckNoOrphanedData(n.DataDir, c.path(backupsName), chunkDirs); err != nil {
 			return err
 		}
 	}
@@ -340,7 +340,7 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 }
 
 // reservedAddrs returns the addresses that n must leave to other nodes.
-func (c *localCluster) reservedAddrs(n *localNode) map[string]bool {
+func (c *LocalCluster) reservedAddrs(n *LocalNode) map[string]bool {
 	// The first master of an encrypted cluster listens on this port for its Raft peers.
 	raft := "127.0.0.1:" + master.RaftPort
 	reserved := map[string]bool{raft: c.Encrypted && n.Address != raft}
@@ -353,31 +353,31 @@ func (c *localCluster) reservedAddrs(n *localNode) map[string]bool {
 }
 
 // defaultAddress returns the address at which the search for a free port starts.
-func (c *localCluster) defaultAddress(role string) string {
+func (c *LocalCluster) defaultAddress(role string) string {
 	switch {
 	case role == roleMaster:
-		return defaultMaster().Listen
+		return DefaultMaster().Listen
 	case role == roleChunkserver:
-		return defaultChunkserver().Listen
+		return DefaultChunkserver().Listen
 	case c.Encrypted:
-		return "127.0.0.1:" + gatewayHTTPSPort
+		return "127.0.0.1:" + GatewayHTTPSPort
 	}
-	return "127.0.0.1:" + gatewayPort
+	return "127.0.0.1:" + GatewayPort
 }
 
-func (c *localCluster) anyAlive(role string) bool {
-	return slices.ContainsFunc(c.Nodes, func(n localNode) bool { return n.Role == role && n.alive() })
+func (c *LocalCluster) anyAlive(role string) bool {
+	return slices.ContainsFunc(c.Nodes, func(n LocalNode) bool { return n.Role == role && n.Alive() })
 }
 
 // arguments returns the command line of a node.
-func (c *localCluster) arguments(n *localNode) []string {
+func (c *LocalCluster) arguments(n *LocalNode) []string {
 	switch n.Role {
 	case roleMaster:
 		args := []string{"master", "--dir", n.DataDir, "--listen", n.Address, "--log-format", "json"}
 		if len(c.Masters) > 1 {
 			args = append(args, "--masters", strings.Join(c.Masters, ","))
 		}
-		if _, ok := c.env.lookup("DFS_MASTER_BACKUP_DIR"); !ok {
+		if _, ok := c.env.Lookup("DFS_MASTER_BACKUP_DIR"); !ok {
 			args = append(args, "--backup-dir", c.path(backupsName))
 		}
 		return c.asServer(n, args)
@@ -386,14 +386,14 @@ func (c *localCluster) arguments(n *localNode) []string {
 			"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","),
 			"--tls-dir", n.DataDir, "--log-format", "json",
 		}
-	case roleMount:
+	case RoleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}
 	return c.asServer(n, []string{"chunkserver", "--dirs", n.DataDir, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--log-format", "json"})
 }
 
 // asServer adds the options that masters and chunkservers share.
-func (c *localCluster) asServer(n *localNode, args []string) []string {
+func (c *LocalCluster) asServer(n *LocalNode, args []string) []string {
 	if c.Deployment != "" {
 		args = append(args, "--deployment", string(c.Deployment))
 	}
@@ -405,7 +405,7 @@ func (c *localCluster) asServer(n *localNode, args []string) []string {
 
 // processors divides the machine's CPUs among the chunkservers, unless GOMAXPROCS is set. If each
 // ran a thread per CPU, the threads would spend most of their time waking one another.
-func (c *localCluster) processors(n *localNode) []string {
+func (c *LocalCluster) processors(n *LocalNode) []string {
 	if n.Role != roleChunkserver || os.Getenv("GOMAXPROCS") != "" {
 		return nil
 	}
@@ -413,18 +413,18 @@ func (c *localCluster) processors(n *localNode) []string {
 }
 
 // warnOfTooFewServers warns if there are fewer chunkservers than a write needs.
-func (c *localCluster) warnOfTooFewServers() {
-	s := defaultMaster()
-	if err := newLayeredConfig("master", s).loadEnv(c.env.lookup); err != nil {
+func (c *LocalCluster) warnOfTooFewServers() {
+	s := DefaultMaster()
+	if err := NewLayered("master", s).LoadEnv(c.env.Lookup); err != nil {
 		return // the master has reported the error
 	}
 	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
-		c.logf("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), s.MinReplicas, n)
+		c.Logf("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", HumanSize(dfs.InlineMax), s.MinReplicas, n)
 	}
 }
 
 // launch runs this binary as a new process in its own session, with its output in the node's log.
-func (c *localCluster) launch(n *localNode) error {
+func (c *LocalCluster) launch(n *LocalNode) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -436,11 +436,11 @@ func (c *localCluster) launch(n *localNode) error {
 	defer log.Close()
 	cmd := exec.Command(self, c.arguments(n)...) //nolint:noctx // the process outlives this command
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Env = append(append(os.Environ(), c.processors(n)...), c.extra...)
+	cmd.Env = append(append(os.Environ(), c.processors(n)...), c.Extra...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if n.Role == roleMaster && !c.Encrypted {
-		if open, err := join.MarkUnencrypted(c.env.loginDir(), n.Address); err != nil {
-			c.env.debugf("noting that %s does not encrypt: %v", n.Address, err)
+		if open, err := join.MarkUnencrypted(c.env.LoginDir(), n.Address); err != nil {
+			c.env.Debugf("noting that %s does not encrypt: %v", n.Address, err)
 		} else {
 			defer open.Close()
 			cmd.ExtraFiles = []*os.File{open} // the marker is valid while the process holds it open
@@ -449,7 +449,7 @@ func (c *localCluster) launch(n *localNode) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	id, err := identify(cmd.Process.Pid)
+	id, err := Identify(cmd.Process.Pid)
 	if err != nil {
 		return errors.Join(err, cmd.Process.Kill())
 	}
@@ -463,14 +463,14 @@ func (c *localCluster) launch(n *localNode) error {
 	return nil
 }
 
-// waitReady waits until a master answers and every chunkserver is registered and live, and then
+// WaitReady waits until a master answers and every chunkserver is registered and live, and then
 // creates the user's home directory. After a timeout its error names the missing nodes.
-func (c *localCluster) waitReady(ctx context.Context) error {
+func (c *LocalCluster) WaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	begin := c.env.now()
+	begin := c.env.Now()
 	specified := begin
-	tick := time.NewTicker(readyPoll)
+	tick := time.NewTicker(ReadyPoll)
 	defer tick.Stop()
 	var fsys *client.Client
 	defer func() {
@@ -481,12 +481,12 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	waiting := "the master"
 	for {
 		for i := range c.Nodes {
-			if n := &c.Nodes[i]; (n.Role == roleMaster || n.Role == roleChunkserver) && !n.alive() {
+			if n := &c.Nodes[i]; (n.Role == roleMaster || n.Role == roleChunkserver) && !n.Alive() {
 				return n.exitedError()
 			}
 		}
 		if fsys == nil {
-			dialed, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})
+			dialed, err := c.env.Dial(ctx, Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
 			if err == nil {
 				fsys = dialed
 			}
@@ -494,7 +494,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 		if fsys != nil {
 			missing, err := c.missing(ctx, fsys)
 			if err == nil && missing == "" {
-				return c.env.makeHome(ctx, fsys)
+				return c.env.MakeHome(ctx, fsys)
 			}
 			if err == nil {
 				waiting = missing
@@ -502,35 +502,35 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			if interrupted(ctx) {
+			if Interrupted(ctx) {
 				return ctx.Err()
 			}
 			return fmt.Errorf("the cluster does not serve after %s: still waiting for %s; the logs are in %s:\n%s",
 				readyTimeout, waiting, c.path(logsName), tailOf(c.Nodes[0].LogFile, 10))
 		case <-tick.C:
 		}
-		if now := c.env.now(); now.Sub(specified) >= time.Second {
+		if now := c.env.Now(); now.Sub(specified) >= time.Second {
 			specified = now
-			c.logf("waiting for %s (%.0f s)", waiting, now.Sub(begin).Seconds())
+			c.Logf("waiting for %s (%.0f s)", waiting, now.Sub(begin).Seconds())
 		}
 	}
 }
 
 // waitMounted waits until every mount is ready, and fails if a mount's process exits.
-func (c *localCluster) waitMounted(ctx context.Context) error {
-	return c.waitFor(ctx, roleMount, "nothing is mounted", func(n *localNode) bool { return n.mounted(c.Masters) })
+func (c *LocalCluster) waitMounted(ctx context.Context) error {
+	return c.waitFor(ctx, RoleMount, "nothing is mounted", func(n *LocalNode) bool { return n.mounted(c.Masters) })
 }
 
 // waitFor waits until every node of a role is ready. notYet describes an unready node in the
 // timeout error.
-func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready func(*localNode) bool) error {
+func (c *LocalCluster) waitFor(ctx context.Context, role, notYet string, ready func(*LocalNode) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	tick := time.NewTicker(readyPoll)
+	tick := time.NewTicker(ReadyPoll)
 	defer tick.Stop()
 	for _, n := range c.nodesOf(role) {
 		for !ready(n) {
-			if !n.alive() {
+			if !n.Alive() {
 				return n.exitedError()
 			}
 			select {
@@ -545,9 +545,9 @@ func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready f
 
 // mounted reports whether the cluster is mounted on the node's directory. A dead mount does not
 // count, because stat fails on it.
-func (n *localNode) mounted(masters []string) bool {
+func (n *LocalNode) mounted(masters []string) bool {
 	source, _, ok := fusefs.MountedOn(n.DataDir)
-	if !ok || source != mountSource(masters, "") {
+	if !ok || source != MountSource(masters, "") {
 		return false
 	}
 	_, err := os.Stat(n.DataDir)
@@ -556,7 +556,7 @@ func (n *localNode) mounted(masters []string) bool {
 
 // missing describes what the cluster still waits for: unregistered chunkservers, the end of safe
 // mode, or a master that does not vote yet. It returns "" when the cluster is ready.
-func (c *localCluster) missing(ctx context.Context, fsys *client.Client) (string, error) {
+func (c *LocalCluster) missing(ctx context.Context, fsys *client.Client) (string, error) {
 	r, err := fsys.ClusterReport(ctx)
 	if err != nil {
 		return "", err
@@ -584,21 +584,21 @@ func (c *localCluster) missing(ctx context.Context, fsys *client.Client) (string
 func usable(s client.ServerReport) bool { return s.State == "live" && s.Capacity > 0 }
 
 // stopNode stops a node gracefully, and prints a message if it had to kill it.
-func (c *localCluster) stopNode(ctx context.Context, n *localNode) error {
+func (c *LocalCluster) stopNode(ctx context.Context, n *LocalNode) error {
 	forced, err := n.stop(ctx, stopTimeout)
 	if forced {
-		c.logf("%s did not stop within %s and was killed", n.Name, stopTimeout)
+		c.Logf("%s did not stop within %s and was killed", n.Name, stopTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.Name, err)
 	}
-	c.reap(n)
+	c.Reap(n)
 	return n.unmountDead()
 }
 
 // unmountDead removes the dead mount that a killed mount process leaves behind.
-func (n *localNode) unmountDead() error {
-	if n.Role != roleMount {
+func (n *LocalNode) unmountDead() error {
+	if n.Role != RoleMount {
 		return nil
 	}
 	if _, err := os.Stat(n.DataDir); !fusefs.IsDead(err) {
@@ -607,18 +607,18 @@ func (n *localNode) unmountDead() error {
 	return fusefs.Unmount(n.DataDir, true)
 }
 
-// reap waits for a process that this command started itself.
-func (c *localCluster) reap(n *localNode) {
+// Reap waits for a process that this command started itself.
+func (c *LocalCluster) Reap(n *LocalNode) {
 	if ended, ok := c.children[n.Pid]; ok {
 		<-ended
 		delete(c.children, n.Pid)
 	}
 }
 
-// down stops every node. Gateways and mounts stop first, while they can still flush, then the
+// Down stops every node. Gateways and mounts stop first, while they can still flush, then the
 // chunkservers, then the masters. Nodes of one role stop concurrently.
-func (c *localCluster) down(ctx context.Context) error {
-	for _, role := range []string{roleGateway, roleMount, roleChunkserver, roleMaster} {
+func (c *LocalCluster) Down(ctx context.Context) error {
+	for _, role := range []string{roleGateway, RoleMount, roleChunkserver, roleMaster} {
 		results := make(chan error)
 		nodes := c.nodesOf(role)
 		for _, n := range nodes {
@@ -643,24 +643,24 @@ func (c *localCluster) down(ctx context.Context) error {
 		}
 	}
 	for i := range c.Nodes {
-		c.reap(&c.Nodes[i])
+		c.Reap(&c.Nodes[i])
 	}
 	return nil
 }
 
 // printStatus prints a row per node.
-func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
-	state := func(n localNode) string {
-		if n.alive() {
+func (c *LocalCluster) printStatus(w io.Writer, asJSON bool) {
+	state := func(n LocalNode) string {
+		if n.Alive() {
 			return "running"
 		}
 		return "stopped"
 	}
-	fields := map[string]any{"masters": c.Masters, "dir": c.dir}
+	fields := map[string]any{"masters": c.Masters, "dir": c.Dir}
 	gateway := c.describeGateway(fields)
 	if asJSON {
 		type row struct {
-			localNode
+			LocalNode
 			State string `json:"state"`
 		}
 		rows := []row{}
@@ -668,34 +668,35 @@ func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
 			rows = append(rows, row{n, state(n)})
 		}
 		fields["nodes"] = rows
-		encodeJSON(w, fields, "")
+		EncodeJSON(w, fields, "")
 		return
 	}
-	t := table{}
-	t.add("NODE", "STATE", "ADDRESS", "PID", "DATA", "LOG")
+	t := Table{}
+	t.Add("NODE", "STATE", "ADDRESS", "PID", "DATA", "LOG")
 	for _, n := range c.Nodes {
 		pid := "-"
-		if n.alive() {
+		if n.Alive() {
 			pid = fmt.Sprint(n.Pid)
 		}
-		t.add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, n.DataDir, n.LogFile)
+		t.Add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, n.DataDir, n.LogFile)
 	}
-	t.print(w)
+	t.Print(w)
 	fmt.Fprint(w, gateway)
 }
 
-func localCommand(env *environ) *cobra.Command {
+// LocalCommand returns `dfs local`.
+func LocalCommand(env *Env) *cobra.Command {
 	local := &cobra.Command{Use: "local", Short: "Run a cluster of real processes on this machine"}
-	onlySubcommands(env, local)
+	OnlySubcommands(env, local)
 	var dir string
 	var asJSON bool
 	local.PersistentFlags().StringVar(&dir, "dir", "dfs-local", "the cluster's directory")
 	local.PersistentFlags().BoolVar(&asJSON, "json", false, "print JSON")
 
 	// within opens and locks the cluster, and runs do on it.
-	within := func(create bool, do func(ctx context.Context, c *localCluster, args []string) error) func(*cobra.Command, []string) error {
+	within := func(create bool, do func(ctx context.Context, c *LocalCluster, args []string) error) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, args []string) error {
-			c, release, err := openLocalCluster(cmd.Context(), env, dir, create)
+			c, release, err := OpenLocalCluster(cmd.Context(), env, dir, create)
 			if err != nil {
 				return err
 			}
@@ -703,8 +704,8 @@ func localCommand(env *environ) *cobra.Command {
 			return do(cmd.Context(), c, args)
 		}
 	}
-	eachNode := func(do func(ctx context.Context, c *localCluster, n *localNode) error) func(context.Context, *localCluster, []string) error {
-		return func(ctx context.Context, c *localCluster, args []string) error {
+	eachNode := func(do func(ctx context.Context, c *LocalCluster, n *LocalNode) error) func(context.Context, *LocalCluster, []string) error {
+		return func(ctx context.Context, c *LocalCluster, args []string) error {
 			for _, name := range args {
 				n, err := c.node(name)
 				if err != nil {
@@ -723,12 +724,12 @@ func localCommand(env *environ) *cobra.Command {
 	var encrypted, noGateway bool
 	up := &cobra.Command{
 		Use: "up", Short: "Start the cluster, or what of it does not run, and return when it serves", Args: cobra.NoArgs,
-		RunE: within(true, func(ctx context.Context, c *localCluster, _ []string) error {
+		RunE: within(true, func(ctx context.Context, c *LocalCluster, _ []string) error {
 			if chunkservers < 1 || chunkservers > 100 {
-				return &usageError{text: fmt.Sprintf("--chunkservers %d: want 1 to 100", chunkservers)}
+				return &UsageError{Text: fmt.Sprintf("--chunkservers %d: want 1 to 100", chunkservers)}
 			}
 			if masters != 1 && masters != 3 {
-				return &usageError{text: fmt.Sprintf("--masters %d: want 1, or 3 of which any one may fail", masters)}
+				return &UsageError{Text: fmt.Sprintf("--masters %d: want 1, or 3 of which any one may fail", masters)}
 			}
 			if mountDir != "" {
 				var err error
@@ -737,16 +738,16 @@ func localCommand(env *environ) *cobra.Command {
 				}
 			}
 			if encrypted && !c.Encrypted && len(c.Nodes) > 0 {
-				return &usageError{text: c.dir + " has a cluster without certificates: --encrypted is for a new one"}
+				return &UsageError{Text: c.Dir + " has a cluster without certificates: --encrypted is for a new one"}
 			}
 			c.Encrypted = c.Encrypted || encrypted
-			c.plan(masters, chunkservers, !noGateway, mountDir)
-			if err := c.up(ctx); err != nil {
+			c.Plan(masters, chunkservers, !noGateway, mountDir)
+			if err := c.Up(ctx); err != nil {
 				return err
 			}
-			env.recordStarted(c.Masters)
+			env.RecordStarted(c.Masters)
 			c.warnOfTooFewServers()
-			c.printStatus(env.out, asJSON)
+			c.printStatus(env.Out, asJSON)
 			return nil
 		}),
 	}
@@ -760,26 +761,26 @@ func localCommand(env *environ) *cobra.Command {
 		up,
 		&cobra.Command{
 			Use: "status", Short: "Print which processes run", Args: cobra.NoArgs,
-			RunE: within(false, func(_ context.Context, c *localCluster, _ []string) error {
-				c.printStatus(env.out, asJSON)
+			RunE: within(false, func(_ context.Context, c *LocalCluster, _ []string) error {
+				c.printStatus(env.Out, asJSON)
 				return nil
 			}),
 		},
 		&cobra.Command{
 			Use: "down", Short: "Stop every process; the data stays", Args: cobra.NoArgs,
-			RunE: within(false, func(ctx context.Context, c *localCluster, _ []string) error {
-				env.dropCurrent(ctx, c.Masters)
-				return c.down(ctx)
+			RunE: within(false, func(ctx context.Context, c *LocalCluster, _ []string) error {
+				env.DropCurrent(ctx, c.Masters)
+				return c.Down(ctx)
 			}),
 		},
 		&cobra.Command{
 			Use: "stop NODE ...", Short: "Stop processes cleanly (SIGTERM)", Args: cobra.MinimumNArgs(1),
-			RunE: within(false, eachNode(func(ctx context.Context, c *localCluster, n *localNode) error { return c.stopNode(ctx, n) })),
+			RunE: within(false, eachNode(func(ctx context.Context, c *LocalCluster, n *LocalNode) error { return c.stopNode(ctx, n) })),
 		},
 		&cobra.Command{
 			Use: "kill NODE ...", Short: "Kill processes (SIGKILL)", Args: cobra.MinimumNArgs(1),
-			RunE: within(false, eachNode(func(ctx context.Context, c *localCluster, n *localNode) error {
-				if err := n.kill(ctx); err != nil {
+			RunE: within(false, eachNode(func(ctx context.Context, c *LocalCluster, n *LocalNode) error {
+				if err := n.Kill(ctx); err != nil {
 					return fmt.Errorf("%s: %w", n.Name, err)
 				}
 				return nil
@@ -787,17 +788,17 @@ func localCommand(env *environ) *cobra.Command {
 		},
 		&cobra.Command{
 			Use: "start NODE ...", Short: "Start processes again and return when they serve", Args: cobra.MinimumNArgs(1),
-			RunE: within(false, func(ctx context.Context, c *localCluster, args []string) error {
-				release, err := lockPorts(ctx, c.logf)
+			RunE: within(false, func(ctx context.Context, c *LocalCluster, args []string) error {
+				release, err := LockPorts(ctx, c.Logf)
 				if err != nil {
 					return err
 				}
 				defer release()
-				err = eachNode(func(ctx context.Context, c *localCluster, n *localNode) error {
-					if n.alive() {
+				err = eachNode(func(ctx context.Context, c *LocalCluster, n *LocalNode) error {
+					if n.Alive() {
 						return nil
 					}
-					return c.start(ctx, n)
+					return c.Start(ctx, n)
 				})(ctx, c, args)
 				if err != nil {
 					return err
@@ -810,10 +811,10 @@ func localCommand(env *environ) *cobra.Command {
 }
 
 // waitServing waits until the named nodes are ready. The other nodes may be stopped.
-func (c *localCluster) waitServing(ctx context.Context, names []string) error {
+func (c *LocalCluster) waitServing(ctx context.Context, names []string) error {
 	some := *c
-	some.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n localNode) bool { return !slices.Contains(names, n.Name) })
-	if err := some.waitReady(ctx); err != nil {
+	some.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n LocalNode) bool { return !slices.Contains(names, n.Name) })
+	if err := some.WaitReady(ctx); err != nil {
 		return err
 	}
 	return errors.Join(some.waitListening(ctx), some.waitMounted(ctx))

@@ -20,28 +20,28 @@ import (
 // An encrypted local cluster keeps the certificates of its processes in D/tls/NAME. The user who
 // starts it becomes its administrator.
 
-func (c *localCluster) tlsDir(name string) string { return c.path(filepath.Join("tls", name)) }
+func (c *LocalCluster) tlsDir(name string) string { return c.path(filepath.Join("tls", name)) }
 
 // admit waits for the master, and gets certificates for the user and for the chunkservers that have
 // none.
-func (c *localCluster) admit(ctx context.Context) error {
+func (c *LocalCluster) admit(ctx context.Context) error {
 	if !c.Encrypted {
 		return nil
 	}
 	if err := c.loginHere(ctx); err != nil {
 		return err
 	}
-	fsys, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})
+	fsys, err := c.env.Dial(ctx, Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
 	if err != nil {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // only made tokens
 	for _, n := range c.nodesOf(roleChunkserver) {
-		path := filepath.Join(c.tlsDir(n.Name), chunkserverFile)
+		path := filepath.Join(c.tlsDir(n.Name), ChunkserverFile)
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		known, err := identityIn(n.DataDir)
+		known, err := IdentityIn(n.DataDir)
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
@@ -66,25 +66,25 @@ func (c *localCluster) admit(ctx context.Context) error {
 }
 
 // loginHere logs the user in if necessary. It uses the CA's key, which that user owns.
-func (c *localCluster) loginHere(ctx context.Context) error {
+func (c *LocalCluster) loginHere(ctx context.Context) error {
 	master, err := c.node("master1")
 	if err != nil {
 		return err
 	}
-	authority := filepath.Join(c.tlsDir(master.Name), authorityFile)
+	authority := filepath.Join(c.tlsDir(master.Name), AuthorityFile)
 	if m := c.ownLogin(authority); m != nil {
 		return m.Prefer()
 	}
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	tick := time.NewTicker(readyPoll)
+	tick := time.NewTicker(ReadyPoll)
 	defer tick.Stop()
 	for {
-		member, err := c.env.login(ctx, []string{c.Masters[0], "local"}, authority)
+		member, err := Login(ctx, c.env, []string{c.Masters[0], "local"}, authority)
 		if err == nil {
-			return c.env.saveLogin(member)
+			return c.env.SaveLogin(member)
 		}
-		if !master.alive() {
+		if !master.Alive() {
 			return master.exitedError()
 		}
 		select {
@@ -97,7 +97,7 @@ func (c *localCluster) loginHere(ctx context.Context) error {
 
 // ownLogin returns the user's valid login for this cluster, or nil. It compares the CA and the
 // deployment, because other clusters may have had the same address.
-func (c *localCluster) ownLogin(authority string) *join.Membership {
+func (c *LocalCluster) ownLogin(authority string) *join.Membership {
 	text, err := os.ReadFile(authority)
 	if err != nil {
 		return nil // the master has not started yet
@@ -106,9 +106,9 @@ func (c *localCluster) ownLogin(authority string) *join.Membership {
 	if err != nil {
 		return nil // login reports this error
 	}
-	kept, err := join.Kept(c.env.loginDir(), c.Masters)
+	kept, err := join.Kept(c.env.LoginDir(), c.Masters)
 	i := slices.IndexFunc(kept, func(m *join.Membership) bool {
-		return m.Holder.Authority() == ca.KeyHash() && m.Deployment == c.Deployment && c.env.now().Before(m.Holder.Ends())
+		return m.Holder.Authority() == ca.KeyHash() && m.Deployment == c.Deployment && c.env.Now().Before(m.Holder.Ends())
 	})
 	if err != nil || i < 0 {
 		return nil

@@ -60,7 +60,7 @@ func (d *localDir) done() (err error) {
 
 // chmod changes the mode of the directory itself.
 func (d *localDir) chmod(mode fs.FileMode) error {
-	return unix.Fchmodat(int(d.file.Fd()), ".", modeBits(mode), 0)
+	return unix.Fchmodat(int(d.file.Fd()), ".", ModeBits(mode), 0)
 }
 
 // at returns the directory descriptor for the *at system calls.
@@ -150,13 +150,13 @@ func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	switch {
 	case there.IsDir():
-		return failure(p.shown, dfserr.ErrIsDir)
+		return Failure(p.shown, dfserr.ErrIsDir)
 	case there&fs.ModeSymlink == 0 && !there.IsRegular():
-		return failuref(p.shown, "is a %s, which is written to only where it is the destination itself", typeText(there))
+		return Failuref(p.shown, "is a %s, which is written to only where it is the destination itself", TypeText(there))
 	case there&fs.ModeSymlink != 0 && !replace:
 		return linkInTheWay(p.shown)
 	case !replace:
-		return failure(p.shown, fs.ErrExist)
+		return Failure(p.shown, fs.ErrExist)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (p localEntry) symlink(target string) error {
 
 // tempSibling returns an entry with a temporary name in the same directory.
 func (p localEntry) tempSibling() localEntry {
-	name := temporaryName(filepath.Base(p.name))
+	name := TemporaryName(filepath.Base(p.name))
 	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
 }
 

@@ -11,15 +11,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// interruptibleReader reads from a stream that may block forever, and gives up when ctx ends. It
+// InterruptibleReader reads from a stream that may block forever, and gives up when ctx ends. It
 // then abandons the pending read, whose goroutine holds one buffer until the stream or the process
 // ends.
-type interruptibleReader struct {
-	ctx context.Context
-	r   io.Reader
+type InterruptibleReader struct {
+	Ctx context.Context
+	R   io.Reader
 }
 
-func (r interruptibleReader) Read(p []byte) (int, error) {
+// Read implements io.Reader.
+func (r InterruptibleReader) Read(p []byte) (int, error) {
 	type result struct {
 		n   int
 		err error
@@ -27,25 +28,25 @@ func (r interruptibleReader) Read(p []byte) (int, error) {
 	buf := make([]byte, min(len(p), 64<<10))
 	done := make(chan result, 1)
 	go func() {
-		n, err := r.r.Read(buf)
+		n, err := r.R.Read(buf)
 		done <- result{n, err}
 	}()
 	select {
 	case got := <-done:
 		return copy(p, buf[:got.n]), got.err
-	case <-r.ctx.Done():
-		return 0, r.ctx.Err()
+	case <-r.Ctx.Done():
+		return 0, r.Ctx.Err()
 	}
 }
 
-// localPath strips file:// from a local argument and a trailing slash from anything but the root.
-func localPath(arg string) string {
+// LocalPath strips file:// from a local argument and a trailing slash from anything but the root.
+func LocalPath(arg string) string {
 	arg = strings.TrimPrefix(arg, "file://")
-	return trimSlashes(arg)
+	return TrimSlashes(arg)
 }
 
-// mountOf reports whether a device is a mount of the cluster with this master.
-func mountOf(device uint64, master string) bool {
+// MountOf reports whether a device is a mount of the cluster with this master.
+func MountOf(device uint64, master string) bool {
 	f, err := os.Open("/proc/self/mountinfo") // proc(5)
 	if err != nil {
 		return false
@@ -62,7 +63,8 @@ func mountOf(device uint64, master string) bool {
 	return false
 }
 
-func trimSlashes(s string) string {
+// TrimSlashes removes trailing slashes from any path but the root.
+func TrimSlashes(s string) string {
 	t := strings.TrimRight(s, "/")
 	if t == "" {
 		return "/"

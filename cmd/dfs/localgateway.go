@@ -18,7 +18,7 @@ import (
 // every user, as may the user who started the cluster.
 
 // gatewayURL returns the URL of a gateway node.
-func (c *localCluster) gatewayURL(n *localNode) string {
+func (c *LocalCluster) gatewayURL(n *LocalNode) string {
 	if c.Encrypted {
 		return "https://" + n.Address
 	}
@@ -27,9 +27,9 @@ func (c *localCluster) gatewayURL(n *localNode) string {
 
 // describeGateway adds the gateway's URL and certificate to the --json fields, and returns the same
 // information as text.
-func (c *localCluster) describeGateway(fields map[string]any) (text string) {
+func (c *LocalCluster) describeGateway(fields map[string]any) (text string) {
 	for _, n := range c.nodesOf(roleGateway) {
-		if !n.alive() {
+		if !n.Alive() {
 			continue
 		}
 		fields["gateway"] = c.gatewayURL(n)
@@ -44,7 +44,7 @@ func (c *localCluster) describeGateway(fields map[string]any) (text string) {
 }
 
 // admitGateway gives a gateway node its login, unless it has one.
-func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
+func (c *LocalCluster) admitGateway(ctx context.Context, n *LocalNode) error {
 	if err := os.MkdirAll(n.DataDir, 0o700); err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
 	if !c.Encrypted || err != nil || slices.ContainsFunc(kept, func(m *join.Membership) bool { return m.Deployment == c.Deployment }) {
 		return err
 	}
-	fsys, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})
+	fsys, err := c.env.Dial(ctx, Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
 	if err != nil {
 		return err
 	}
@@ -73,8 +73,8 @@ func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
 }
 
 // waitListening waits until every gateway accepts connections, and fails if one exits.
-func (c *localCluster) waitListening(ctx context.Context) error {
-	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *localNode) bool {
+func (c *LocalCluster) waitListening(ctx context.Context) error {
+	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *LocalNode) bool {
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, "tcp", n.Address)
 		return err == nil && conn.Close() == nil

@@ -19,7 +19,7 @@ import (
 
 // joinMaster initializes a master's directory for the first master's cluster, and copies the CA's
 // key to it. It does nothing if the directory already has data.
-func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
+func (c *LocalCluster) joinMaster(ctx context.Context, n *LocalNode) error {
 	first, err := c.node("master1")
 	if err != nil {
 		return err
@@ -28,9 +28,9 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 		return err
 	}
 	cluster, key, err := c.readIdentity(first)
-	for errors.Is(err, fs.ErrNotExist) && first.alive() { // the first master is still starting
+	for errors.Is(err, fs.ErrNotExist) && first.Alive() { // the first master is still starting
 		select {
-		case <-time.After(readyPoll):
+		case <-time.After(ReadyPoll):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -43,7 +43,7 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 		if err := os.MkdirAll(c.tlsDir(n.Name), 0o700); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(c.tlsDir(n.Name), authorityFile), key, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(c.tlsDir(n.Name), AuthorityFile), key, 0o600); err != nil {
 			return err
 		}
 	}
@@ -52,21 +52,21 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 
 // relocate does the work of 'dfs relocate' for a stopped multi-master cluster whose ports are
 // taken. That happens when it is a copy of a running cluster.
-func (c *localCluster) relocate(ctx context.Context) error {
+func (c *LocalCluster) relocate(ctx context.Context) error {
 	masters := c.nodesOf(roleMaster)
 	if len(masters) < 2 || c.anyAlive(roleMaster) || c.anyAlive(roleChunkserver) ||
-		slices.ContainsFunc(masters, func(n *localNode) bool { return n.Address == "" }) {
+		slices.ContainsFunc(masters, func(n *LocalNode) bool { return n.Address == "" }) {
 		return nil
 	}
 	var addrs []string
 	moved := false
 	for _, n := range masters {
-		address, err := nextFreePort(ctx, n.Address, c.reservedAddrs(n))
+		address, err := NextFreePort(ctx, n.Address, c.reservedAddrs(n))
 		if err != nil {
 			return err
 		}
 		if address != n.Address {
-			c.logf("%s: %s is taken, using %s", n.Name, n.Address, address)
+			c.Logf("%s: %s is taken, using %s", n.Name, n.Address, address)
 			n.Address, moved = address, true
 		}
 		addrs = append(addrs, address)
@@ -80,16 +80,16 @@ func (c *localCluster) relocate(ctx context.Context) error {
 
 // readIdentity returns the id of the cluster that the first master has created and, if the cluster
 // is encrypted, the CA's key.
-func (c *localCluster) readIdentity(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {
+func (c *LocalCluster) readIdentity(first *LocalNode) (cluster dfs.ClusterID, key []byte, err error) {
 	if cluster, err = master.ClusterIn(first.DataDir); err == nil && c.Encrypted {
-		key, err = os.ReadFile(filepath.Join(c.tlsDir(first.Name), authorityFile))
+		key, err = os.ReadFile(filepath.Join(c.tlsDir(first.Name), AuthorityFile))
 	}
 	return cluster, key, err
 }
 
 // masterWithoutVote describes a master that is still catching up and cannot vote yet. It returns ""
 // if all masters vote.
-func (c *localCluster) masterWithoutVote(ctx context.Context, fsys *client.Client) (string, error) {
+func (c *LocalCluster) masterWithoutVote(ctx context.Context, fsys *client.Client) (string, error) {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {
 		return "", err

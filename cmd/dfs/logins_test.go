@@ -23,7 +23,7 @@ func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership
 	ca := must(auth.NewCA(cluster, time.Now()))
 	h := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour))
 	m := &join.Membership{Masters: masters, Holder: h}
-	if err := r.env.saveLogin(m); err != nil {
+	if err := r.env.SaveLogin(m); err != nil {
 		r.t.Fatal(err)
 	}
 	return m
@@ -33,7 +33,7 @@ func (r *rig) loginTo(cluster dfs.ClusterID, masters ...string) *join.Membership
 // appeared on a terminal.
 func TestEndOfCurrentCluster(t *testing.T) {
 	r := newRig(t)
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"})
+	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7400"})
 	r.loginTo(1, "192.0.2.1:7400")
 	says := func(want string) {
 		t.Helper()
@@ -42,17 +42,17 @@ func TestEndOfCurrentCluster(t *testing.T) {
 		}
 	}
 	says("")
-	if err := r.env.setCurrent([]string{"127.0.0.1:7401"}); err != nil {
+	if err := r.env.SetCurrent([]string{"127.0.0.1:7401"}); err != nil {
 		t.Fatal(err)
 	}
 	says("")
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7401"})
+	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7401"})
 	const line = "dfs: the cluster at 127.0.0.1:7401 has ended, and commands go to the one at 192.0.2.1:7400\n"
 	says(line)
 	if code, _, errOut := r.run("--masters", "192.0.2.1", "ls", "/"); code != 0 || errOut != "" {
 		t.Errorf("to whoever names the cluster it is said, too: exit %d %s", code, errOut)
 	}
-	r.env.errIsTerminal = true
+	r.env.ErrIsTerminal = true
 	says(line)
 	says("")
 }
@@ -75,13 +75,13 @@ func TestEarlierLogin(t *testing.T) {
 		Masters: []string{lis.Addr().String()},
 		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
 	}
-	if err := errors.Join(r.env.saveLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
+	if err := errors.Join(r.env.SaveLogin(own), os.Chtimes(own.Path(), time.Time{}, time.Now().Add(-time.Hour))); err != nil {
 		t.Fatal(err)
 	}
 	r.loginTo(2, own.Masters...)
 	want := "dfs: at " + own.Masters[0] + " is cluster 0000000000000001 again, of an earlier login, and not 0000000000000002\n"
 	for i, line := range []string{want, want, ""} {
-		r.env.errIsTerminal = i > 0
+		r.env.ErrIsTerminal = i > 0
 		if code, _, errOut := r.run("rm", "-r", "-f", "/nothing"); code != 0 || errOut != line {
 			t.Errorf("exit %d, it says %q, want %q", code, errOut, line)
 		}
@@ -92,14 +92,14 @@ func TestEarlierLogin(t *testing.T) {
 // release.
 func TestEmptyMasters(t *testing.T) {
 	r := newRig(t)
-	current := "127.0.0.1:7400 (from " + r.env.currentFile() + ")\n"
+	current := "127.0.0.1:7400 (from " + r.env.CurrentFile() + ")\n"
 	for _, c := range []struct{ variable, line, says string }{
 		{"", "ls /", "dfs: DFS_MASTERS is empty and does not count: this is the cluster at " + current},
 		{"e:1", "--masters= ls /", "dfs: --masters is empty and does not count: this is the cluster at e:1 (from DFS_MASTERS)\n"},
 		{"e:1", "ls /", ""},
 		{"", "--masters f:1 ls /", ""},
 	} {
-		r.env.lookup = lookupIn(map[string]string{"DFS_MASTERS": c.variable})
+		r.env.Lookup = lookupIn(map[string]string{"DFS_MASTERS": c.variable})
 		if code, _, errOut := r.run(strings.Fields(c.line)...); code != 0 || errOut != c.says {
 			t.Errorf("DFS_MASTERS=%s dfs %s: exit %d\n%s", c.variable, c.line, code, errOut)
 		}
@@ -109,7 +109,7 @@ func TestEmptyMasters(t *testing.T) {
 // TestLogout checks that logout ends one login and names the new current cluster.
 func TestLogout(t *testing.T) {
 	r := newRig(t)
-	r.env.dropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
+	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	first, second, third := r.loginTo(1, "192.0.2.1:7400"), r.loginTo(2, "192.0.2.2:7400"), r.loginTo(3, "192.0.2.2:7400")
 	fourth := r.loginTo(4, "192.0.2.4:7400")
 	for _, c := range []struct {
@@ -170,7 +170,7 @@ func TestTokenNotUsedUp(t *testing.T) {
 		auth.Client:      "login 127.0.0.1:1 TOKEN",
 		auth.Chunkserver: "join --config-dir " + filepath.Join(file, "etc") + " --data-dir " + filepath.Join(r.dir, "var") + " 127.0.0.1:1 TOKEN",
 	} {
-		r.env.configDir = filepath.Join(file, "config")
+		r.env.ConfigDir = filepath.Join(file, "config")
 		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
 		code, _, errOut := r.run(strings.Fields(strings.Replace(line, "TOKEN", token.String(), 1))...)
 		if code != 1 || !strings.Contains(errOut, "not a directory") {
@@ -183,10 +183,10 @@ func TestTokenNotUsedUp(t *testing.T) {
 // works for a retry.
 func TestInterruptedLogin(t *testing.T) {
 	r := newRig(t)
-	if _, err := join.KeptKey(r.env.pendingKeyFile()); err != nil {
+	if _, err := join.KeptKey(r.env.PendingKeyFile()); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(os.Remove(r.env.currentFile()), os.MkdirAll(filepath.Join(r.env.currentFile(), "x"), 0o700)); err != nil {
+	if err := errors.Join(os.Remove(r.env.CurrentFile()), os.MkdirAll(filepath.Join(r.env.CurrentFile(), "x"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	ca := must(auth.NewCA(1, time.Now()))
@@ -194,10 +194,10 @@ func TestInterruptedLogin(t *testing.T) {
 		Masters: []string{"192.0.2.1:7400"},
 		Holder:  must(ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)),
 	}
-	if err := r.env.saveLogin(m); err == nil {
+	if err := r.env.SaveLogin(m); err == nil {
 		t.Fatal("the current cluster is noted in a directory")
 	}
-	if _, err := os.Stat(r.env.pendingKeyFile()); err != nil {
+	if _, err := os.Stat(r.env.PendingKeyFile()); err != nil {
 		t.Error(err)
 	}
 }

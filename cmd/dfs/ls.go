@@ -11,59 +11,59 @@ import (
 	"unicode/utf8"
 )
 
-func lsVerbs() []*verb {
-	flags := []flagDef{
-		{name: "C", help: "print paths only"},
-		{name: "d", long: "directory", help: "list directories themselves, not what is in them"},
-		{name: "h", long: "human-readable", help: "print sizes as 1.5 K, 64 M"},
-		{name: "q", long: "hide-control-chars", help: "print ? for characters that cannot be printed, as always on a terminal"},
-		{name: "R", long: "recursive", help: "list what is below, too"},
-		{name: "t", help: "newest first"},
-		{name: "S", help: "largest first"},
-		{name: "r", long: "reverse", help: "the other way round"},
-		{name: "u", help: "show and sort by time of last access"},
-		{name: "l", help: "accepted: listings are always long"},
-		{name: "a", long: "all", help: "accepted: every name is always listed"},
+func lsVerbs() []*Verb {
+	flags := []Flag{
+		{Name: "C", Help: "print paths only"},
+		{Name: "d", Long: "directory", Help: "list directories themselves, not what is in them"},
+		{Name: "h", Long: "human-readable", Help: "print sizes as 1.5 K, 64 M"},
+		{Name: "q", Long: "hide-control-chars", Help: "print ? for characters that cannot be printed, as always on a terminal"},
+		{Name: "R", Long: "recursive", Help: "list what is below, too"},
+		{Name: "t", Help: "newest first"},
+		{Name: "S", Help: "largest first"},
+		{Name: "r", Long: "reverse", Help: "the other way round"},
+		{Name: "u", Help: "show and sort by time of last access"},
+		{Name: "l", Help: "accepted: listings are always long"},
+		{Name: "a", Long: "all", Help: "accepted: every name is always listed"},
 	}
-	ls := &verb{
-		name: "ls", usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", short: "List files and directories",
-		long:  "Columns: permissions, with a + if there is an ACL, replication, owner, group, size in bytes, time of last modification (local), path.",
-		flags: flags, printsJSON: true, run: runLs,
+	ls := &Verb{
+		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", Short: "List files and directories",
+		Long:  "Columns: permissions, with a + if there is an ACL, replication, owner, group, size in bytes, time of last modification (local), path.",
+		Flags: flags, PrintsJSON: true, Run: runLs,
 	}
 	lsr := *ls
-	lsr.name, lsr.replaced, lsr.short = "lsr", "ls -R", "Old spelling of ls -R"
-	lsr.run = func(ctx context.Context, sh *shell, args []string) error {
-		sh.opts["R"] = ""
+	lsr.Name, lsr.Replaced, lsr.Short = "lsr", "ls -R", "Old spelling of ls -R"
+	lsr.Run = func(ctx context.Context, sh *Shell, args []string) error {
+		sh.Opts["R"] = ""
 		return runLs(ctx, sh, args)
 	}
-	return []*verb{ls, &lsr}
+	return []*Verb{ls, &lsr}
 }
 
 // lister prints listings. Column widths only grow during a command, as in HDFS.
 type lister struct {
-	sh                     *shell
+	sh                     *Shell
 	replWidth, lenWidth    int
 	ownerWidth, groupWidth int
 	pathsOnly, human, recv bool
-	order                  func(a, b operand) int
+	order                  func(a, b Operand) int
 }
 
-func runLs(ctx context.Context, sh *shell, args []string) error {
+func runLs(ctx context.Context, sh *Shell, args []string) error {
 	if len(args) == 0 {
 		args = []string{"."}
 	}
 	l := &lister{
 		sh: sh, replWidth: 3, lenWidth: 10,
-		pathsOnly: sh.opts.on("C"), human: sh.opts.on("h"), recv: sh.opts.on("R"),
-		order: lsOrder(sh.opts),
+		pathsOnly: sh.Opts.On("C"), human: sh.Opts.On("h"), recv: sh.Opts.On("R"),
+		order: lsOrder(sh.Opts),
 	}
-	if sh.opts.on("q") {
-		sh.plain = true
+	if sh.Opts.On("q") {
+		sh.Plain = true
 	}
-	selfOnly := sh.opts.on("d")
-	return sh.eachOperand(ctx, args, !selfOnly, nil, func(o operand) error {
-		if selfOnly || !o.isDir() {
-			l.print([]operand{o})
+	selfOnly := sh.Opts.On("d")
+	return sh.EachOperand(ctx, args, !selfOnly, nil, func(o Operand) error {
+		if selfOnly || !o.IsDir() {
+			l.print([]Operand{o})
 			return nil
 		}
 		return l.directory(ctx, o)
@@ -71,33 +71,33 @@ func runLs(ctx context.Context, sh *shell, args []string) error {
 }
 
 // lsOrder returns the sort order that the options select, or nil for byte order.
-func lsOrder(opts options) func(a, b operand) int {
-	var order func(a, b operand) int
-	byName := func(a, b operand) int { return strings.Compare(a.path, b.path) }
-	when := func(o operand) time.Time { return o.info.Mtime }
-	if opts.on("u") {
-		when = func(o operand) time.Time { return o.info.Atime }
+func lsOrder(opts Options) func(a, b Operand) int {
+	var order func(a, b Operand) int
+	byName := func(a, b Operand) int { return strings.Compare(a.Path, b.Path) }
+	when := func(o Operand) time.Time { return o.Info.Mtime }
+	if opts.On("u") {
+		when = func(o Operand) time.Time { return o.Info.Atime }
 	}
 	switch {
-	case opts.on("t"):
-		order = func(a, b operand) int { return cmp.Or(when(b).Compare(when(a)), byName(a, b)) }
-	case opts.on("S"):
-		order = func(a, b operand) int { return cmp.Or(cmp.Compare(b.info.Size, a.info.Size), byName(a, b)) }
-	case opts.on("r"):
+	case opts.On("t"):
+		order = func(a, b Operand) int { return cmp.Or(when(b).Compare(when(a)), byName(a, b)) }
+	case opts.On("S"):
+		order = func(a, b Operand) int { return cmp.Or(cmp.Compare(b.Info.Size, a.Info.Size), byName(a, b)) }
+	case opts.On("r"):
 		order = byName
 	default:
 		return nil
 	}
-	if opts.on("r") {
+	if opts.On("r") {
 		forward := order
-		order = func(a, b operand) int { return forward(b, a) }
+		order = func(a, b Operand) int { return forward(b, a) }
 	}
 	return order
 }
 
 // directory lists the entries of dir, recursively with -R.
-func (l *lister) directory(ctx context.Context, dir operand) error {
-	items, err := l.sh.list(ctx, dir)
+func (l *lister) directory(ctx context.Context, dir Operand) error {
+	items, err := l.sh.List(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (l *lister) directory(ctx context.Context, dir operand) error {
 		slices.SortFunc(items, l.order)
 	}
 	if !l.recv {
-		if len(items) > 0 && !l.pathsOnly && !l.sh.json {
-			l.sh.printf("Found %d items\n", len(items))
+		if len(items) > 0 && !l.pathsOnly && !l.sh.JSON {
+			l.sh.Printf("Found %d items\n", len(items))
 		}
 		l.print(items)
 		return nil
@@ -114,45 +114,45 @@ func (l *lister) directory(ctx context.Context, dir operand) error {
 	l.measure(items)
 	for _, item := range items {
 		l.row(item)
-		if !item.isDir() {
+		if !item.IsDir() {
 			continue
 		}
 		if err := l.directory(ctx, item); err != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			l.sh.fail(withPath(item.shown, err))
+			l.sh.Fail(WithPath(item.Shown, err))
 		}
 	}
 	return nil
 }
 
-func (l *lister) print(items []operand) {
+func (l *lister) print(items []Operand) {
 	l.measure(items)
 	for _, item := range items {
 		l.row(item)
 	}
 }
 
-func (l *lister) measure(items []operand) {
-	names := l.sh.env.names
+func (l *lister) measure(items []Operand) {
+	names := l.sh.Env.Names
 	for _, item := range items {
-		l.replWidth = max(l.replWidth, len(strconv.Itoa(item.info.Replication)))
-		l.lenWidth = max(l.lenWidth, len(strconv.FormatInt(item.info.Size, 10)))
-		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.User(item.info.UID)))
-		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.Group(item.info.GID)))
+		l.replWidth = max(l.replWidth, len(strconv.Itoa(item.Info.Replication)))
+		l.lenWidth = max(l.lenWidth, len(strconv.FormatInt(item.Info.Size, 10)))
+		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.User(item.Info.UID)))
+		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.Group(item.Info.GID)))
 	}
 }
 
-func (l *lister) row(item operand) {
-	info := item.info
-	if l.sh.json {
-		l.sh.printJSON(l.sh.infoJSON(item))
+func (l *lister) row(item Operand) {
+	info := item.Info
+	if l.sh.JSON {
+		l.sh.PrintJSON(l.sh.InfoJSON(item))
 		return
 	}
-	shown := item.shown
+	shown := item.Shown
 	if l.pathsOnly {
-		l.sh.printf("%s\n", shown)
+		l.sh.Printf("%s\n", shown)
 		return
 	}
 	size := info.Size
@@ -164,23 +164,23 @@ func (l *lister) row(item operand) {
 		size = 0
 	}
 	when := info.Mtime
-	if l.sh.opts.on("u") {
+	if l.sh.Opts.On("u") {
 		when = info.Atime
 	}
 	if info.Mode&fs.ModeSymlink != 0 && info.Target != "" {
 		shown += " -> " + info.Target
 	}
-	names := l.sh.env.names
+	names := l.sh.Env.Names
 	more := " "
-	if info.hasACL() {
+	if info.HasACL() {
 		more = "+"
 	}
-	l.sh.printf("%s%s%s %s %s %s %s %s\n",
-		modeText(info.Mode), more,
-		pad(repl, l.replWidth, true),
-		pad(names.User(info.UID), l.ownerWidth, false),
-		pad(names.Group(info.GID), l.groupWidth, false),
-		pad(sizeText(size, l.human), l.lenWidth, true),
-		when.In(l.sh.env.zone).Format("2006-01-02 15:04"),
+	l.sh.Printf("%s%s%s %s %s %s %s %s\n",
+		ModeText(info.Mode), more,
+		Pad(repl, l.replWidth, true),
+		Pad(names.User(info.UID), l.ownerWidth, false),
+		Pad(names.Group(info.GID), l.groupWidth, false),
+		Pad(SizeText(size, l.human), l.lenWidth, true),
+		when.In(l.sh.Env.Zone).Format("2006-01-02 15:04"),
 		shown)
 }

@@ -49,7 +49,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		name := fmt.Sprint("/near", i)
 		second.must("dfs put " + second.file("content", string(content)) + " " + name)
 		if out := second.must("dfs fileinfo " +
-			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, chunkserverPort)) + ` .*primary`).MatchString(out) {
+			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, ChunkserverPort)) + ` .*primary`).MatchString(out) {
 			t.Errorf("written on %s, and the first replica is elsewhere:\n%s", second.addr, out)
 		}
 	}
@@ -89,7 +89,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		}
 		return nil
 	})
-	if out := first.must("dfs admin report"); strings.Contains(out, net.JoinHostPort(nobody, chunkserverPort)) {
+	if out := first.must("dfs admin report"); strings.Contains(out, net.JoinHostPort(nobody, ChunkserverPort)) {
 		t.Errorf("a chunkserver that nobody reaches counts:\n%s", out)
 	}
 	first.must("dfs admin expel client ws1")

@@ -14,7 +14,7 @@
 //   - local.go and process.go run clusters of real processes; mini.go runs one inside this process.
 //
 // Goroutines: a verb joins the goroutines that it starts, except for one that is blocked reading a
-// stream (see interruptibleReader). The first interrupt cancels the context, and cleanup then runs
+// stream (see InterruptibleReader). The first interrupt cancels the context, and cleanup then runs
 // under its own short timeout. The third interrupt exits immediately.
 //
 // Exit status: 0 success; 1 an operand failed; 2 wrong usage of a native command; 255 wrong usage
@@ -29,7 +29,7 @@ import (
 )
 
 func main() {
-	if code, ok := asMountHelper(processEnviron(), os.Args, interruptible); ok {
+	if code, ok := AsMountHelper(processEnviron(), os.Args, interruptible); ok {
 		os.Exit(code)
 	}
 	ctx, stop := interruptible(context.Background())
@@ -39,7 +39,7 @@ func main() {
 }
 
 // interruptible returns a context that the first SIGINT, SIGTERM or SIGHUP cancels with
-// errInterrupted. The third signal exits immediately with status 130. The second does not, because
+// ErrInterrupted. The third signal exits immediately with status 130. The second does not, because
 // timeout(1) sends two in a row, and a mount must still be able to unmount.
 func interruptible(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
@@ -55,9 +55,9 @@ func interruptible(parent context.Context) (context.Context, func()) {
 			select {
 			case <-ch:
 				if n > 1 {
-					os.Exit(exitInterrupted)
+					os.Exit(ExitInterrupted)
 				}
-				cancel(errInterrupted)
+				cancel(ErrInterrupted)
 			case <-done:
 				return
 			}

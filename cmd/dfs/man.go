@@ -22,7 +22,7 @@ func manPages() map[string]func(p *roff, root *cobra.Command) {
 }
 
 // manCommand prints a manual page, much as the completion command prints its scripts.
-func manCommand(env *environ) *cobra.Command {
+func manCommand(env *Env) *cobra.Command {
 	pages := slices.Sorted(maps.Keys(manPages()))
 	return &cobra.Command{
 		Use: "man " + strings.Join(pages, "|"), Short: "Print a page of the manual", ValidArgs: pages,
@@ -39,7 +39,7 @@ func manCommand(env *environ) *cobra.Command {
 			p.macro("nh") // no hyphenation, so that users can copy commands
 			p.macro("ad l")
 			manPages()[args[0]](&p, cmd.Root())
-			_, err := fmt.Fprint(env.out, p.b.String())
+			_, err := fmt.Fprint(env.Out, p.b.String())
 			return err
 		},
 	}
@@ -55,7 +55,7 @@ func manOfCommands(p *roff, root *cobra.Command) {
 	p.text(root.Long)
 	p.heading("SH", "GENERIC OPTIONS")
 	p.fill("The commands that have them in their usage line take these, also after their name:")
-	p.text(optionsText(globalFlags(false)))
+	p.text(OptionsText(GlobalFlags(false)))
 	for _, g := range append(root.Groups(), &cobra.Group{Title: "Others:"}) {
 		p.heading("SH", "COMMANDS: "+strings.ToUpper(strings.TrimSuffix(g.Title, ":")))
 		for _, c := range root.Commands() {
@@ -69,11 +69,11 @@ func manOfCommands(p *roff, root *cobra.Command) {
 		code    int
 		meaning string
 	}{
-		{exitDone, "done"},
-		{exitFailed, "an operand failed"},
-		{exitNativeUsage, "wrong usage of a command that HDFS does not have"},
-		{exitInterrupted, "interrupted"},
-		{exitVerbUsage, "wrong usage of a command that HDFS has"},
+		{ExitDone, "done"},
+		{ExitFailed, "an operand failed"},
+		{ExitNativeUsage, "wrong usage of a command that HDFS does not have"},
+		{ExitInterrupted, "interrupted"},
+		{ExitVerbUsage, "wrong usage of a command that HDFS has"},
 	} {
 		p.term(fmt.Sprint(s.code), s.meaning)
 	}
@@ -98,7 +98,7 @@ func manOfCommand(p *roff, c *cobra.Command) {
 	text := cmp.Or(c.Long, c.Short)
 	switch {
 	case v != nil:
-		text = v.description()
+		text = v.Description()
 	case c.Parent().Name() == "completion":
 		text = c.Short // cobra's long text is Markdown, and explains a setup that the packages already do
 	}
@@ -108,7 +108,7 @@ func manOfCommand(p *roff, c *cobra.Command) {
 		p.fill("Also: " + strings.Join(c.Aliases, ", "))
 	}
 	if v != nil {
-		p.text(optionsText(slices.Concat(v.flags, globalFlags(v.printsJSON)[len(globalFlags(false)):])))
+		p.text(OptionsText(slices.Concat(v.Flags, GlobalFlags(v.PrintsJSON)[len(GlobalFlags(false)):])))
 	} else {
 		options, section := ownOptions(c)
 		p.text(options.FlagUsages())
@@ -126,10 +126,10 @@ func manOfCommand(p *roff, c *cobra.Command) {
 // whose settings it left out.
 func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	settings := map[string]bool{}
-	for _, l := range daemonSettings() {
-		if !slices.ContainsFunc(l.settings(), func(s conf.Key) bool { return c.Flags().Lookup(s.Flag()) == nil }) {
-			section = l.section
-			for _, s := range l.settings() {
+	for _, l := range DaemonSettings() {
+		if !slices.ContainsFunc(l.Settings(), func(s conf.Key) bool { return c.Flags().Lookup(s.Flag()) == nil }) {
+			section = l.Section
+			for _, s := range l.Settings() {
 				settings[s.Flag()] = true
 			}
 		}
@@ -147,16 +147,16 @@ func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 
 // manOfMount writes mount.dfs(8), the reference for /etc/fstab.
 func manOfMount(p *roff, root *cobra.Command) {
-	mount := childNamed(root, "mount")
+	c := childNamed(root, "mount")
 	p.heading("SH", "NAME")
-	p.fill("mount.dfs - " + mount.Short)
+	p.fill("mount.dfs - " + c.Short)
 	p.heading("SH", "SYNOPSIS")
 	p.macro("B", "mount -t dfs [-o OPTIONS] MASTERS[:/DIR] DIR")
 	p.heading("SH", "DESCRIPTION")
 	p.fill("This is 'dfs mount -d' for mount(8) and fstab(5). In their place for a device, dfs stands for the current cluster.")
 	p.apart = true
-	p.text(mount.Long)
-	p.fill("Accepted, and without a meaning here: " + strings.Join(ignoredMountOptions, ", ") + ", and what begins with x-.")
+	p.text(c.Long)
+	p.fill("Accepted, and without a meaning here: " + strings.Join(IgnoredMountOptions, ", ") + ", and what begins with x-.")
 	p.heading("SH", "EXAMPLES")
 	p.text("A line of /etc/fstab. _netdev has the mount wait for the network, nofail the machine boot without it, and bg the mount wait for the cluster:\n" +
 		"  192.0.2.1:7400 /mnt/dfs dfs _netdev,nofail,bg 0 0")
@@ -169,10 +169,10 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "NAME")
 	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")
 	p.heading("SH", "DESCRIPTION")
-	at := installDirs{config: defaultConfigDir}
+	at := InstallDirs{Config: DefaultConfigDir}
 	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
 		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.",
-		at.file("master"), at.file("chunkserver"), at.file("gateway")))
+		at.File("master"), at.File("chunkserver"), at.File("gateway")))
 	p.apart = true
 	p.fill("Keys stand here with their defaults. 'dfs config show --origin' prints those in force.")
 	var shared []string
@@ -181,14 +181,14 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	}
 	p.fill("These are settings of the whole cluster, which 'dfs admin settings' lists, and changes while it works: " + strings.Join(shared, ", ") +
 		". A start of the master takes over what has changed in its configuration since the one before.")
-	for _, l := range daemonSettings() {
-		p.heading("SH", "KEYS OF THE "+strings.ToUpper(l.section))
-		for _, s := range l.settings() {
+	for _, l := range DaemonSettings() {
+		p.heading("SH", "KEYS OF THE "+strings.ToUpper(l.Section))
+		for _, s := range l.Settings() {
 			meaning := s.Usage()
 			if allowed := s.Tag.Get("range"); allowed != "" {
 				meaning += "; " + allowed
 			}
-			p.term(s.Name+" = "+tomlText(s), fmt.Sprintf("%s (%s)", meaning, l.variable(s.Name)))
+			p.term(s.Name+" = "+TOMLText(s), fmt.Sprintf("%s (%s)", meaning, l.Variable(s.Name)))
 		}
 	}
 	p.heading("SH", "SEE ALSO")

@@ -79,14 +79,14 @@ func TestManual(t *testing.T) {
 	if lines < 200 {
 		t.Errorf("only %d lines of help were looked for", lines)
 	}
-	for _, l := range daemonSettings() {
-		for _, s := range l.settings() {
-			has("dfs.toml.5", s.Name+" = "+tomlText(s)+" "+s.Usage())
-			has("dfs.toml.5", "("+l.variable(s.Name)+")")
+	for _, l := range DaemonSettings() {
+		for _, s := range l.Settings() {
+			has("dfs.toml.5", s.Name+" = "+TOMLText(s)+" "+s.Usage())
+			has("dfs.toml.5", "("+l.Variable(s.Name)+")")
 		}
 	}
-	for _, o := range mountOptionHelp {
-		has("mount.dfs.8", o.name+" "+o.usage)
+	for _, o := range MountOptionHelp {
+		has("mount.dfs.8", o.Name+" "+o.Usage)
 	}
 }
 

@@ -30,16 +30,16 @@ type machineMaster struct {
 }
 
 // findMachineMaster returns nil if this machine has no master whose key the user can read.
-func findMachineMaster(env *environ) *machineMaster {
-	if env.daemonDir == "" {
+func findMachineMaster(env *Env) *machineMaster {
+	if env.DaemonDir == "" {
 		return nil
 	}
-	m := &machineMaster{file: filepath.Join(env.daemonDir, "master.toml")}
-	settings, err := masterSettingsIn(m.file)
+	m := &machineMaster{file: filepath.Join(env.DaemonDir, "master.toml")}
+	settings, err := MasterSettingsIn(m.file)
 	if err != nil || settings.TLSDir == "" {
 		return nil
 	}
-	key, err := os.ReadFile(filepath.Join(settings.TLSDir, authorityFile))
+	key, err := os.ReadFile(filepath.Join(settings.TLSDir, AuthorityFile))
 	if err == nil {
 		m.ca, err = auth.ParseCA(key)
 	}
@@ -49,7 +49,7 @@ func findMachineMaster(env *environ) *machineMaster {
 	m.deployment, _ = dfs.ParseDeployment(settings.Deployment)
 	m.masters = master.Addresses(settings.Dir, m.deployment)
 	// A list without this machine comes from a single master, or from the original of a clone.
-	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(hostOf(addr)) != nil && isLocalAddr(addr) }) {
+	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(HostOf(addr)) != nil && IsLocalAddr(addr) }) {
 		m.masters = []string{settings.Listen}
 		if host, port, _ := net.SplitHostPort(settings.Listen); host == "" || net.ParseIP(host).IsUnspecified() {
 			m.masters[0] = net.JoinHostPort("localhost", port)
@@ -60,9 +60,9 @@ func findMachineMaster(env *environ) *machineMaster {
 
 // asMachineAdmin changes t so that the command runs as this machine's administrator, if the command
 // needs that and the user can read the CA's key. Otherwise it returns found, the error of
-// findCluster.
-func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, admin bool) error {
-	unknown := errors.Is(found, errNoCluster)
+// FindCluster.
+func asMachineAdmin(ctx context.Context, env *Env, t *Target, found error, admin bool) error {
+	unknown := errors.Is(found, ErrNoCluster)
 	if !unknown && (found != nil || !admin) {
 		return found
 	}
@@ -70,13 +70,13 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 	if m == nil || !unknown && !m.appliesTo(ctx, env, t) {
 		return found
 	}
-	dir := filepath.Join(env.configDir, "master-login")
+	dir := filepath.Join(env.ConfigDir, "master-login")
 	logins, err := join.Kept(dir, nil)
 	if err != nil {
 		return err
 	}
 	i := slices.IndexFunc(logins, func(l *join.Membership) bool {
-		return l.Holder.Authority() == m.ca.KeyHash() && l.Deployment == m.deployment && env.now().Before(l.Holder.Ends())
+		return l.Holder.Authority() == m.ca.KeyHash() && l.Deployment == m.deployment && env.Now().Before(l.Holder.Ends())
 	})
 	if i < 0 {
 		login, err := join.JoinByKey(ctx, nil, m.masters, m.ca, fmt.Sprintf("root-%08x", rand.Uint32()))
@@ -84,23 +84,23 @@ func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, 
 			err = login.Save(join.FileIn(dir, login))
 		}
 		if err != nil {
-			return fmt.Errorf("logging in with the key of this machine's master: %w", noMaster(m.masters, err))
+			return fmt.Errorf("logging in with the key of this machine's master: %w", NoMaster(m.masters, err))
 		}
 		logins, i = []*join.Membership{login}, 0
 	}
-	t.masters, t.source, t.loginDir = logins[i].Masters, m.file, dir
+	t.Masters, t.Source, t.LoginDir = logins[i].Masters, m.file, dir
 	return nil
 }
 
 // appliesTo reports whether t is this master's cluster and the user has no administrator's login
 // for it.
-func (m *machineMaster) appliesTo(ctx context.Context, env *environ, t *target) bool {
-	login, err := join.Find(ctx, nil, env.loginDir(), t.masters)
-	if err != nil || join.IsMarkedUnencrypted(env.loginDir(), t.masters) {
+func (m *machineMaster) appliesTo(ctx context.Context, env *Env, t *Target) bool {
+	login, err := join.Find(ctx, nil, env.LoginDir(), t.Masters)
+	if err != nil || join.IsMarkedUnencrypted(env.LoginDir(), t.Masters) {
 		return false
 	}
 	if login == nil {
-		return slices.ContainsFunc(t.masters, func(a string) bool { return slices.Contains(m.masters, a) })
+		return slices.ContainsFunc(t.Masters, func(a string) bool { return slices.Contains(m.masters, a) })
 	}
 	return login.Holder.Authority() == m.ca.KeyHash() && login.Deployment == m.deployment && login.Holder.Identity().Role != auth.Admin
 }

@@ -22,7 +22,7 @@ func TestExpelNames(t *testing.T) {
 		{Role: "client", Name: "ws2", Since: since, AdmittedBy: "admin ann"},
 	}
 	code, out, errOut := r.run("admin", "expel", "admin", "eve")
-	at := since.In(r.env.zone).Format(time.DateTime)
+	at := since.In(r.env.Zone).Format(time.DateTime)
 	want := `Expelled admin eve
 Who has joined by its tokens stays. To end that, too:
   dfs admin expel admin backdoor  # since ` + at + `
@@ -49,7 +49,7 @@ func TestTokenInUse(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"client", "ws1", "--for", "soon"}, {}, {"guest", "ws1"}, {"client"}} {
-		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != exitVerbUsage ||
+		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != ExitVerbUsage ||
 			!strings.Contains(errOut, "Usage: dfs admin token") {
 			t.Errorf("%q: exit %d, %s", args, code, errOut)
 		}
@@ -67,7 +67,7 @@ func TestMembersNamesServers(t *testing.T) {
 		{Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"},
 	}
 	_, out, _ := r.run("admin", "members")
-	if contact := r.now.Add(-time.Minute).In(r.env.zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
+	if contact := r.now.Add(-time.Minute).In(r.env.Zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
 		!strings.Contains(out, "let in by admin ann\n") {
 		t.Error(out)
 	}

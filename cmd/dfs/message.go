@@ -15,83 +15,84 @@ import (
 	"dfs/internal/wording"
 )
 
-// operandError is a failure that concerns one operand, in the form HDFS prints it:
+// OperandError is a failure that concerns one operand, in the form HDFS prints it:
 // `path' [to `to']: Message[: `full'].
-type operandError struct {
-	path string
-	to   string // the other operand, if any
-	text string
-	full string // the fully qualified path, if it adds information
-	err  error  // the wrapped error, if any
+type OperandError struct {
+	Path string
+	To   string // the other operand, if any
+	Text string
+	Full string // the fully qualified path, if it adds information
+	Err  error  // the wrapped error, if any
 }
 
-func (e *operandError) Error() string {
+func (e *OperandError) Error() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "`%s'", printable(e.path))
-	if e.to != "" {
-		fmt.Fprintf(&b, " to `%s'", printable(e.to))
+	fmt.Fprintf(&b, "`%s'", Printable(e.Path))
+	if e.To != "" {
+		fmt.Fprintf(&b, " to `%s'", Printable(e.To))
 	}
-	b.WriteString(": " + e.text)
-	if e.full != "" {
-		fmt.Fprintf(&b, ": `%s'", printable(e.full))
+	b.WriteString(": " + e.Text)
+	if e.Full != "" {
+		fmt.Fprintf(&b, ": `%s'", Printable(e.Full))
 	}
 	return b.String()
 }
 
-func (e *operandError) Unwrap() error { return e.err }
+func (e *OperandError) Unwrap() error { return e.Err }
 
-// withPath attaches an operand's path to err, unless err already names an operand.
-func withPath(path string, err error) error {
+// WithPath attaches an operand's path to err, unless err already names an operand.
+func WithPath(path string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var known *operandError
+	var known *OperandError
 	if errors.As(err, &known) {
 		return err
 	}
-	return &operandError{path: path, text: describe(err), err: err}
+	return &OperandError{Path: path, Text: Describe(err), Err: err}
 }
 
-// failure returns an operandError that wraps a sentinel.
-func failure(path string, sentinel error) error {
-	return &operandError{path: path, text: describe(sentinel), err: sentinel}
+// Failure returns an OperandError that wraps a sentinel.
+func Failure(path string, sentinel error) error {
+	return &OperandError{Path: path, Text: Describe(sentinel), Err: sentinel}
 }
 
-// failuref returns an operandError with a formatted message.
-func failuref(path, format string, args ...any) error {
-	return &operandError{path: path, text: fmt.Sprintf(format, args...)}
+// Failuref returns an OperandError with a formatted message.
+func Failuref(path, format string, args ...any) error {
+	return &OperandError{Path: path, Text: fmt.Sprintf(format, args...)}
 }
 
-// usageError reports an invalid command line. A shell verb prints its usage and exits with status
+// UsageError reports an invalid command line. A shell verb prints its usage and exits with status
 // 255; a native command exits with status 2.
-type usageError struct{ text string }
+type UsageError struct{ Text string }
 
-func (e *usageError) Error() string { return e.text }
+func (e *UsageError) Error() string { return e.Text }
 
-func usagef(format string, args ...any) error {
-	return &usageError{text: fmt.Sprintf(format, args...)}
+// Usagef returns a UsageError with a formatted message.
+func Usagef(format string, args ...any) error {
+	return &UsageError{Text: fmt.Sprintf(format, args...)}
 }
 
-// exitError ends a command with an exit status and no further message.
-type exitError struct{ code int }
+// ExitError ends a command with an exit status and no further message.
+type ExitError struct{ Code int }
 
-func (e *exitError) Error() string { return fmt.Sprintf("exit status %d", e.code) }
+func (e *ExitError) Error() string { return fmt.Sprintf("exit status %d", e.Code) }
 
-// describe returns the message that HDFS prints for an error, without the path.
-func describe(err error) string {
-	var refused *refusal
+// Describe returns the message that HDFS prints for an error, without the path.
+func Describe(err error) string {
+	var refused *Refusal
 	switch {
 	case errors.As(err, &refused):
-		return refused.text
+		return refused.Text
 	case errors.Is(err, dfserr.ErrNoAccess):
-		return wording.Capital(sentence(err))
+		return wording.Capital(Sentence(err))
 	case errors.Is(err, client.ErrOutside):
-		return "Permission denied: " + cmp.Or(dfserr.Words(cause(err)), "access is limited to another directory")
+		return "Permission denied: " + cmp.Or(dfserr.Words(Cause(err)), "access is limited to another directory")
 	case errors.Is(err, client.ErrNotPermitted):
 		return "Operation not permitted"
 	case errors.Is(err, fs.ErrPermission):
 		return "Permission denied"
-	case isGone(err):
+	case IsGone(err):
 		return "No such file or directory"
 	case errors.Is(err, fs.ErrExist):
 		return "File exists"
@@ -104,7 +105,7 @@ func describe(err error) string {
 	case errors.Is(err, dfserr.ErrNameTooLong):
 		return "File name too long"
 	case errors.Is(err, dfserr.ErrNoSpace):
-		if words := dfserr.Words(cause(err)); words != "" {
+		if words := dfserr.Words(Cause(err)); words != "" {
 			return "No space left: " + words
 		}
 		return "No space left"
@@ -113,27 +114,27 @@ func describe(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "Interrupted"
 	case errors.Is(err, context.DeadlineExceeded):
-		return "Timed out: " + cause(err).Error()
+		return "Timed out: " + Cause(err).Error()
 	}
-	return wording.Capital(sentence(cause(err)))
+	return wording.Capital(Sentence(Cause(err)))
 }
 
-// sentence returns an error's text without the redundant suffix that ErrNoAccess and ErrInvalid
+// Sentence returns an error's text without the redundant suffix that ErrNoAccess and ErrInvalid
 // add.
-func sentence(err error) string {
+func Sentence(err error) string {
 	if words := dfserr.Words(err); words != "" && (errors.Is(err, dfserr.ErrNoAccess) || errors.Is(err, dfserr.ErrInvalid)) {
 		return words
 	}
 	return err.Error()
 }
 
-// isGone reports whether err means that a file does not exist, or no longer exists.
-func isGone(err error) bool {
+// IsGone reports whether err means that a file does not exist, or no longer exists.
+func IsGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
 }
 
-// cause removes the wrappers that only name an operation and a path.
-func cause(err error) error {
+// Cause removes the wrappers that only name an operation and a path.
+func Cause(err error) error {
 	for {
 		var path *fs.PathError
 		var link *os.LinkError
@@ -151,20 +152,20 @@ func cause(err error) error {
 	}
 }
 
-// refusal is an error whose text is a complete message, so the shell adds no path to it.
-type refusal struct {
-	text string
-	err  error
+// Refusal is an error whose text is a complete message, so the shell adds no path to it.
+type Refusal struct {
+	Text string
+	Err  error
 }
 
-func (r *refusal) Error() string { return r.text }
+func (r *Refusal) Error() string { return r.Text }
 
-func (r *refusal) Unwrap() error { return r.err }
+func (r *Refusal) Unwrap() error { return r.Err }
 
-// usageIfFlag turns err into a usage error if the bad value came from a flag.
-func usageIfFlag(origin string, err error) error {
+// UsageIfFlag turns err into a usage error if the bad value came from a flag.
+func UsageIfFlag(origin string, err error) error {
 	if strings.HasPrefix(origin, "-") {
-		return &usageError{text: err.Error()}
+		return &UsageError{Text: err.Error()}
 	}
 	return err
 }

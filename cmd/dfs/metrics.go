@@ -13,10 +13,10 @@ import (
 
 // metricsSource is a server that exports Prometheus metrics.
 type metricsSource interface {
-	// collectMetrics sends the current value of each metric to a sink, and returns an error if the
+	// CollectMetrics sends the current value of each metric to a sink, and returns an error if the
 	// server is not serving. Unauthenticated callers see the labels, and /healthz shows the error's
 	// text, so neither may name files, users or clients, unless a setting asks for it.
-	collectMetrics(to metricSink) error
+	CollectMetrics(to MetricSink) error
 }
 
 // collector adapts a metricsSource to Prometheus. The server's own metrics begin with prefix.
@@ -31,45 +31,46 @@ func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect is called for each scrape.
 func (c collector) Collect(metrics chan<- prometheus.Metric) {
-	to := metricSink{c.prefix, func(m prometheus.Metric) { metrics <- m }}
-	to.gauge("serving", "1 while it serves", oneIf(c.source.collectMetrics(to) == nil))
+	to := MetricSink{c.prefix, func(m prometheus.Metric) { metrics <- m }}
+	to.gauge("serving", "1 while it serves", oneIf(c.source.CollectMetrics(to) == nil))
 	to.common().gauge("build_info", "1, with the version of the software", 1, "version", c.version)
 }
 
-// metricSink receives metrics and adds prefix to their names. Labels are name-value pairs.
-type metricSink struct {
-	prefix string
-	put    func(prometheus.Metric)
+// MetricSink receives metrics and adds prefix to their names. Labels are name-value pairs.
+type MetricSink struct {
+	Prefix string
+	Put    func(prometheus.Metric)
 }
 
 // common returns a sink for the metrics that have the same name in every kind of server.
-func (s metricSink) common() metricSink { return metricSink{"dfs_", s.put} }
+func (s MetricSink) common() MetricSink { return MetricSink{"dfs_", s.Put} }
 
-func (s metricSink) describe(name, help string, labels []string) (*prometheus.Desc, []string) {
+// Describe splits labels into a metric's descriptor and its label values.
+func (s MetricSink) Describe(name, help string, labels []string) (*prometheus.Desc, []string) {
 	var names, values []string
 	for i := 0; i+1 < len(labels); i += 2 {
 		names, values = append(names, labels[i]), append(values, strings.ToValidUTF8(labels[i+1], "\uFFFD"))
 	}
-	return prometheus.NewDesc(s.prefix+name, help, names, nil), values
+	return prometheus.NewDesc(s.Prefix+name, help, names, nil), values
 }
 
-func (s metricSink) gauge(name, help string, value float64, labels ...string) {
-	desc, values := s.describe(name, help, labels)
-	s.put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, values...))
+func (s MetricSink) gauge(name, help string, value float64, labels ...string) {
+	desc, values := s.Describe(name, help, labels)
+	s.Put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, values...))
 }
 
-func (s metricSink) counter(name, help string, value int64, labels ...string) {
-	desc, values := s.describe(name, help, labels)
-	s.put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value), values...))
+func (s MetricSink) counter(name, help string, value int64, labels ...string) {
+	desc, values := s.Describe(name, help, labels)
+	s.Put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value), values...))
 }
 
-func (s metricSink) histogram(name, help string, t meter.Times, labels ...string) {
-	desc, values := s.describe(name, help, labels)
-	s.put(prometheus.MustNewConstHistogram(desc, uint64(t.Count()), t.Sum.Seconds(), t.UpTo(), values...))
+func (s MetricSink) histogram(name, help string, t meter.Times, labels ...string) {
+	desc, values := s.Describe(name, help, labels)
+	s.Put(prometheus.MustNewConstHistogram(desc, uint64(t.Count()), t.Sum.Seconds(), t.UpTo(), values...))
 }
 
 // calls emits the RPC metrics that every server has.
-func (s metricSink) calls(t *meter.Totals) {
+func (s MetricSink) calls(t *meter.Totals) {
 	for _, c := range t.Calls {
 		s.common().histogram("rpc_duration_seconds", "Calls, until they are answered", c.Times, "method", c.Method, "code", c.Code)
 	}
@@ -78,7 +79,7 @@ func (s metricSink) calls(t *meter.Totals) {
 	}
 }
 
-func (s metricSink) certificate(role string, ends time.Time) {
+func (s MetricSink) certificate(role string, ends time.Time) {
 	s.common().gauge("certificate_expiry_timestamp_seconds", "When the certificate ends", float64(ends.Unix()), "role", role)
 }
 
@@ -89,7 +90,8 @@ func oneIf(on bool) float64 {
 	return 0
 }
 
-func (m masterServer) collectMetrics(to metricSink) error {
+// CollectMetrics sends the master's metrics to a sink.
+func (m MasterServer) CollectMetrics(to MetricSink) error {
 	c := m.Counts()
 	to.calls(&c.Totals)
 	to.counter("client_calls_total", "Calls of clients", c.Looks, "kind", "look")
@@ -145,7 +147,7 @@ func (m masterServer) collectMetrics(to metricSink) error {
 	return nil
 }
 
-func (s *chunkServer) collectMetrics(to metricSink) error {
+func (s *chunkServer) CollectMetrics(to MetricSink) error {
 	f := s.Figures()
 	to.calls(&f.Totals)
 	to.counter("read_bytes_total", "What clients have read", f.Read)

@@ -15,7 +15,7 @@ import (
 // gauges is a metricsSource with fixed metrics.
 type gauges struct{ err error }
 
-func (g gauges) collectMetrics(to metricSink) error {
+func (g gauges) CollectMetrics(to MetricSink) error {
 	to.gauge("free_bytes", "Room", 5, "disk", "/a \"b\"\n")
 	to.gauge("free_bytes", "Room", 6, "disk", "/c")
 	to.counter("read_bytes_total", "Read", 7, "disk", "/\xff")
@@ -32,7 +32,7 @@ func TestMetricsEndpoint(t *testing.T) {
 		serving string
 		health  int
 	}{{gauges{}, "dfs_x_serving 1", http.StatusOK}, {gauges{errors.New("no master hears it")}, "dfs_x_serving 0", http.StatusServiceUnavailable}} {
-		s := httptest.NewServer(metricsEndpoint("", "dfs_x_", "0.1.0", c.of).server.Handler)
+		s := httptest.NewServer(MetricsEndpoint("", "dfs_x_", "0.1.0", c.of).server.Handler)
 		defer s.Close()
 		get := func(path string) (int, string) {
 			r, err := http.Get(s.URL + path)

@@ -20,14 +20,14 @@ import (
 	"dfs/internal/wording"
 )
 
-// miniServers is the number of chunkservers that `dfs mini` runs: one per replica.
-const miniServers = dfs.DefaultReplication
+// MiniServers is the number of chunkservers that `dfs mini` runs: one per replica.
+const MiniServers = dfs.DefaultReplication
 
 // miniMark is the file that marks a directory as mini's, so that --reset wipes no other directory.
 const miniMark = "dfs-mini.lock"
 
-// miniBanner is what `dfs mini --json` prints.
-type miniBanner struct {
+// MiniBanner is what `dfs mini --json` prints.
+type MiniBanner struct {
 	Version      string   `json:"version"`
 	Masters      []string `json:"masters"`
 	Chunkservers []string `json:"chunkservers"`
@@ -39,16 +39,17 @@ type miniBanner struct {
 	Mount        string   `json:"mount,omitempty"`
 }
 
-func miniCommand(env *environ) *cobra.Command {
+// MiniCommand returns `dfs mini`.
+func MiniCommand(env *Env) *cobra.Command {
 	var dir, mountDir string
 	var reset, asJSON bool
-	logs := logSettings{LogLevel: "warn", LogFormat: "auto"}
+	logs := LogSettings{LogLevel: "warn", LogFormat: "auto"}
 	c := &cobra.Command{
 		Use: "mini", Short: "Run a whole cluster in this process: nothing to configure", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			log, err := env.logger("dfs", logs)
+			log, err := Logger(env, "dfs", logs)
 			if err != nil {
-				return usagef("mini: %v", err)
+				return Usagef("mini: %v", err)
 			}
 			m := &mini{env: env, dir: dir, mountDir: mountDir, log: log}
 			return m.run(cmd.Context(), reset, asJSON)
@@ -58,27 +59,27 @@ func miniCommand(env *environ) *cobra.Command {
 	c.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, which is made if it is missing")
 	c.Flags().BoolVar(&reset, "reset", false, "wipe the data first")
 	c.Flags().BoolVar(&asJSON, "json", false, "print what runs where as JSON")
-	c.Flags().StringVar(&logs.LogLevel, "log-level", logs.LogLevel, logLevels)
+	c.Flags().StringVar(&logs.LogLevel, "log-level", logs.LogLevel, LogLevels)
 	c.Flags().StringVar(&logs.LogFormat, "log-format", logs.LogFormat, "text, json or auto")
 	return c
 }
 
 // mini is a cluster in this process.
 type mini struct {
-	env         *environ
+	env         *Env
 	dir         string
 	mountDir    string // "": not mounted
 	log         hclog.Logger
-	master      server
-	servers     []server
-	gateway     *gatewayServer
-	activeMount *activeMount
+	master      Server
+	servers     []Server
+	gateway     *GatewayServer
+	activeMount *ActiveMount
 	open        *os.File // marks the master's address as unencrypted; see join.MarkUnencrypted
 }
 
 func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 	env := m.env
-	begin := env.now()
+	begin := env.Now()
 	if m.dir, err = filepath.Abs(m.dir); err != nil {
 		return err
 	}
@@ -95,20 +96,20 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 		}
 	}()
 	if err := m.start(ctx); err != nil {
-		if interrupted(ctx) {
+		if Interrupted(ctx) {
 			return nil
 		}
 		return err
 	}
 	masters := []string{m.master.Addr()}
 	if err := m.waitReady(ctx, masters); err != nil {
-		if interrupted(ctx) {
+		if Interrupted(ctx) {
 			return nil
 		}
 		return err
 	}
 	if err := m.startGateway(ctx, masters); err != nil {
-		if interrupted(ctx) {
+		if Interrupted(ctx) {
 			return nil
 		}
 		return err
@@ -116,9 +117,9 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 	if err := m.mount(ctx, masters); err != nil {
 		return err
 	}
-	env.recordStarted(masters)
-	defer env.dropCurrent(ctx, masters)
-	if err := m.banner(asJSON, env.now().Sub(begin)); err != nil {
+	env.RecordStarted(masters)
+	defer env.DropCurrent(ctx, masters)
+	if err := m.banner(asJSON, env.Now().Sub(begin)); err != nil {
 		return err
 	}
 	unmute()
@@ -139,43 +140,43 @@ func (m *mini) muteWarnings() (unmute func()) {
 // wait returns nil when ctx ends, or the error of the first server that fails.
 func (m *mini) wait(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, s := range append([]server{m.master, m.gateway}, m.servers...) {
-		g.Go(func() error { return s.wait(ctx) })
+	for _, s := range append([]Server{m.master, m.gateway}, m.servers...) {
+		g.Go(func() error { return s.Wait(ctx) })
 	}
 	return g.Wait()
 }
 
 // startGateway serves the web page and WebHDFS on a free port.
 func (m *mini) startGateway(ctx context.Context, masters []string) error {
-	release, err := lockPorts(ctx, m.logf)
+	release, err := LockPorts(ctx, m.logf)
 	if err != nil {
 		return err
 	}
 	defer release()
-	s := defaultGateway()
+	s := DefaultGateway()
 	s.Masters = masters
-	if s.Listen, err = nextFreePort(ctx, "127.0.0.1:"+gatewayPort, nil); err != nil {
+	if s.Listen, err = NextFreePort(ctx, "127.0.0.1:"+GatewayPort, nil); err != nil {
 		return err
 	}
-	if m.gateway, err = newGateway(ctx, m.env, s, m.log.Named("gateway")); err != nil {
+	if m.gateway, err = NewGateway(ctx, m.env, s, m.log.Named("gateway")); err != nil {
 		return err
 	}
 	return m.gateway.Start(ctx)
 }
 
-func (m *mini) logf(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) }
+func (m *mini) logf(format string, args ...any) { fmt.Fprintf(m.env.Err, format+"\n", args...) }
 
 // mount serves the mount of --mount, if any, in this process.
 func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 	if m.mountDir == "" {
 		return nil
 	}
-	if m.mountDir, err = makeMountPoint(m.mountDir); err != nil {
+	if m.mountDir, err = MakeMountPoint(m.mountDir); err != nil {
 		return err
 	}
-	args := newMountArgs()
-	args.dir, args.opts.Logger = m.mountDir, m.log.Named("mount")
-	m.activeMount, err = args.attach(ctx, target{masters: masters, source: "mini"})
+	args := NewMountArgs()
+	args.Dir, args.Opts.Logger = m.mountDir, m.log.Named("mount")
+	m.activeMount, err = args.Attach(ctx, Target{Masters: masters, Source: "mini"})
 	if errors.Is(err, dfserr.ErrNotEmpty) {
 		return fmt.Errorf("--mount %s: %w; choose an empty directory", m.mountDir, dfserr.ErrNotEmpty)
 	}
@@ -185,7 +186,7 @@ func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 // prepareMini creates and locks the data directory, and empties it if reset is set. It refuses a
 // directory with other contents.
 func prepareMini(dir string, reset bool) (unlock func(), err error) {
-	ours, err := emptyOrMarked(dir, miniMark)
+	ours, err := EmptyOrMarked(dir, miniMark)
 	if err != nil {
 		return nil, err
 	}
@@ -217,37 +218,37 @@ func prepareMini(dir string, reset bool) (unlock func(), err error) {
 }
 
 func (m *mini) start(ctx context.Context) error {
-	release, err := lockPorts(ctx, m.logf)
+	release, err := LockPorts(ctx, m.logf)
 	if err != nil {
 		return err
 	}
 	defer release()
 	avoid := map[string]bool{}
 	pick := func(wanted string) (string, error) {
-		address, err := nextFreePort(ctx, wanted, avoid)
+		address, err := NextFreePort(ctx, wanted, avoid)
 		avoid[address] = true
 		return address, err
 	}
-	settings := defaultMaster()
+	settings := DefaultMaster()
 	settings.Dir, settings.BackupDir = filepath.Join(m.dir, "master"), filepath.Join(m.dir, "backups")
 	wanted := settings.Listen
 	if settings.Listen, err = pick(wanted); err != nil {
 		return err
 	}
 	if settings.Listen != wanted {
-		fmt.Fprintf(m.env.err, "%s is taken, the master uses %s\n", wanted, settings.Listen)
+		fmt.Fprintf(m.env.Err, "%s is taken, the master uses %s\n", wanted, settings.Listen)
 	}
 	var chunkDirs []string
-	for i := range miniServers {
+	for i := range MiniServers {
 		chunkDirs = append(chunkDirs, m.chunkDir(i))
 	}
-	if err := checkNoOrphanedData(settings.Dir, settings.BackupDir, chunkDirs); err != nil {
+	if err := CheckNoOrphanedData(settings.Dir, settings.BackupDir, chunkDirs); err != nil {
 		return err
 	}
-	if m.open, err = join.MarkUnencrypted(m.env.loginDir(), settings.Listen); err != nil {
-		m.env.debugf("noting that %s does not encrypt: %v", settings.Listen, err)
+	if m.open, err = join.MarkUnencrypted(m.env.LoginDir(), settings.Listen); err != nil {
+		m.env.Debugf("noting that %s does not encrypt: %v", settings.Listen, err)
 	}
-	if m.master, err = newMaster(m.env, settings, m.log.Named("master")); err != nil {
+	if m.master, err = NewMaster(m.env, settings, m.log.Named("master")); err != nil {
 		return err
 	}
 	// Start the master concurrently: after a restore, Start waits for the chunkservers.
@@ -260,15 +261,15 @@ func (m *mini) start(ctx context.Context) error {
 func (m *mini) chunkDir(i int) string { return filepath.Join(m.dir, fmt.Sprintf("chunks%d", i+1)) }
 
 func (m *mini) startServers(ctx context.Context, master string, pick func(string) (string, error)) error {
-	for i := range miniServers {
-		s := defaultChunkserver()
+	for i := range MiniServers {
+		s := DefaultChunkserver()
 		s.Dirs = []string{m.chunkDir(i)}
 		s.Masters = []string{master}
 		var err error
 		if s.Listen, err = pick(s.Listen); err != nil {
 			return err
 		}
-		server, err := newChunkserver(m.env, s, m.log.Named(fmt.Sprintf("chunkserver%d", i+1)))
+		server, err := NewChunkserver(m.env, s, m.log.Named(fmt.Sprintf("chunkserver%d", i+1)))
 		if err != nil {
 			return err
 		}
@@ -284,12 +285,12 @@ func (m *mini) startServers(ctx context.Context, master string, pick func(string
 func (m *mini) waitReady(ctx context.Context, masters []string) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	fsys, err := m.env.dial(ctx, target{masters: masters, source: "mini"})
+	fsys, err := m.env.Dial(ctx, Target{Masters: masters, Source: "mini"})
 	if err != nil {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // nothing is open
-	tick := time.NewTicker(readyPoll)
+	tick := time.NewTicker(ReadyPoll)
 	defer tick.Stop()
 	for {
 		r, err := fsys.ClusterReport(ctx)
@@ -302,16 +303,16 @@ func (m *mini) waitReady(ctx context.Context, masters []string) error {
 				live++
 			}
 		}
-		if live >= miniServers && !r.SafeMode {
+		if live >= MiniServers && !r.SafeMode {
 			break
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("only %d of %d chunkservers have registered: %w", live, miniServers, ctx.Err())
+			return fmt.Errorf("only %d of %d chunkservers have registered: %w", live, MiniServers, ctx.Err())
 		case <-tick.C:
 		}
 	}
-	return m.env.makeHome(ctx, fsys)
+	return m.env.MakeHome(ctx, fsys)
 }
 
 func (m *mini) banner(asJSON bool, took time.Duration) error {
@@ -323,22 +324,22 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	if err = errors.Join(err, disk.Close()); err != nil {
 		return err
 	}
-	b := miniBanner{
-		Version: m.env.version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
+	b := MiniBanner{
+		Version: m.env.Version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
 		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir, Gateway: m.gateway.URL(),
 	}
 	for _, s := range m.servers {
 		b.Chunkservers = append(b.Chunkservers, s.Addr())
 	}
 	if asJSON {
-		encodeJSON(m.env.out, b, "")
+		EncodeJSON(m.env.Out, b, "")
 		return nil
 	}
 	mounted := ""
 	if m.mountDir != "" {
 		mounted = fmt.Sprintf("    Mounted on  %s\n", m.mountDir)
 	}
-	fmt.Fprintf(m.env.out, `  dfs %s · all-in-one (1 master, %d chunkservers, replication %d)    ready in %.1f s
+	fmt.Fprintf(m.env.Out, `  dfs %s · all-in-one (1 master, %d chunkservers, replication %d)    ready in %.1f s
     Masters     %s
     Web page    %s   and WebHDFS
     Data        %s   %s free
@@ -357,7 +358,7 @@ func (m *mini) close() error {
 	}
 	if m.activeMount != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-		errs = append(errs, m.activeMount.detach(ctx))
+		errs = append(errs, m.activeMount.Detach(ctx))
 		cancel()
 	}
 	results := make(chan error)

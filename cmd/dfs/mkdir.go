@@ -8,25 +8,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runMkdir(ctx context.Context, sh *shell, args []string) error {
-	parents := sh.opts.on("p")
-	existing := func(o operand) error {
-		if !o.isDir() {
-			return failure(o.shown, dfserr.ErrNotDir)
+func runMkdir(ctx context.Context, sh *Shell, args []string) error {
+	parents := sh.Opts.On("p")
+	existing := func(o Operand) error {
+		if !o.IsDir() {
+			return Failure(o.Shown, dfserr.ErrNotDir)
 		}
 		if !parents {
-			return failure(o.shown, fs.ErrExist)
+			return Failure(o.Shown, fs.ErrExist)
 		}
 		return nil
 	}
-	return sh.eachOperand(ctx, args, true, func(o operand) error {
-		perm := sh.newPerm(0o777)
+	return sh.EachOperand(ctx, args, true, func(o Operand) error {
+		perm := sh.NewPerm(0o777)
 		if parents {
-			return sh.fs.MkdirAll(ctx, o.path, perm)
+			return sh.FS.MkdirAll(ctx, o.Path, perm)
 		}
-		_, err := sh.fs.Mkdir(ctx, o.path, perm)
+		_, err := sh.FS.Mkdir(ctx, o.Path, perm)
 		if errors.Is(err, fs.ErrNotExist) {
-			return failure(sh.qualified(parentOf(o.path)), fs.ErrNotExist)
+			return Failure(sh.Qualified(ParentOf(o.Path)), fs.ErrNotExist)
 		}
 		return err
 	}, existing)

@@ -31,8 +31,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// mountOptionHelp lists the options of -o with their help texts.
-var mountOptionHelp = []struct{ name, usage string }{
+// MountOptionHelp lists the options of -o with their help texts.
+var MountOptionHelp = []struct{ Name, Usage string }{
 	{"ro", "read-only"},
 	{"allow_other", "other users may use the mount (the default for root)"},
 	{"noallow_other", "only the user who mounts may"},
@@ -59,29 +59,30 @@ var mountOptionHelp = []struct{ name, usage string }{
 	{"log_file=FILE", "where a background mount logs instead of the system's log; log_level=info and so on says how much"},
 }
 
-// mountArgs is a parsed command line of `dfs mount`.
-type mountArgs struct {
-	masters           string // "" means the current cluster
-	subdir            string
-	dir               string
-	background        bool
+// MountArgs is a parsed command line of `dfs mount`.
+type MountArgs struct {
+	Masters           string // "" means the current cluster
+	Subdir            string
+	Dir               string
+	Background        bool
 	retryInBackground bool // bg
 	sloppy            bool // ignore unknown options
-	opts              fusefs.Options
+	Opts              fusefs.Options
 	allSockets        bool // no local reads
 	syncNames         bool // dirsync
 	rack              string
-	httpListen        string
+	HTTPListen        string
 	logLevel          string
 	logFile           string
 }
 
-func newMountArgs() *mountArgs {
-	return &mountArgs{logLevel: "warn", opts: fusefs.Options{AllowOther: os.Geteuid() == 0, ACL: true}}
+// NewMountArgs returns the defaults of a mount.
+func NewMountArgs() *MountArgs {
+	return &MountArgs{logLevel: "warn", Opts: fusefs.Options{AllowOther: os.Geteuid() == 0, ACL: true}}
 }
 
-// makeMountPoint creates dir, unless it exists or has a dead mount, and returns its absolute path.
-func makeMountPoint(dir string) (string, error) {
+// MakeMountPoint creates dir, unless it exists or has a dead mount, and returns its absolute path.
+func MakeMountPoint(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
@@ -97,8 +98,8 @@ func makeMountPoint(dir string) (string, error) {
 	return dir, nil
 }
 
-// ignoredMountOptions are the fstab options that have no effect on dfs.
-var ignoredMountOptions = []string{
+// IgnoredMountOptions are the fstab options that have no effect on dfs.
+var IgnoredMountOptions = []string{
 	"rw", "defaults", "_netdev", "auto", "noauto", "user", "users", "nouser", "owner", "group", "exec", "suid", "dev",
 	"atime", "diratime", "nodiratime", "relatime", "norelatime", "strictatime", "nostrictatime", "lazytime", "nolazytime", "nofail",
 	"default_permissions", "comment", "big_writes", "intr",
@@ -110,18 +111,18 @@ const minInodes = 1000
 // errUnknownOption marks an unknown option, which mount -s ignores.
 var errUnknownOption = errors.New("unknown option")
 
-// setOptions reads the value of one -o.
-func (m *mountArgs) setOptions(list string) error {
+// SetOptions reads the value of one -o.
+func (m *MountArgs) SetOptions(list string) error {
 	for o := range strings.SplitSeq(list, ",") {
 		name, value, hasValue := strings.Cut(o, "=")
 		if err := m.setOption(name, value, hasValue); err != nil && !(m.sloppy && errors.Is(err, errUnknownOption)) {
-			return &usageError{text: fmt.Sprintf("mount: -o %s: %v", o, err)}
+			return &UsageError{Text: fmt.Sprintf("mount: -o %s: %v", o, err)}
 		}
 	}
 	return nil
 }
 
-func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
+func (m *MountArgs) setOption(name, value string, hasValue bool) (err error) {
 	number := func(base int) *uint32 {
 		n, perr := strconv.ParseUint(value, base, 32)
 		if perr != nil {
@@ -135,58 +136,58 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 	case "remount":
 		return errors.New("a mount cannot be changed while it serves; unmount it and mount it again")
 	case "ro":
-		m.opts.ReadOnly = true
+		m.Opts.ReadOnly = true
 	case "allow_other":
-		m.opts.AllowOther = true
+		m.Opts.AllowOther = true
 	case "noallow_other":
-		m.opts.AllowOther = false
+		m.Opts.AllowOther = false
 	case "bg":
 		m.retryInBackground = true
 	case "idmap":
-		m.opts.Mapped = true
+		m.Opts.Mapped = true
 	case "noatime":
-		m.opts.NoAtime = true
+		m.Opts.NoAtime = true
 	case "acl", "noacl":
-		m.opts.ACL = name == "acl"
+		m.Opts.ACL = name == "acl"
 	case "local_locks":
-		m.opts.LocalLocks = true
+		m.Opts.LocalLocks = true
 	case "no_local_reads":
 		m.allSockets = true
 	case "rack":
 		m.rack = value
 	case "sync", "async":
-		m.opts.Sync = name == "sync"
+		m.Opts.Sync = name == "sync"
 	case "dirsync":
 		m.syncNames = true
 	case "nonempty":
-		m.opts.NonEmpty = true
+		m.Opts.NonEmpty = true
 	case "noexec":
-		m.opts.NoExec = true
+		m.Opts.NoExec = true
 	case "nosuid":
-		m.opts.NoSetuid = true
+		m.Opts.NoSetuid = true
 	case "nodev":
-		m.opts.NoDevices = true
+		m.Opts.NoDevices = true
 	case "subdir":
-		m.subdir = value
+		m.Subdir = value
 	case "masters":
-		m.masters = strings.ReplaceAll(value, ";", ",")
+		m.Masters = strings.ReplaceAll(value, ";", ",")
 	case "log_file":
 		m.logFile = value
 	case "log_level":
 		m.logLevel = value
 	case "uid":
-		m.opts.Show.UID = number(10)
+		m.Opts.Show.UID = number(10)
 	case "gid":
-		m.opts.Show.GID = number(10)
+		m.Opts.Show.GID = number(10)
 	case "umask":
-		m.opts.Show.Umask = *number(8) & 0o777
+		m.Opts.Show.Umask = *number(8) & 0o777
 	case "attr_timeout":
-		if m.opts.AttrTimeout, err = time.ParseDuration(value); err != nil {
+		if m.Opts.AttrTimeout, err = time.ParseDuration(value); err != nil {
 			seconds, perr := strconv.ParseFloat(value, 64)
 			if perr != nil || seconds < 0 || seconds > 1e6 {
 				return fmt.Errorf("%q is not a time such as 1s or 200ms", value)
 			}
-			m.opts.AttrTimeout, err = time.Duration(seconds*float64(time.Second)), nil
+			m.Opts.AttrTimeout, err = time.Duration(seconds*float64(time.Second)), nil
 		}
 	case "max_readahead":
 		var size conf.Size
@@ -196,15 +197,15 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 		if size < 4*dfs.KiB || size > dfs.GiB {
 			return fmt.Errorf("%q: want 4k to 1g", value)
 		}
-		m.opts.MaxReadahead = uint32(size)
+		m.Opts.MaxReadahead = uint32(size)
 	case "max_inodes":
-		if m.opts.MaxInodes, err = strconv.Atoi(value); err != nil || m.opts.MaxInodes < minInodes {
+		if m.Opts.MaxInodes, err = strconv.Atoi(value); err != nil || m.Opts.MaxInodes < minInodes {
 			return fmt.Errorf("%q: want a number of at least %d", value, minInodes)
 		}
 	case "http_listen":
-		m.httpListen, err = value, listenRule(name, false)(value)
+		m.HTTPListen, err = value, ListenRule(name, false)(value)
 	default:
-		if slices.Contains(ignoredMountOptions, name) || strings.HasPrefix(name, "x-") {
+		if slices.Contains(IgnoredMountOptions, name) || strings.HasPrefix(name, "x-") {
 			return nil
 		}
 		return fmt.Errorf("%w%s", errUnknownOption, nearestMountOption(name))
@@ -218,72 +219,74 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 // nearestMountOption suggests a correction for an unknown option.
 func nearestMountOption(name string) string {
 	var known []string
-	for _, o := range mountOptionHelp {
-		for one := range strings.SplitSeq(o.name, ", ") {
+	for _, o := range MountOptionHelp {
+		for one := range strings.SplitSeq(o.Name, ", ") {
 			one, _, _ = strings.Cut(one, "=")
 			known = append(known, one)
 		}
 	}
-	near := nearest(name, known)
+	near := Nearest(name, known)
 	if len(near) == 0 {
 		return " (see dfs mount --help)"
 	}
 	return "; did you mean " + near[0] + "?"
 }
 
-// setSource reads MASTERS[:/subdir], dfs://MASTERS/subdir, or none (for fstab: "dfs", "none").
-func (m *mountArgs) setSource(s string) {
-	if rest, ok := strings.CutPrefix(s, scheme); ok {
+// SetSource reads MASTERS[:/subdir], dfs://MASTERS/subdir, or none (for fstab: "dfs", "none").
+func (m *MountArgs) SetSource(s string) {
+	if rest, ok := strings.CutPrefix(s, Scheme); ok {
 		host, path, found := strings.Cut(rest, "/")
-		m.masters = host
+		m.Masters = host
 		if found && path != "" {
-			m.subdir = "/" + path
+			m.Subdir = "/" + path
 		}
 		return
 	}
 	if masters, path, found := strings.Cut(s, ":/"); found {
-		m.masters = masters
+		m.Masters = masters
 		if path != "" {
-			m.subdir = "/" + path
+			m.Subdir = "/" + path
 		}
 		return
 	}
 	if s != "dfs" && s != "none" {
-		m.masters = s
+		m.Masters = s
 	}
 }
 
-func mountCommand(env *environ) *cobra.Command {
-	m := newMountArgs()
+// MountCommand returns `dfs mount`.
+func MountCommand(env *Env) *cobra.Command {
+	m := NewMountArgs()
 	var list []string
 	long := "Mount the cluster on DIR. MASTERS is host:port[,host:port…]; without it the current cluster is mounted.\n\nOptions of -o, separated by commas:\n"
-	for _, o := range mountOptionHelp {
-		long += fmt.Sprintf("  %-22s %s\n", o.name, o.usage)
+	for _, o := range MountOptionHelp {
+		long += fmt.Sprintf("  %-22s %s\n", o.Name, o.Usage)
 	}
 	c := &cobra.Command{
 		Use: "mount [-d] [-o OPTIONS] [MASTERS[:/DIR]] DIR", Short: "Mount the cluster as a file system", Long: long, Args: cobra.RangeArgs(1, 2),
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, o := range list {
-				if err := m.setOptions(o); err != nil {
+				if err := m.SetOptions(o); err != nil {
 					return err
 				}
 			}
 			if len(args) == 2 {
-				m.setSource(args[0])
+				m.SetSource(args[0])
 			}
-			m.dir = args[len(args)-1]
+			m.Dir = args[len(args)-1]
 			return m.run(cmd.Context(), env)
 		},
 	}
 	c.Flags().StringArrayVarP(&list, "options", "o", nil, "mount options, separated by commas")
-	c.Flags().BoolVarP(&m.background, "daemon", "d", false, "serve in the background; return when the mount serves")
+	c.Flags().BoolVarP(&m.Background, "daemon", "d", false, "serve in the background; return when the mount serves")
 	c.Flags().StringVar(&m.logLevel, "log-level", m.logLevel, "error, warn, info, debug or trace")
 	c.Flags().StringVar(&m.logFile, "log-file", "", "where a background mount logs [the system's log]")
 	return c
 }
 
-func umountCommand(env *environ) *cobra.Command {
+// UmountCommand returns `dfs umount`.
+func UmountCommand(env *Env) *cobra.Command {
 	var lazy bool
 	c := &cobra.Command{
 		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount what dfs mount has mounted",
@@ -320,7 +323,7 @@ type mountStatus struct {
 }
 
 // status implements fusefs.Options.Status.
-func (a *activeMount) status() []byte {
+func (a *ActiveMount) status() []byte {
 	var s mountStatus
 	if c := a.c.Load(); c != nil {
 		p := c.Pending()
@@ -345,7 +348,7 @@ const (
 // awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster. It
 // returns at once if the status query fails. Such a mount is dead, is not a dfs mount, or is of an
 // earlier release, which waits before it rejects the query.
-func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
+func awaitWriteBack(ctx context.Context, env *Env, dir string) error {
 	type answer struct {
 		mountStatus
 		err error
@@ -383,7 +386,7 @@ func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 		}
 		if time.Now().After(sayAt) {
 			sayAt = time.Now().Add(pendingReportInterval)
-			fmt.Fprintf(env.err, "%s: waiting until the cluster has %s\n", dir, now.Pending)
+			fmt.Fprintf(env.Err, "%s: waiting until the cluster has %s\n", dir, now.Pending)
 		}
 		select {
 		case <-tick.C:
@@ -400,75 +403,75 @@ func awaitWriteBack(ctx context.Context, env *environ, dir string) error {
 // it reports whether mounting succeeded.
 const readyVariable = "DFS_MOUNT_READY"
 
-func (m *mountArgs) run(ctx context.Context, env *environ) error {
-	tuneMountRuntime(ctx, env)
-	if env.getenv(readyVariable) != "" {
+func (m *MountArgs) run(ctx context.Context, env *Env) error {
+	TuneMountRuntime(ctx, env)
+	if env.Getenv(readyVariable) != "" {
 		return m.serveDaemon(ctx, env)
 	}
 	where, err := m.cluster(env)
 	if err != nil {
 		return err
 	}
-	env.announceCluster(ctx, where)
-	if m.background {
+	env.AnnounceCluster(ctx, where)
+	if m.Background {
 		return m.spawn(ctx, env)
 	}
-	return m.serve(ctx, env, env.err, func(notice string) { fmt.Fprintf(env.err, "%s%s is mounted; Ctrl-C unmounts it\n", notice, m.dir) })
+	return m.serve(ctx, env, env.Err, func(notice string) { fmt.Fprintf(env.Err, "%s%s is mounted; Ctrl-C unmounts it\n", notice, m.Dir) })
 }
 
 // cluster returns the cluster to mount.
-func (m *mountArgs) cluster(env *environ) (target, error) {
-	if m.masters == "" {
-		return findCluster(env, options{}, nil)
+func (m *MountArgs) cluster(env *Env) (Target, error) {
+	if m.Masters == "" {
+		return FindCluster(env, Options{}, nil)
 	}
-	if _, err := parseMasters(m.masters); err != nil {
-		return target{}, &usageError{text: "mount: " + err.Error()}
+	if _, err := ParseMasters(m.Masters); err != nil {
+		return Target{}, &UsageError{Text: "mount: " + err.Error()}
 	}
-	where, err := findCluster(env, options{"masters": m.masters}, nil)
-	where.source = "the mount's source" // fstab's term
+	where, err := FindCluster(env, Options{"masters": m.Masters}, nil)
+	where.Source = "the mount's source" // fstab's term
 	return where, err
 }
 
 // serve mounts the cluster and calls ready with a notice for the user, which may be empty. It
 // returns after an external unmount, or unmounts and returns when ctx ends.
-func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, ready func(notice string)) (err error) {
-	level, err := logLevel(m.logLevel)
+func (m *MountArgs) serve(ctx context.Context, env *Env, logTo io.Writer, ready func(notice string)) (err error) {
+	level, err := LogLevel(m.logLevel)
 	if err != nil {
-		return &usageError{text: "mount: " + err.Error()}
+		return &UsageError{Text: "mount: " + err.Error()}
 	}
-	m.opts.Logger = hclog.New(&hclog.LoggerOptions{Name: "mount", Level: level, Output: logTo})
+	m.Opts.Logger = hclog.New(&hclog.LoggerOptions{Name: "mount", Level: level, Output: logTo})
 	where, err := m.cluster(env)
 	if err != nil {
 		return err
 	}
 	var watched mountMetrics
-	if m.httpListen != "" {
-		address, stop, err := metricsEndpoint(m.httpListen, mountPrefix, env.version, &watched).start(ctx, m.opts.Logger)
+	if m.HTTPListen != "" {
+		address, stop, err := MetricsEndpoint(m.HTTPListen, mountPrefix, env.Version, &watched).Start(ctx, m.Opts.Logger)
 		if err != nil {
 			return err
 		}
 		defer stop()
-		m.opts.Logger.Info("serving HTTP", "for", "http_listen", "address", address)
+		m.Opts.Logger.Info("serving HTTP", "for", "http_listen", "address", address)
 	}
-	a, err := m.attach(ctx, where)
+	a, err := m.Attach(ctx, where)
 	if err != nil {
 		return err
 	}
 	watched.mount.Store(a.mount)
 	notice := ""
 	if a.dialErr != nil {
-		notice = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.dialErr, m.dir)
+		notice = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.dialErr, m.Dir)
 	}
 	ready(notice)
 	select {
 	case <-a.mount.Done():
 	case <-ctx.Done():
 	}
-	return a.detach(context.WithoutCancel(ctx))
+	return a.Detach(context.WithoutCancel(ctx))
 }
 
-// activeMount is a running mount with its own connection to the cluster.
-type activeMount struct {
+// ActiveMount is a running mount with its own connection to the cluster.
+type ActiveMount struct {
 	mount   *fusefs.Mount
 	dialErr error                         // the error of the first attempt to connect; nil if it succeeded
 	c       atomic.Pointer[client.Client] // nil until connected
@@ -478,12 +481,12 @@ type activeMount struct {
 	retrying     sync.WaitGroup
 }
 
-// attach mounts the cluster. When it fails, nothing is left mounted.
-func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, error) {
-	if show := m.opts.Show; m.opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
-		return nil, &usageError{text: "mount: -o idmap is for root, and goes without bg, uid, gid and umask: the kernel needs to know what is true"}
+// Attach mounts the cluster. When it fails, nothing is left mounted.
+func (m *MountArgs) Attach(ctx context.Context, where Target) (*ActiveMount, error) {
+	if show := m.Opts.Show; m.Opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
+		return nil, &UsageError{Text: "mount: -o idmap is for root, and goes without bg, uid, gid and umask: the kernel needs to know what is true"}
 	}
-	timeout := mountDialTimeout
+	timeout := MountDialTimeout
 	if m.retryInBackground {
 		timeout = bgDialTimeout
 	}
@@ -491,10 +494,10 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, err
 	if err != nil && !(m.retryInBackground && dfserr.ClassOf(err) == dfserr.Backoff) {
 		return nil, err
 	}
-	m.opts.ReadOnly = m.opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
-	a := &activeMount{dialErr: err, close: func() {}}
-	m.opts.Source, m.opts.Status = mountSource(where.masters, m.subdir), a.status
-	if a.mount, err = fusefs.Hold(ctx, m.dir, m.opts); err != nil {
+	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
+	a := &ActiveMount{dialErr: err, close: func() {}}
+	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), a.status
+	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {
 		if c != nil {
 			err = errors.Join(err, c.Close())
 		}
@@ -515,24 +518,24 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*activeMount, err
 }
 
 // connect dials the cluster and resolves the directory to mount.
-func (m *mountArgs) connect(ctx context.Context, where target, timeout time.Duration) (*client.Client, dfs.InodeID, error) {
+func (m *MountArgs) connect(ctx context.Context, where Target, timeout time.Duration) (*client.Client, dfs.InodeID, error) {
 	c, err := client.Dial(ctx, client.Config{
 		CacheNames: true,
-		Masters:    where.masters, Logger: m.opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
-		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.opts.Sync,
+		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
+		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync,
 	})
 	if err != nil {
-		return nil, 0, where.dialError(err)
+		return nil, 0, where.DialError(err)
 	}
-	if m.opts.Mapped && c.CountsAs(client.Caller{}).UID != 0 {
+	if m.Opts.Mapped && c.CountsAs(client.Caller{}).UID != 0 {
 		return nil, 0, errors.Join(errors.New("idmap: this machine may not ask the cluster as root: it needs a token made with --root"), c.Close())
 	}
-	if m.subdir == "" {
+	if m.Subdir == "" {
 		return c, dfs.RootInode, nil
 	}
-	info, err := c.Stat(ctx, "/"+strings.Trim(m.subdir, "/"))
+	info, err := c.Stat(ctx, "/"+strings.Trim(m.Subdir, "/"))
 	if err == nil && !info.IsDir() {
-		err = fmt.Errorf("%s is not a directory", m.subdir)
+		err = fmt.Errorf("%s is not a directory", m.Subdir)
 	}
 	if err != nil {
 		return nil, 0, errors.Join(fmt.Errorf("subdir: %w", err), c.Close())
@@ -543,23 +546,23 @@ func (m *mountArgs) connect(ctx context.Context, where target, timeout time.Dura
 // retryConnect retries until it connects, or returns a nil client when ctx ends. Meanwhile programs
 // that use the mount block. They get an error instead while a master denies this machine access, as
 // another cluster at the same address does.
-func (m *mountArgs) retryConnect(ctx context.Context, where target, a *activeMount) (*client.Client, dfs.InodeID) {
+func (m *MountArgs) retryConnect(ctx context.Context, where Target, a *ActiveMount) (*client.Client, dfs.InodeID) {
 	pause, why := rpc.Backoff{First: time.Second, Last: 10 * time.Second}, a.dialErr
 	for told := error(nil); ctx.Err() == nil; {
 		if kind := dfserr.Sentinel(why); told == nil || kind != told {
 			told = kind
 			if errors.Is(why, dfserr.ErrNoAccess) {
 				a.mount.Refuse(why)
-				m.opts.Logger.Warn("programs that use the mount get errors", "dir", m.dir, "because", why)
+				m.Opts.Logger.Warn("programs that use the mount get errors", "dir", m.Dir, "because", why)
 			} else {
 				a.mount.Refuse(nil)
-				m.opts.Logger.Warn("programs that use the mount wait for the cluster", "dir", m.dir, "because", why)
+				m.Opts.Logger.Warn("programs that use the mount wait for the cluster", "dir", m.Dir, "because", why)
 			}
 		}
 		if pause.Wait(ctx) != nil {
 			break
 		}
-		c, root, err := m.connect(ctx, where, mountDialTimeout)
+		c, root, err := m.connect(ctx, where, MountDialTimeout)
 		if err == nil {
 			return c, root
 		}
@@ -569,28 +572,28 @@ func (m *mountArgs) retryConnect(ctx context.Context, where target, a *activeMou
 }
 
 // begin starts serving the mount with a connected client.
-func (m *mountArgs) begin(ctx context.Context, a *activeMount, c *client.Client, root dfs.InodeID, where target) {
+func (m *MountArgs) begin(ctx context.Context, a *ActiveMount, c *client.Client, root dfs.InodeID, where Target) {
 	a.c.Store(c)
 	a.mount.Begin(ctx, fusefs.SDK(c), root)
 	if os.Geteuid() != 0 {
 		return
 	}
 	// Other users share root's mount, so issue certificates to them.
-	failed := func(err error) { m.opts.Logger.Warn("a user of this machine has got no certificate", "error", err) }
+	failed := func(err error) { m.Opts.Logger.Warn("a user of this machine has got no certificate", "error", err) }
 	var err error
-	if a.close, err = join.ServeLogins(ctx, nil, where.runDir, filepath.Join(join.ConfigDir(), "login"), where.masters, failed); err != nil {
-		m.opts.Logger.Warn("users of this machine have to log in themselves to use the shell", "error", err)
+	if a.close, err = join.ServeLogins(ctx, nil, where.RunDir, filepath.Join(join.ConfigDir(), "login"), where.Masters, failed); err != nil {
+		m.Opts.Logger.Warn("users of this machine have to log in themselves to use the shell", "error", err)
 	}
 }
 
-// mountSource returns the source that the mount table shows for a directory of a cluster.
-func mountSource(masters []string, subdir string) string {
+// MountSource returns the source that the mount table shows for a directory of a cluster.
+func MountSource(masters []string, subdir string) string {
 	return strings.Join(masters, ",") + ":/" + strings.Trim(subdir, "/")
 }
 
-// detach unmounts, unless another process already has. It closes the client once the cluster has
+// Detach unmounts, unless another process already has. It closes the client once the cluster has
 // all write-back, or when the mount's timeout expires.
-func (a *activeMount) detach(ctx context.Context) error {
+func (a *ActiveMount) Detach(ctx context.Context) error {
 	a.stopRetrying()
 	a.retrying.Wait()
 	a.close()
@@ -611,7 +614,7 @@ func (a *activeMount) detach(ctx context.Context) error {
 // not retry. Mounting itself fails fast: the user learns within five seconds that no master
 // answers.
 const (
-	mountDialTimeout = 4 * time.Second
+	MountDialTimeout = 4 * time.Second
 	bgDialTimeout    = time.Second // after this, bg retries in the background
 	mountOpTimeout   = 10 * time.Minute
 	mountAckTimeout  = 5 * time.Second
@@ -619,7 +622,7 @@ const (
 
 // spawn reruns this command line in a background process, and returns when that process reports
 // that it serves.
-func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
+func (m *MountArgs) spawn(ctx context.Context, env *Env) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -650,7 +653,7 @@ func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 		notice, serves := strings.CutPrefix(text, readyText)
 		switch {
 		case serves:
-			printWrapped(env.err, "%s", notice)
+			PrintWrapped(env.Err, "%s", notice)
 			return nil
 		case text == "":
 			return fmt.Errorf("the background process ended without mounting: %w", cmd.Wait())
@@ -666,8 +669,8 @@ func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 const readyText = "ready\n"
 
 // serveDaemon is the background process.
-func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
-	fd, err := strconv.Atoi(env.getenv(readyVariable))
+func (m *MountArgs) serveDaemon(ctx context.Context, env *Env) error {
+	fd, err := strconv.Atoi(env.Getenv(readyVariable))
 	if err != nil {
 		return fmt.Errorf("%s: %w", readyVariable, err)
 	}
@@ -677,7 +680,7 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 	if m.logFile != "" {
 		f, err := os.OpenFile(m.logFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 		if err != nil {
-			fmt.Fprint(tell, sentence(err))
+			fmt.Fprint(tell, Sentence(err))
 			return err
 		}
 		defer f.Close()
@@ -690,7 +693,7 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 		tell.Close() // the report is complete
 	})
 	if !serving && err != nil {
-		fmt.Fprint(tell, sentence(err))
+		fmt.Fprint(tell, Sentence(err))
 	}
 	return err
 }
@@ -706,23 +709,23 @@ func systemLog() io.Writer {
 	return w
 }
 
-// asMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
+// AsMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
 // mount's guard, and if so runs that program.
 //
 // interruptible installs the signal handlers, which only a mount that runs in this process needs.
-func asMountHelper(env *environ, args []string, interruptible func(context.Context) (context.Context, func())) (code int, ok bool) {
+func AsMountHelper(env *Env, args []string, interruptible func(context.Context) (context.Context, func())) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
-			printWrapped(env.err, "%s: %v\n", filepath.Base(args[0]), err)
-			return exitFailed, true
+			PrintWrapped(env.Err, "%s: %v\n", filepath.Base(args[0]), err)
+			return ExitFailed, true
 		}
-		return exitDone, true
+		return ExitDone, true
 	}
 	switch filepath.Base(args[0]) {
 	case fusefs.GuardName:
 		return fail(fusefs.Guard())
 	case "mount.dfs", "mount.fuse.dfs":
-		m, err := parseMountHelper(args[1:])
+		m, err := ParseMountHelper(args[1:])
 		if err != nil || m == nil {
 			return fail(err)
 		}
@@ -733,11 +736,11 @@ func asMountHelper(env *environ, args []string, interruptible func(context.Conte
 	return 0, false
 }
 
-// parseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
+// ParseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
 // [-o OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
-func parseMountHelper(args []string) (*mountArgs, error) {
-	m := newMountArgs()
-	m.background = true
+func ParseMountHelper(args []string) (*MountArgs, error) {
+	m := NewMountArgs()
+	m.Background = true
 	var operands, lists []string
 	fake := false
 	for i := 0; i < len(args); i++ {
@@ -755,7 +758,7 @@ func parseMountHelper(args []string) (*mountArgs, error) {
 		}
 	}
 	for _, list := range lists {
-		if err := m.setOptions(list); err != nil {
+		if err := m.SetOptions(list); err != nil {
 			return nil, err
 		}
 	}
@@ -765,7 +768,7 @@ func parseMountHelper(args []string) (*mountArgs, error) {
 	if fake {
 		return nil, nil
 	}
-	m.setSource(operands[0])
-	m.dir = operands[1]
+	m.SetSource(operands[0])
+	m.Dir = operands[1]
 	return m, nil
 }

@@ -19,23 +19,23 @@ import (
 )
 
 func TestMountOptions(t *testing.T) {
-	m := &mountArgs{opts: fusefs.Options{AllowOther: true}}
-	if err := m.setOptions("ro,_netdev,x-systemd.requires=network-online.target,noallow_other,umask=027,uid=12,local_locks,sync,attr_timeout=200ms,max_readahead=1m,nosuid,subdir=/a/b"); err != nil {
+	m := &MountArgs{Opts: fusefs.Options{AllowOther: true}}
+	if err := m.SetOptions("ro,_netdev,x-systemd.requires=network-online.target,noallow_other,umask=027,uid=12,local_locks,sync,attr_timeout=200ms,max_readahead=1m,nosuid,subdir=/a/b"); err != nil {
 		t.Fatal(err)
 	}
-	o := m.opts
+	o := m.Opts
 	if !o.ReadOnly || !o.LocalLocks || !o.Sync || o.AllowOther || o.Show.Umask != 0o027 || *o.Show.UID != 12 ||
-		o.AttrTimeout != 200*time.Millisecond || o.MaxReadahead != 1<<20 || !o.NoSetuid || m.subdir != "/a/b" {
+		o.AttrTimeout != 200*time.Millisecond || o.MaxReadahead != 1<<20 || !o.NoSetuid || m.Subdir != "/a/b" {
 		t.Errorf("%+v", m)
 	}
-	if err := m.setOptions("attr_timeout=1.5"); err != nil || m.opts.AttrTimeout != 1500*time.Millisecond {
-		t.Error(err, m.opts.AttrTimeout)
+	if err := m.SetOptions("attr_timeout=1.5"); err != nil || m.Opts.AttrTimeout != 1500*time.Millisecond {
+		t.Error(err, m.Opts.AttrTimeout)
 	}
 	for option, want := range map[string]string{
 		"alow_other": "allow_other", "read_ahead=1": "unknown option", "rro": "did you mean ro", "uid=x": "not a number", "umask=9": "not a number",
 		"remount": "unmount it", "attr_timeout=soon": "not a time", "max_readahead=1": "4k to 1g", "subdir=": "needs a value",
 	} {
-		if err := m.setOptions(option); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), option) {
+		if err := m.SetOptions(option); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), option) {
 			t.Errorf("-o %s: %v, want %q", option, err, want)
 		}
 	}
@@ -50,35 +50,35 @@ func TestMountSource(t *testing.T) {
 		"dfs://m1:7400":        {"m1:7400", ""},
 		"none":                 {"", ""},
 	} {
-		m := &mountArgs{}
-		if m.setSource(source); m.masters != want[0] || m.subdir != want[1] {
-			t.Errorf("%s: masters %q, directory %q, want %q", source, m.masters, m.subdir, want)
+		m := &MountArgs{}
+		if m.SetSource(source); m.Masters != want[0] || m.Subdir != want[1] {
+			t.Errorf("%s: masters %q, directory %q, want %q", source, m.Masters, m.Subdir, want)
 		}
 	}
 }
 
 func TestMountHelperArguments(t *testing.T) {
-	m, err := parseMountHelper([]string{"m1:7400:/sub", "/mnt/x", "-sv", "-t", "fuse.dfs", "-o", "rw,noexec"})
+	m, err := ParseMountHelper([]string{"m1:7400:/sub", "/mnt/x", "-sv", "-t", "fuse.dfs", "-o", "rw,noexec"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.masters != "m1:7400" || m.subdir != "/sub" || m.dir != "/mnt/x" || !m.background || !m.opts.NoExec {
+	if m.Masters != "m1:7400" || m.Subdir != "/sub" || m.Dir != "/mnt/x" || !m.Background || !m.Opts.NoExec {
 		t.Errorf("%+v", m)
 	}
-	if _, err := parseMountHelper([]string{"only-one"}); err == nil {
+	if _, err := ParseMountHelper([]string{"only-one"}); err == nil {
 		t.Error("a missing directory was accepted")
 	}
-	if _, err := parseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system"}); err == nil {
+	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system"}); err == nil {
 		t.Error("an unknown option was accepted")
 	}
-	if _, err := parseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system", "-s"}); err != nil {
+	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system", "-s"}); err != nil {
 		t.Errorf("-s: %v", err)
 	}
-	if m, err := parseMountHelper([]string{"m1", "/mnt/x", "-fv"}); err != nil || m != nil {
+	if m, err := ParseMountHelper([]string{"m1", "/mnt/x", "-fv"}); err != nil || m != nil {
 		t.Errorf("-f: %+v, %v", m, err)
 	}
 	fstab := "rw,_netdev,nofail,noauto,user,auto,users,noatime,x-systemd.automount,x-systemd.requires=network-online.target,allow_other,exec,suid,dev"
-	if _, err := parseMountHelper([]string{"m1", "/mnt/x", "-o", fstab}); err != nil {
+	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", fstab}); err != nil {
 		t.Error(err)
 	}
 }
@@ -167,7 +167,7 @@ func TestLocalMount(t *testing.T) {
 	up := []string{"local", "up", "--dir", dir, "--chunkservers", "3", "--mount", "mnt"}
 	w.ok(up...)
 	n := w.cluster(dir)["mount1"]
-	if !n.alive() || n.Role != roleMount || n.DataDir != mnt {
+	if !n.Alive() || n.Role != RoleMount || n.DataDir != mnt {
 		t.Fatalf("%+v", n)
 	}
 	if got := w.ok("local", "status", "--dir", dir); !strings.Contains(got, mnt) {
@@ -274,8 +274,8 @@ func TestMountCommand(t *testing.T) {
 	}
 }
 
-// Mounting must fail within five seconds, which includes mountDialTimeout and starting a process.
-const _ = uint(5*time.Second - mountDialTimeout - time.Second/2)
+// Mounting must fail within five seconds, which includes MountDialTimeout and starting a process.
+const _ = uint(5*time.Second - MountDialTimeout - time.Second/2)
 
 // TestMountWithoutMaster checks that mounting fails within five seconds, both when connections are
 // refused and when the peer accepts them and stays silent.

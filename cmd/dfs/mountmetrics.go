@@ -18,25 +18,25 @@ type mountMetrics struct {
 	mount atomic.Pointer[fusefs.Mount] // nil: not mounted yet
 }
 
-func (w *mountMetrics) collectMetrics(to metricSink) error {
+func (w *mountMetrics) CollectMetrics(to MetricSink) error {
 	mount := w.mount.Load()
 	if mount == nil {
 		return errors.New("this mount is starting")
 	}
-	to.prefix = "" // The names are complete.
+	to.Prefix = "" // The names are complete.
 	for _, m := range mount.Metrics() {
 		var labels []string
 		if m.Op != "" {
 			labels = []string{"op", m.Op}
 		}
-		desc, values := to.describe(m.Name, m.Help, labels)
+		desc, values := to.Describe(m.Name, m.Help, labels)
 		switch m.Kind {
 		case fusefs.Counter:
-			to.put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, m.Value, values...))
+			to.Put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, m.Value, values...))
 		case fusefs.Gauge:
-			to.put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, m.Value, values...))
+			to.Put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, m.Value, values...))
 		case fusefs.Histogram:
-			to.put(prometheus.MustNewConstHistogram(desc, m.Count, m.Value, m.Buckets, values...))
+			to.Put(prometheus.MustNewConstHistogram(desc, m.Count, m.Value, m.Buckets, values...))
 		}
 	}
 	return mount.Health()

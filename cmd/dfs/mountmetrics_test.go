@@ -18,15 +18,15 @@ import (
 )
 
 func TestMountLimitOptions(t *testing.T) {
-	m := newMountArgs()
-	if !m.opts.ACL {
+	m := NewMountArgs()
+	if !m.Opts.ACL {
 		t.Error("acl is not the default")
 	}
-	if err := m.setOptions("noacl,max_inodes=2000,http_listen=:7470"); err != nil || m.opts.ACL || m.opts.MaxInodes != 2000 || m.httpListen != ":7470" {
+	if err := m.SetOptions("noacl,max_inodes=2000,http_listen=:7470"); err != nil || m.Opts.ACL || m.Opts.MaxInodes != 2000 || m.HTTPListen != ":7470" {
 		t.Errorf("%+v, %v", m, err)
 	}
 	for _, option := range []string{"max_inodes", "max_inodes=999", "max_inodes=-1", "max_inodes=many", "http_listen", "http_listen=7470"} {
-		if err := m.setOptions(option); err == nil {
+		if err := m.SetOptions(option); err == nil {
 			t.Errorf("-o %s is accepted", option)
 		}
 	}

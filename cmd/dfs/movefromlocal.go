@@ -6,19 +6,19 @@ import (
 	"strings"
 )
 
-func runMoveFromLocal(ctx context.Context, sh *shell, args []string) error {
-	stored, err := sh.put(ctx, args, true)
+func runMoveFromLocal(ctx context.Context, sh *Shell, args []string) error {
+	stored, err := put(ctx, sh, args, true)
 	if err != nil {
 		return err
 	}
-	if sh.failed {
-		sh.notify("%s: not everything was stored, so nothing was removed here", sh.as)
+	if sh.Failed {
+		sh.Notify("%s: not everything was stored, so nothing was removed here", sh.As)
 		return nil
 	}
 	// Sort a directory's entries before the directory itself.
 	slices.SortFunc(stored, func(a, b localSource) int { return strings.Compare(b.path, a.path) })
 	for _, src := range stored {
-		sh.fail(withPath(src.path, src.remove()))
+		sh.Fail(WithPath(src.path, src.remove()))
 	}
 	return nil
 }

@@ -9,33 +9,33 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runMv(ctx context.Context, sh *shell, args []string) error {
-	force := sh.opts.on("f")
+func runMv(ctx context.Context, sh *Shell, args []string) error {
+	force := sh.Opts.On("f")
 	last := len(args) - 1
-	sources := sh.expandAll(ctx, args[:last], false)
-	dst, err := sh.destination(ctx, args[last], len(sources), force)
+	sources := sh.ExpandAll(ctx, args[:last], false)
+	dst, err := Destination(ctx, sh, args[last], len(sources), force)
 	if err != nil {
 		return err
 	}
-	return sh.eachItem(ctx, sources, nil, func(src operand) error {
-		target, err := sh.targetIn(ctx, dst, src.base())
+	return sh.EachItem(ctx, sources, nil, func(src Operand) error {
+		target, err := TargetIn(ctx, sh, dst, src.Base())
 		if err != nil {
 			return err
 		}
-		if target.exists() && (!force || target.isDir()) {
-			return failure(target.shown, fs.ErrExist)
+		if target.Exists() && (!force || target.IsDir()) {
+			return Failure(target.Shown, fs.ErrExist)
 		}
-		if strings.HasPrefix(target.path, src.path+"/") {
-			return intoItselfError(src.shown, target.shown)
+		if strings.HasPrefix(target.Path, src.Path+"/") {
+			return IntoItselfError(src.Shown, target.Shown)
 		}
-		err = sh.fs.Rename(ctx, src.path, target.path, force)
-		if errors.Is(err, dfserr.ErrInvalid) && src.isDir() {
-			if above, aboveErr := sh.ancestors(ctx, target.path); aboveErr == nil && above[uint64(src.info.Inode)] {
-				return intoItselfError(src.shown, target.shown)
+		err = sh.FS.Rename(ctx, src.Path, target.Path, force)
+		if errors.Is(err, dfserr.ErrInvalid) && src.IsDir() {
+			if above, aboveErr := Ancestors(ctx, sh, target.Path); aboveErr == nil && above[uint64(src.Info.Inode)] {
+				return IntoItselfError(src.Shown, target.Shown)
 			}
 		}
 		if errors.Is(err, fs.ErrExist) {
-			return failure(target.shown, fs.ErrExist)
+			return Failure(target.Shown, fs.ErrExist)
 		}
 		return err
 	})

@@ -14,101 +14,103 @@ import (
 	"dfs/internal/quote"
 )
 
-// operand is a path in the cluster, both as the user wrote it and in absolute form.
-type operand struct {
-	shown string    // how messages and listings print it
-	path  string    // absolute
-	info  *fileInfo // nil: it does not exist
-	asDir bool      // it was written with a trailing slash
-	in    *operand  // its parent directory; nil for a path from the command line
+// Operand is a path in the cluster, both as the user wrote it and in absolute form.
+type Operand struct {
+	Shown string    // how messages and listings print it
+	Path  string    // absolute
+	Info  *FileInfo // nil: it does not exist
+	AsDir bool      // it was written with a trailing slash
+	In    *Operand  // its parent directory; nil for a path from the command line
 }
 
-// pinnedContext returns the context for operations on o. A path from the command line may contain
+// PinnedContext returns the context for operations on o. A path from the command line may contain
 // symbolic links. Below it, the context pins directories by inode and follows no link, so that a
 // concurrent rename cannot redirect the operation.
-func (sh *shell) pinnedContext(ctx context.Context, o operand) context.Context {
-	if o.in != nil {
-		ctx = client.Below(ctx, o.in.path, o.in.info.dir)
+func (sh *Shell) PinnedContext(ctx context.Context, o Operand) context.Context {
+	if o.In != nil {
+		ctx = client.Below(ctx, o.In.Path, o.In.Info.dir)
 	}
-	if o.isDir() {
-		ctx = client.Below(ctx, o.path, o.info.dir)
+	if o.IsDir() {
+		ctx = client.Below(ctx, o.Path, o.Info.dir)
 	}
 	return ctx
 }
 
-// within returns the operand for a name in the existing directory o.
-func (o operand) within(name string) operand {
+// Within returns the operand for a name in the existing directory o.
+func (o Operand) Within(name string) Operand {
 	c := o.child(name)
-	c.in = &o
+	c.In = &o
 	return c
 }
 
-func (o operand) exists() bool { return o.info != nil }
+// Exists reports whether the path existed when it was looked up.
+func (o Operand) Exists() bool { return o.Info != nil }
 
-func (o operand) isDir() bool { return o.info != nil && o.info.Mode.IsDir() }
+// IsDir reports whether the path was a directory when it was looked up.
+func (o Operand) IsDir() bool { return o.Info != nil && o.Info.Mode.IsDir() }
 
-// sizeKnown returns an error when the size of the operand, which exists, is only a lower bound.
-func (o operand) sizeKnown() error {
-	if !o.info.SizeIsBound {
+// SizeKnown returns an error when the size of the operand, which exists, is only a lower bound.
+func (o Operand) SizeKnown() error {
+	if !o.Info.SizeIsBound {
 		return nil
 	}
-	return failuref(o.shown,
+	return Failuref(o.Shown,
 		"Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s",
-		o.info.Size, quote.Operand(o.shown))
+		o.Info.Size, quote.Operand(o.Shown))
 }
 
 // child returns the operand for an entry of the directory o, without pinning o.
-func (o operand) child(name string) operand {
-	c := operand{shown: name, path: strings.TrimRight(o.path, "/") + "/" + name}
+func (o Operand) child(name string) Operand {
+	c := Operand{Shown: name, Path: strings.TrimRight(o.Path, "/") + "/" + name}
 	switch {
-	case o.shown == "" || o.shown == ".":
-	case strings.HasSuffix(o.shown, "/"):
-		c.shown = o.shown + name
+	case o.Shown == "" || o.Shown == ".":
+	case strings.HasSuffix(o.Shown, "/"):
+		c.Shown = o.Shown + name
 	default:
-		c.shown = o.shown + "/" + name
+		c.Shown = o.Shown + "/" + name
 	}
 	return c
 }
 
-// base returns the last component of the path, or "" for the root.
-func (o operand) base() string {
-	if b := path.Base(o.path); b != "/" {
+// Base returns the last component of the path, or "" for the root.
+func (o Operand) Base() string {
+	if b := path.Base(o.Path); b != "/" {
 		return b
 	}
 	return ""
 }
 
-// refuseScheme returns an error for a path with the scheme of another file system. It accepts
+// RefuseScheme returns an error for a path with the scheme of another file system. It accepts
 // file://.
-func refuseScheme(arg string) error {
+func RefuseScheme(arg string) error {
 	name, _, ok := strings.Cut(arg, "://")
-	if !ok || name+"://" == scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
+	if !ok || name+"://" == Scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
 		return nil
 	}
-	return &operandError{
-		path: arg, text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name),
-		err: dfserr.ErrInvalid,
+	return &OperandError{
+		Path: arg, Text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name),
+		Err: dfserr.ErrInvalid,
 	}
 }
 
-// locate converts an argument to an operand without contacting the cluster. It strips the scheme,
+// Locate converts an argument to an operand without contacting the cluster. It strips the scheme,
 // resolves a relative path against /user/NAME, and drops doubled slashes and ".". It leaves ".." to
 // the master, which knows the parents.
-func (env *environ) locate(arg string) operand {
-	_, p, isURI := splitURI(arg)
-	o := operand{shown: arg, asDir: strings.HasSuffix(arg, "/")}
-	if len(o.shown) > 1 && !(isURI && p == "/") {
-		o.shown = trimSlashes(o.shown)
+func Locate(env *Env, arg string) Operand {
+	_, p, isURI := SplitURI(arg)
+	o := Operand{Shown: arg, AsDir: strings.HasSuffix(arg, "/")}
+	if len(o.Shown) > 1 && !(isURI && p == "/") {
+		o.Shown = TrimSlashes(o.Shown)
 	}
 	if !strings.HasPrefix(p, "/") {
-		p = "/user/" + env.user + "/" + p
+		p = "/user/" + env.User + "/" + p
 	}
-	o.path = cleanPath(p)
+	o.Path = CleanPath(p)
 	return o
 }
 
-// cleanPath drops doubled slashes and "." names from an absolute path.
-func cleanPath(p string) string {
+// CleanPath drops doubled slashes and "." names from an absolute path.
+func CleanPath(p string) string {
 	var b strings.Builder
 	for name := range strings.SplitSeq(p, "/") {
 		if name == "" || name == "." {
@@ -123,74 +125,74 @@ func cleanPath(p string) string {
 	return b.String()
 }
 
-// expand turns one argument into the paths that it matches. A pattern that matches nothing is an
+// Expand turns one argument into the paths that it matches. A pattern that matches nothing is an
 // error; a plain path that does not exist yields an operand without info. With follow, a final
 // symbolic link is followed.
-func (sh *shell) expand(ctx context.Context, arg string, follow bool) ([]operand, error) {
+func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand, error) {
 	if arg == "" {
-		return nil, &operandError{path: arg, text: "Can not create a Path from an empty string", err: dfserr.ErrInvalid}
+		return nil, &OperandError{Path: arg, Text: "Can not create a Path from an empty string", Err: dfserr.ErrInvalid}
 	}
-	if err := refuseScheme(arg); err != nil {
+	if err := RefuseScheme(arg); err != nil {
 		return nil, err
 	}
-	if !hasMeta(arg) {
-		o := sh.env.locate(unescape(arg))
-		err := sh.fill(ctx, &o, follow)
-		return []operand{o}, err
+	if !HasMeta(arg) {
+		o := Locate(sh.Env, unescape(arg))
+		err := sh.Fill(ctx, &o, follow)
+		return []Operand{o}, err
 	}
-	patterns, err := expandBraces(arg)
+	patterns, err := ExpandBraces(arg)
 	if err != nil {
 		return nil, err
 	}
-	var found []operand
+	var found []Operand
 	for _, p := range patterns {
 		matches, err := sh.glob(ctx, p, follow)
 		if err != nil {
-			return nil, withPath(arg, err)
+			return nil, WithPath(arg, err)
 		}
 		found = append(found, matches...)
 	}
 	if len(found) == 0 {
-		return nil, failure(arg, fs.ErrNotExist)
+		return nil, Failure(arg, fs.ErrNotExist)
 	}
-	slices.SortFunc(found, func(a, b operand) int { return strings.Compare(a.path, b.path) })
-	return slices.CompactFunc(found, func(a, b operand) bool { return a.path == b.path }), nil
+	slices.SortFunc(found, func(a, b Operand) int { return strings.Compare(a.Path, b.Path) })
+	return slices.CompactFunc(found, func(a, b Operand) bool { return a.Path == b.Path }), nil
 }
 
-// fill looks up o and sets o.info. A missing file is not an error.
-func (sh *shell) fill(ctx context.Context, o *operand, follow bool) error {
-	stat := sh.fs.Lstat
+// Fill looks up o and sets o.info. A missing file is not an error.
+func (sh *Shell) Fill(ctx context.Context, o *Operand, follow bool) error {
+	stat := sh.FS.Lstat
 	if follow {
-		stat = sh.fs.Stat
+		stat = sh.FS.Stat
 	}
-	info, err := stat(sh.pinnedContext(ctx, *o), o.path)
+	info, err := stat(sh.PinnedContext(ctx, *o), o.Path)
 	switch {
 	case err == nil:
-		o.info = &info
+		o.Info = &info
 		return nil
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, dfserr.ErrNotDir):
 		return nil // HDFS has one message for both
 	}
-	return withPath(o.shown, err)
+	return WithPath(o.Shown, err)
 }
 
 // glob finds what a pattern without braces matches, in byte order within each directory.
-func (sh *shell) glob(ctx context.Context, pattern string, follow bool) ([]operand, error) {
-	authority, p, isURI := splitURI(pattern)
-	start := operand{shown: "", path: "/user/" + sh.env.user}
+func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Operand, error) {
+	authority, p, isURI := SplitURI(pattern)
+	start := Operand{Shown: "", Path: "/user/" + sh.Env.User}
 	if strings.HasPrefix(p, "/") {
-		start = operand{shown: "/", path: "/"}
+		start = Operand{Shown: "/", Path: "/"}
 		if isURI {
-			start.shown = scheme + authority + "/"
+			start.Shown = Scheme + authority + "/"
 		}
 	}
-	level := []operand{start}
+	level := []Operand{start}
 	names := strings.FieldsFunc(p, func(r rune) bool { return r == '/' })
 	for i, name := range names {
 		last := i == len(names)-1
-		var next []operand
+		var next []Operand
 		for _, dir := range level {
-			if !hasMeta(name) {
+			if !HasMeta(name) {
 				next = append(next, dir.child(unescape(name)))
 				continue
 			}
@@ -210,15 +212,15 @@ func (sh *shell) glob(ctx context.Context, pattern string, follow bool) ([]opera
 
 // matches lists the entries of dir whose names match. If dir is missing or not a directory, there
 // are none.
-func (sh *shell) matches(ctx context.Context, dir operand, pattern string) ([]operand, error) {
-	if _, err := matchName(pattern, ""); err != nil {
+func (sh *Shell) matches(ctx context.Context, dir Operand, pattern string) ([]Operand, error) {
+	if _, err := MatchName(pattern, ""); err != nil {
 		return nil, err
 	}
-	var found []operand
-	err := sh.fs.ReadDir(ctx, dir.path, func(e fileInfo) error {
-		if ok, _ := matchName(pattern, e.Name); ok {
+	var found []Operand
+	err := sh.FS.ReadDir(ctx, dir.Path, func(e FileInfo) error {
+		if ok, _ := MatchName(pattern, e.Name); ok {
 			c := dir.child(e.Name)
-			c.info = &e
+			c.Info = &e
 			found = append(found, c)
 		}
 		return nil
@@ -226,79 +228,79 @@ func (sh *shell) matches(ctx context.Context, dir operand, pattern string) ([]op
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, dfserr.ErrNotDir) {
 		return nil, nil
 	}
-	return found, withPath(dir.shown, err)
+	return found, WithPath(dir.Shown, err)
 }
 
 // existing returns the candidates that exist. With follow it resolves final symbolic links.
-func (sh *shell) existing(ctx context.Context, candidates []operand, follow bool) ([]operand, error) {
-	var found []operand
+func (sh *Shell) existing(ctx context.Context, candidates []Operand, follow bool) ([]Operand, error) {
+	var found []Operand
 	for _, c := range candidates {
-		if c.info == nil || follow && c.info.Mode&fs.ModeSymlink != 0 {
-			dangling := c.info
-			if err := sh.fill(ctx, &c, follow); err != nil {
+		if c.Info == nil || follow && c.Info.Mode&fs.ModeSymlink != 0 {
+			dangling := c.Info
+			if err := sh.Fill(ctx, &c, follow); err != nil {
 				return nil, err
 			}
-			if c.info == nil {
-				c.info = dangling // a dangling link still matches by its name
+			if c.Info == nil {
+				c.Info = dangling // a dangling link still matches by its name
 			}
 		}
-		if c.info != nil {
+		if c.Info != nil {
 			found = append(found, c)
 		}
 	}
 	return found, nil
 }
 
-// list returns the entries of a directory in byte order.
-func (sh *shell) list(ctx context.Context, dir operand) ([]operand, error) {
-	var items []operand
-	err := sh.fs.ReadDir(sh.pinnedContext(ctx, dir), dir.path, func(e fileInfo) error {
+// List returns the entries of a directory in byte order.
+func (sh *Shell) List(ctx context.Context, dir Operand) ([]Operand, error) {
+	var items []Operand
+	err := sh.FS.ReadDir(sh.PinnedContext(ctx, dir), dir.Path, func(e FileInfo) error {
 		c := dir.child(e.Name)
-		c.info, c.in = &e, &dir
+		c.Info, c.In = &e, &dir
 		items = append(items, c)
 		return nil
 	})
-	return items, withPath(dir.shown, err)
+	return items, WithPath(dir.Shown, err)
 }
 
-// walk calls do for o and for everything below it, in byte order, each with its pinned context. It
+// Walk calls do for o and for everything below it, in byte order, each with its pinned context. It
 // follows no symbolic link below o. It reports a directory that it cannot list, and an error of do
 // about one path, and continues.
-func (sh *shell) walk(ctx context.Context, o operand, do func(context.Context, operand) error) error {
+func (sh *Shell) Walk(ctx context.Context, o Operand, do func(context.Context, Operand) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := do(sh.pinnedContext(ctx, o), o); err != nil {
-		var usage *usageError
+	if err := do(sh.PinnedContext(ctx, o), o); err != nil {
+		var usage *UsageError
 		if errors.As(err, &usage) || ctx.Err() != nil {
 			return err
 		}
-		sh.fail(withPath(o.shown, err))
+		sh.Fail(WithPath(o.Shown, err))
 	}
-	if !o.isDir() {
+	if !o.IsDir() {
 		return nil
 	}
-	items, err := sh.list(ctx, o)
+	items, err := sh.List(ctx, o)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		sh.fail(err)
+		sh.Fail(err)
 		return nil
 	}
 	for _, item := range items {
-		if err := sh.walk(ctx, item, do); err != nil {
+		if err := sh.Walk(ctx, item, do); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// qualified returns the full URI of a path in this cluster.
-func (sh *shell) qualified(p string) string { return sh.fs.URI() + p }
+// Qualified returns the full URI of a path in this cluster.
+func (sh *Shell) Qualified(p string) string { return sh.FS.URI() + p }
 
-// parentOf is the directory that holds p, lexically.
-func parentOf(p string) string {
+// ParentOf is the directory that holds p, lexically.
+func ParentOf(p string) string {
 	i := strings.LastIndexByte(strings.TrimRight(p, "/"), '/')
 	if i <= 0 {
 		return "/"
@@ -306,9 +308,9 @@ func parentOf(p string) string {
 	return p[:i]
 }
 
-// exists reports whether p exists. Other lookup failures are errors.
-func (sh *shell) exists(ctx context.Context, p string) (bool, error) {
-	o := operand{shown: p, path: p}
-	err := sh.fill(ctx, &o, true)
-	return o.exists(), err
+// Exists reports whether p exists. Other lookup failures are errors.
+func (sh *Shell) Exists(ctx context.Context, p string) (bool, error) {
+	o := Operand{Shown: p, Path: p}
+	err := sh.Fill(ctx, &o, true)
+	return o.Exists(), err
 }

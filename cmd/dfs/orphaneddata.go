@@ -12,16 +12,16 @@ import (
 	"dfs/internal/vfs"
 )
 
-// hasMaster reports whether a directory has the data of a master.
-func hasMaster(dir string) bool {
+// HasMaster reports whether a directory has the data of a master.
+func HasMaster(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "identity"))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// checkNoOrphanedData refuses to start an empty master beside chunkservers that have data. The
+// CheckNoOrphanedData refuses to start an empty master beside chunkservers that have data. The
 // master would create a new cluster, and the files of the old one would become unreachable.
-func checkNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
-	if hasMaster(masterDir) {
+func CheckNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
+	if HasMaster(masterDir) {
 		return nil
 	}
 	for _, dir := range chunkDirs {

@@ -7,39 +7,39 @@ import (
 	"unicode/utf8"
 )
 
-// text prepares an untrusted string for standard output. A pipe or file gets the raw bytes, except
+// Text prepares an untrusted string for standard output. A pipe or file gets the raw bytes, except
 // in reports and with ls -q.
-func (sh *shell) text(s string) string {
+func (sh *Shell) Text(s string) string {
 	switch {
-	case sh.verb.report:
-		return escaped(s)
-	case sh.env.outIsTerminal || sh.plain:
-		return printable(s)
+	case sh.Verb.Report:
+		return Escaped(s)
+	case sh.Env.OutIsTerminal || sh.Plain:
+		return Printable(s)
 	}
 	return s
 }
 
-// printf prints on standard output, and passes each string argument through sh.text.
-func (sh *shell) printf(format string, args ...any) {
-	fmt.Fprintf(sh.out, format, shown(args, sh.text)...)
+// Printf prints on standard output, and passes each string argument through sh.text.
+func (sh *Shell) Printf(format string, args ...any) {
+	fmt.Fprintf(sh.Out, format, Shown(args, sh.Text)...)
 }
 
-// printJSON writes v as one line on standard output.
-func (sh *shell) printJSON(v any) {
+// PrintJSON writes v as one line on standard output.
+func (sh *Shell) PrintJSON(v any) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	encodeJSON(sh.out, v, "")
+	EncodeJSON(sh.Out, v, "")
 }
 
-// setMessages redirects messages.
-func (sh *shell) setMessages(w io.Writer) {
+// SetMessages redirects messages.
+func (sh *Shell) SetMessages(w io.Writer) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	sh.messages = w
 }
 
-// infoRow is one inode as --json prints it; a documented format. Sizes are in bytes, times in RFC 3339.
-type infoRow struct {
+// InfoRow is one inode as --json prints it; a documented format. Sizes are in bytes, times in RFC 3339.
+type InfoRow struct {
 	Path        string `json:"path"`
 	PathBytes   []byte `json:"path_base64,omitempty"` // only if the path is not valid UTF-8
 	Type        string `json:"type"`
@@ -62,16 +62,17 @@ type infoRow struct {
 	Target      string `json:"target,omitempty"`
 }
 
-func (sh *shell) infoJSON(o operand) infoRow {
-	i := o.info
-	row := infoRow{
-		Path: o.shown, Type: typeWord(i.Mode), Mode: fmt.Sprintf("%04o", modeBits(i.Mode)), Permission: modeText(i.Mode),
-		Owner: sh.env.names.User(i.UID), Group: sh.env.names.Group(i.GID), UID: i.UID, GID: i.GID,
-		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target, ACL: i.hasACL(),
+// InfoJSON returns what --json prints about an operand that exists.
+func (sh *Shell) InfoJSON(o Operand) InfoRow {
+	i := o.Info
+	row := InfoRow{
+		Path: o.Shown, Type: TypeWord(i.Mode), Mode: fmt.Sprintf("%04o", ModeBits(i.Mode)), Permission: ModeText(i.Mode),
+		Owner: sh.Env.Names.User(i.UID), Group: sh.Env.Names.Group(i.GID), UID: i.UID, GID: i.GID,
+		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target, ACL: i.HasACL(),
 		Modified: i.Mtime.UTC().Format(time.RFC3339Nano), Accessed: i.Atime.UTC().Format(time.RFC3339Nano),
 	}
-	if !utf8.ValidString(o.shown) {
-		row.PathBytes = []byte(o.shown)
+	if !utf8.ValidString(o.Shown) {
+		row.PathBytes = []byte(o.Shown)
 	}
 	if i.Mode.IsRegular() {
 		row.Length, row.LengthBound, row.Replication, row.ChunkSize = i.Size, i.SizeIsBound, i.Replication, i.ChunkSize

@@ -16,34 +16,34 @@ import (
 // access is a permission that an operation needs on an inode, with its name in HDFS.
 type access struct {
 	name string
-	bits fs.FileMode // the argument for clusterFS.may
+	bits fs.FileMode // the argument for FS.may
 }
 
 // The kinds of access.
 var (
-	toRead   = access{"READ", 4}
+	ToRead   = access{"READ", 4}
 	toWrite  = access{"WRITE", 2}
 	toSearch = access{"EXECUTE", 1}
 	toList   = access{"READ_EXECUTE", 5}
 )
 
-func (c *clusterFS) user() string {
-	is := c.env.names.User(c.env.ids.uid)
-	if c.ids.uid == c.env.ids.uid {
+func (c *FS) user() string {
+	is := c.env.Names.User(c.env.IDs.UID)
+	if c.IDs.UID == c.env.IDs.UID {
 		return is
 	}
-	return fmt.Sprintf("%s (as %s counts here: see 'dfs admin token --help')", c.env.names.User(c.ids.uid), is)
+	return fmt.Sprintf("%s (as %s counts here: see 'dfs admin token --help')", c.env.Names.User(c.IDs.UID), is)
 }
 
 // inode describes an inode by path, owner, group and permissions.
-func (c *clusterFS) inode(path string, info fileInfo) string {
-	return fmt.Sprintf("\"%s\":%s:%s:%s", path, c.env.names.User(info.UID), c.env.names.Group(info.GID), modeText(info.Mode))
+func (c *FS) inode(path string, info FileInfo) string {
+	return fmt.Sprintf("\"%s\":%s:%s:%s", path, c.env.Names.User(info.UID), c.env.Names.Group(info.GID), ModeText(info.Mode))
 }
 
-// explain replaces a permission error on one of the paths by an error that names the inode that
+// Explain replaces a permission error on one of the paths by an error that names the inode that
 // denied access. It returns other errors unchanged.
-func (c *clusterFS) explain(ctx context.Context, err error, need access, paths ...string) error {
-	var known *refusal
+func (c *FS) Explain(ctx context.Context, err error, need access, paths ...string) error {
+	var known *Refusal
 	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.As(err, &known) {
 		return err
 	}
@@ -52,25 +52,25 @@ func (c *clusterFS) explain(ctx context.Context, err error, need access, paths .
 	}
 	for _, path := range paths {
 		if text := c.denied(ctx, need, path); text != "" {
-			return &refusal{"Permission denied: user=" + c.user() + ", " + text, err}
+			return &Refusal{"Permission denied: user=" + c.user() + ", " + text, err}
 		}
 	}
-	return &refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", c.user(), need.name, paths[len(paths)-1]), err}
+	return &Refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", c.user(), need.name, paths[len(paths)-1]), err}
 }
 
 // explainFlags returns an error that names the immutable or append-only flag on one of the paths or
 // on its parent. It returns nil if there is no such flag.
-func (c *clusterFS) explainFlags(ctx context.Context, err error, paths ...string) error {
+func (c *FS) explainFlags(ctx context.Context, err error, paths ...string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return nil
 	}
 	for _, path := range paths {
-		for _, at := range []string{path, parentOf(path)} {
+		for _, at := range []string{path, ParentOf(path)} {
 			switch info, _ := c.stat(ctx, at); {
 			case info.Flags&client.Immutable != 0:
-				return &refusal{"Operation not permitted: \"" + at + "\" is immutable; root ends that on a mount, with chattr -i", err}
+				return &Refusal{"Operation not permitted: \"" + at + "\" is immutable; root ends that on a mount, with chattr -i", err}
 			case info.Flags&client.AppendOnly != 0:
-				return &refusal{"Operation not permitted: \"" + at + "\" is append-only; root ends that on a mount, with chattr -a", err}
+				return &Refusal{"Operation not permitted: \"" + at + "\" is append-only; root ends that on a mount, with chattr -a", err}
 			}
 		}
 	}
@@ -79,10 +79,10 @@ func (c *clusterFS) explainFlags(ctx context.Context, err error, paths ...string
 
 // denied describes the first inode along path that denies the user access, or returns "". If path
 // does not exist, it checks need on the deepest existing directory.
-func (c *clusterFS) denied(ctx context.Context, need access, path string) string {
-	last, lastPath := fileInfo{}, ""
+func (c *FS) denied(ctx context.Context, need access, path string) string {
+	last, lastPath := FileInfo{}, ""
 	for at := range prefixes(path) {
-		if lastPath != "" && !c.may(&last, toSearch.bits) {
+		if lastPath != "" && !c.May(&last, toSearch.bits) {
 			need = toSearch
 			break
 		}
@@ -95,7 +95,7 @@ func (c *clusterFS) denied(ctx context.Context, need access, path string) string
 		}
 		last, lastPath = info, at
 	}
-	if lastPath == "" || c.may(&last, need.bits) {
+	if lastPath == "" || c.May(&last, need.bits) {
 		return ""
 	}
 	return "access=" + need.name + ", inode=" + c.inode(lastPath, last)
@@ -103,10 +103,10 @@ func (c *clusterFS) denied(ctx context.Context, need access, path string) string
 
 // protectedSymlink describes the symbolic link at path if the master refuses to follow it, because
 // another user may have planted it in a world-writable sticky directory such as /tmp.
-func (c *clusterFS) protectedSymlink(ctx context.Context, path string, parent *fileInfo) string {
+func (c *FS) protectedSymlink(ctx context.Context, path string, parent *FileInfo) string {
 	link, err := c.lstat(ctx, path)
 	if err != nil || link.Mode&fs.ModeSymlink == 0 || parent.Mode&fs.ModeSticky == 0 || parent.Mode&0o002 == 0 ||
-		link.UID == c.ids.uid || link.UID == parent.UID {
+		link.UID == c.IDs.UID || link.UID == parent.UID {
 		return ""
 	}
 	return "a symbolic link of somebody else's is not followed in a directory with the sticky bit: " + c.inode(path, link)
@@ -127,22 +127,22 @@ func prefixes(path string) func(yield func(string) bool) {
 }
 
 // explainOwnerOnly is explain for operations that only the owner may do.
-func (c *clusterFS) explainOwnerOnly(ctx context.Context, err error, doing, path string) error {
+func (c *FS) explainOwnerOnly(ctx context.Context, err error, doing, path string) error {
 	if !errors.Is(err, client.ErrNotPermitted) {
-		return c.explain(ctx, err, toWrite, path)
+		return c.Explain(ctx, err, toWrite, path)
 	}
 	if info, _ := c.stat(ctx, path); info.Flags&(client.Immutable|client.AppendOnly) != 0 {
 		return c.explainFlags(ctx, err, path)
 	}
-	return &refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, c.user(), path), err}
+	return &Refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, c.user(), path), err}
 }
 
 // explainRename is explain for removals and renames. In a sticky directory only the owner of the
 // entry or of the directory may do these.
-func (c *clusterFS) explainRename(ctx context.Context, err error, paths ...string) error {
+func (c *FS) explainRename(ctx context.Context, err error, paths ...string) error {
 	var parents []string
 	for _, path := range paths {
-		parents = append(parents, parentOf(path))
+		parents = append(parents, ParentOf(path))
 	}
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
@@ -154,13 +154,13 @@ func (c *clusterFS) explainRename(ctx context.Context, err error, paths ...strin
 				asked = append(asked, path)
 			}
 		}
-		return c.explain(ctx, err, toWrite, asked...)
+		return c.Explain(ctx, err, toWrite, asked...)
 	}
 	for i, path := range paths {
 		info, infoErr := c.lstat(ctx, path)
 		parent, parentErr := c.stat(ctx, parents[i])
-		if infoErr == nil && parentErr == nil && parent.Mode&fs.ModeSticky != 0 && info.UID != c.ids.uid && parent.UID != c.ids.uid {
-			return &refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", c.user(),
+		if infoErr == nil && parentErr == nil && parent.Mode&fs.ModeSticky != 0 && info.UID != c.IDs.UID && parent.UID != c.IDs.UID {
+			return &Refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", c.user(),
 				c.inode(path, info), c.inode(parents[i], parent)), err}
 		}
 	}

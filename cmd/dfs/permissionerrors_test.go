@@ -27,7 +27,7 @@ func TestPermissionDenied(t *testing.T) {
 	if err := r.root().Chown(t.Context(), "/g/n.txt", 1001, 2001); err != nil {
 		t.Fatal(err)
 	}
-	r.env.ids = identity{uid: 1003, gid: 2002} // carol
+	r.env.IDs = Identity{UID: 1003, GID: 2002} // carol
 	t.Chdir(r.dir)
 	for _, c := range []struct {
 		line, want string
@@ -79,11 +79,11 @@ func TestPermissionDenied(t *testing.T) {
 func TestDeniedToNobody(t *testing.T) {
 	r := newRig(t)
 	r.logIn(auth.Client, "workstation", auth.AllButRoot())
-	r.env.ids = identity{uid: 1001, gid: 2001}
+	r.env.IDs = Identity{UID: 1001, GID: 2001}
 	r.ok("mkdir", "/g")
 	r.ok("touchz", "/g/n.txt")
 	r.ok("chmod", "640", "/g/n.txt")
-	r.env.ids = identity{}
+	r.env.IDs = Identity{}
 	want := "cat: Permission denied: user=65534 (as root counts here: see 'dfs admin token --help'), access=READ"
 	if code, _, errOut := r.run("cat", "/g/n.txt"); code != 1 || !strings.HasPrefix(errOut, want) {
 		t.Errorf("exit %d: %s", code, errOut)
@@ -114,7 +114,7 @@ func TestLinksKeepTimes(t *testing.T) {
 // and not the permissions, which would allow the access.
 func TestRefusalNamesTheLimit(t *testing.T) {
 	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
-	if got := describe(new(clusterFS).explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
+	if got := Describe(new(FS).Explain(t.Context(), err, ToRead, "/etc")); got != "Permission denied: access is limited to /a" {
 		t.Error(got)
 	}
 }

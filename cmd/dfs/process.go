@@ -21,8 +21,8 @@ type processID struct {
 	Boot  string `json:"boot_id"`
 }
 
-// identify looks a running process up.
-func identify(pid int) (processID, error) {
+// Identify looks a running process up.
+func Identify(pid int) (processID, error) {
 	start, _, err := processStart(pid)
 	if err != nil {
 		return processID{}, err
@@ -40,13 +40,13 @@ func processStart(pid int) (start uint64, ended bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	return parseStat(b)
+	return ParseStat(b)
 }
 
-// parseStat extracts fields 3 (state), 20 (threads) and 22 (start time) from a stat line. The
+// ParseStat extracts fields 3 (state), 20 (threads) and 22 (start time) from a stat line. The
 // second field, the command in parentheses, may itself contain spaces and parentheses. A zombie
 // counts as ended only after its other threads have exited, because it holds its ports until then.
-func parseStat(b []byte) (start uint64, ended bool, err error) {
+func ParseStat(b []byte) (start uint64, ended bool, err error) {
 	end := bytes.LastIndexByte(b, ')')
 	if end < 0 {
 		return 0, false, fmt.Errorf("stat line %.40q has no command", b)
@@ -64,12 +64,12 @@ func parseStat(b []byte) (start uint64, ended bool, err error) {
 	return start, strings.Contains("ZX", fields[stateField]) && threads <= 1, err
 }
 
-// alive reports whether the process is still this one and running; a zombie is not.
-func (p processID) alive() bool {
+// Alive reports whether the process is still this one and running; a zombie is not.
+func (p processID) Alive() bool {
 	if p.Pid <= 0 {
 		return false
 	}
-	now, err := identify(p.Pid)
+	now, err := Identify(p.Pid)
 	if err != nil || now != p {
 		return false
 	}
@@ -77,26 +77,26 @@ func (p processID) alive() bool {
 	return err == nil && !ended
 }
 
-// errNoProcess means that the process is gone. A process that has reused its pid gets no signal.
-var errNoProcess = errors.New("the process is not running")
+// ErrNoProcess means that the process is gone. A process that has reused its pid gets no signal.
+var ErrNoProcess = errors.New("the process is not running")
 
-// signal sends a signal to exactly this process. It takes the handle first and checks the identity
+// Signal sends a signal to exactly this process. It takes the handle first and checks the identity
 // afterwards, so that a reused pid cannot receive the signal.
-func (p processID) signal(sig syscall.Signal) error {
+func (p processID) Signal(sig syscall.Signal) error {
 	if p.Pid <= 0 {
-		return errNoProcess
+		return ErrNoProcess
 	}
 	handle, err := os.FindProcess(p.Pid)
 	if err != nil {
-		return errNoProcess
+		return ErrNoProcess
 	}
 	defer handle.Release() // only releases the handle
-	if !p.alive() {
-		return errNoProcess
+	if !p.Alive() {
+		return ErrNoProcess
 	}
 	err = handle.Signal(sig)
 	if errors.Is(err, os.ErrProcessDone) {
-		return errNoProcess
+		return ErrNoProcess
 	}
 	return err
 }
@@ -109,7 +109,7 @@ const exitPoll = 10 * time.Millisecond
 func (p processID) waitGone(ctx context.Context) error {
 	tick := time.NewTicker(exitPoll)
 	defer tick.Stop()
-	for p.alive() {
+	for p.Alive() {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -122,8 +122,8 @@ func (p processID) waitGone(ctx context.Context) error {
 // stop sends SIGTERM, and SIGKILL if the process still runs after the timeout. forced reports that
 // SIGKILL was needed.
 func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool, err error) {
-	err = p.signal(syscall.SIGTERM)
-	if errors.Is(err, errNoProcess) {
+	err = p.Signal(syscall.SIGTERM)
+	if errors.Is(err, ErrNoProcess) {
 		return false, nil
 	}
 	if err != nil {
@@ -134,16 +134,16 @@ func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool
 	if p.waitGone(gentle) == nil {
 		return false, nil
 	}
-	if err := p.kill(context.WithoutCancel(ctx)); err != nil {
+	if err := p.Kill(context.WithoutCancel(ctx)); err != nil {
 		return true, err
 	}
 	return true, ctx.Err()
 }
 
-// kill ends the process with SIGKILL and waits until it is gone.
-func (p processID) kill(ctx context.Context) error {
-	err := p.signal(syscall.SIGKILL)
-	if errors.Is(err, errNoProcess) {
+// Kill ends the process with SIGKILL and waits until it is gone.
+func (p processID) Kill(ctx context.Context) error {
+	err := p.Signal(syscall.SIGKILL)
+	if errors.Is(err, ErrNoProcess) {
 		return nil
 	}
 	if err != nil {

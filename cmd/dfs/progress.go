@@ -17,13 +17,13 @@ import (
 	"dfs/internal/wording"
 )
 
-// progress tracks a copy, and holds its progress bar if standard error is a terminal. It is safe
+// Progress tracks a copy, and holds its progress bar if standard error is a terminal. It is safe
 // for concurrent use.
-type progress struct {
+type Progress struct {
 	bars      *mpb.Progress
 	bar       *mpb.Bar // nil without a terminal
-	files     atomic.Int64
-	uncertain atomic.Int64 // files that may or may not have been stored
+	Files     atomic.Int64
+	Uncertain atomic.Int64 // files that may or may not have been stored
 	steps     atomic.Int64 // grows with every file and every write
 }
 
@@ -32,16 +32,16 @@ type progress struct {
 // total is known, so that it never moves backwards.
 func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
 	sh, p := c.sh, &c.progress
-	if !sh.env.errIsTerminal {
+	if !sh.Env.ErrIsTerminal {
 		return func() {}
 	}
-	p.bars = mpb.New(mpb.WithOutput(sh.env.err), mpb.WithWidth(80))
+	p.bars = mpb.New(mpb.WithOutput(sh.Env.Err), mpb.WithWidth(80))
 	p.bar = p.bars.AddBar(0,
 		// Fixed widths, since the bar gets what is left.
-		mpb.PrependDecorators(decor.Any(func(s decor.Statistics) string { return p.text(sh.as, s.Current, s.Total) }, decor.WC{W: 38, C: decor.DindentRight})),
+		mpb.PrependDecorators(decor.Any(func(s decor.Statistics) string { return p.text(sh.As, s.Current, s.Total) }, decor.WC{W: 38, C: decor.DindentRight})),
 		mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f", decor.WC{W: 12}), decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 7})),
 	)
-	sh.setMessages(p.bars)
+	sh.SetMessages(p.bars)
 	ctx, cancel := context.WithCancel(ctx)
 	var survey sync.WaitGroup
 	survey.Go(func() {
@@ -54,14 +54,14 @@ func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func
 		survey.Wait()
 		p.bar.Abort(true) // completing the bar would fill it, however little was copied
 		p.bars.Wait()
-		sh.setMessages(sh.env.err)
+		sh.SetMessages(sh.Env.Err)
 	}
 }
 
 // text describes the progress of a copy. total is 0 until it is known.
-func (p *progress) text(verb string, current, total int64) string {
+func (p *Progress) text(verb string, current, total int64) string {
 	done := verb
-	if n := p.files.Load(); n > 0 {
+	if n := p.Files.Load(); n > 0 {
 		done += " " + wording.Count(n, "file")
 	}
 	done += fmt.Sprintf(" % .1f ", decor.SizeB1024(current))
@@ -71,9 +71,9 @@ func (p *progress) text(verb string, current, total int64) string {
 	return done + fmt.Sprintf("/ % .1f ", decor.SizeB1024(max(total, current)))
 }
 
-// stored describes what an interrupted copy has stored.
-func (p *progress) stored() string {
-	files, perhaps := p.files.Load(), p.uncertain.Load()
+// Stored describes what an interrupted copy has stored.
+func (p *Progress) Stored() string {
+	files, perhaps := p.Files.Load(), p.Uncertain.Load()
 	switch {
 	case files+perhaps == 0:
 		return "nothing was stored"
@@ -103,18 +103,18 @@ func (c *copyJob) reportStalls(ctx context.Context) {
 			continue
 		}
 		pause = min(2*pause, time.Minute) // back off, since the source may be the slow part
-		if why := c.sh.stallReason(ctx); why != "" && why != specified && ctx.Err() == nil {
+		if why := StallReason(ctx, c.sh); why != "" && why != specified && ctx.Err() == nil {
 			specified = why
-			c.sh.notify("%s: waiting: %s", c.sh.as, why)
+			c.sh.Notify("%s: waiting: %s", c.sh.As, why)
 		}
 	}
 }
 
-// stallReason returns why the cluster accepts no new data, or "" if no reason is known.
-func (sh *shell) stallReason(ctx context.Context) string {
+// StallReason returns why the cluster accepts no new data, or "" if no reason is known.
+func StallReason(ctx context.Context, sh *Shell) string {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
-	r, err := sh.fs.admin.ClusterReport(ctx)
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
 		return "no master answers"
@@ -146,10 +146,10 @@ func sizeOf(ctx context.Context, sources []source) int64 {
 }
 
 // remoteSources returns a source for each operand that exists.
-func (c *copyJob) remoteSources(items []operand) []source {
+func (c *copyJob) remoteSources(items []Operand) []source {
 	var sources []source
 	for _, o := range items {
-		if o.exists() {
+		if o.Exists() {
 			sources = append(sources, remoteSource{sh: c.sh, o: o})
 		}
 	}
@@ -157,7 +157,7 @@ func (c *copyJob) remoteSources(items []operand) []source {
 }
 
 // moved counts bytes that were copied.
-func (p *progress) moved(n int64) {
+func (p *Progress) moved(n int64) {
 	p.steps.Add(1)
 	if p.bar != nil {
 		p.bar.IncrInt64(n)
@@ -165,8 +165,8 @@ func (p *progress) moved(n int64) {
 }
 
 // finished counts a file.
-func (p *progress) finished() {
-	p.files.Add(1)
+func (p *Progress) finished() {
+	p.Files.Add(1)
 	p.steps.Add(1)
 }
 
@@ -174,7 +174,7 @@ func (p *progress) finished() {
 type progressWriter struct {
 	ctx context.Context
 	w   io.Writer
-	p   *progress
+	p   *Progress
 }
 
 func (w progressWriter) Write(b []byte) (int, error) {

@@ -27,7 +27,7 @@ func TestWaitsAreExplained(t *testing.T) {
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
 		const why = "put: waiting: new data is refused: 1 chunkserver can take it, and it takes 2\nput: `/f': "
-		if code != exitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < opTimeout {
+		if code != ExitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < OpTimeout {
 			t.Errorf("exit %d after %v\n%s", code, time.Since(began), errOut)
 		}
 	})
@@ -38,10 +38,10 @@ func TestStoredText(t *testing.T) {
 		files, perhaps int64
 		want           string
 	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "stored: perhaps 2 files"}, {3, 1, "stored: 3 files, and perhaps 1 more"}} {
-		var p progress
-		p.files.Store(c.files)
-		p.uncertain.Store(c.perhaps)
-		if got := p.stored(); got != c.want {
+		var p Progress
+		p.Files.Store(c.files)
+		p.Uncertain.Store(c.perhaps)
+		if got := p.Stored(); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
@@ -51,7 +51,7 @@ func TestStoredText(t *testing.T) {
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
 	r.staged.noReport = dfserr.ErrUnavailable
-	if why := (&shell{fs: &clusterFS{admin: r.staged}}).stallReason(t.Context()); why != "no master answers" {
+	if why := StallReason(t.Context(), (&Shell{FS: &FS{Admin: r.staged}})); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

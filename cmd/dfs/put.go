@@ -9,14 +9,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runPut(ctx context.Context, sh *shell, args []string) error {
-	_, err := sh.put(ctx, args, false)
+func runPut(ctx context.Context, sh *Shell, args []string) error {
+	_, err := put(ctx, sh, args, false)
 	return err
 }
 
 // put copies local arguments into the cluster. With moves it returns the stored sources, for the
 // caller to remove.
-func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSource, error) {
+func put(ctx context.Context, sh *Shell, args []string, moves bool) ([]localSource, error) {
 	last := len(args) - 1
 	dstArg := "."
 	locals := args
@@ -27,33 +27,33 @@ func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSou
 	for _, arg := range locals {
 		if arg == "-" {
 			if len(locals) > 1 {
-				return nil, failuref(arg, "standard input cannot be mixed with files")
+				return nil, Failuref(arg, "standard input cannot be mixed with files")
 			}
-			return nil, sh.putStream(ctx, dstArg)
+			return nil, putStream(ctx, sh, dstArg)
 		}
 		for _, path := range localArgs(arg) {
-			if sh.opts.on("P") && strings.HasSuffix(arg, "/") && path != "/" {
+			if sh.Opts.On("P") && strings.HasSuffix(arg, "/") && path != "/" {
 				path += "/." // with a trailing slash, a link means the directory that it points to
 			}
 			paths = append(paths, path)
 		}
 	}
-	dst, err := sh.destination(ctx, dstArg, len(paths), sh.opts.on("f"))
+	dst, err := Destination(ctx, sh, dstArg, len(paths), sh.Opts.On("f"))
 	if err != nil {
 		return nil, err
 	}
-	keep := sh.opts.on("p")
-	c, work, err := sh.startCopying(ctx, preserved{times: keep, owner: keep, mode: keep}, true)
+	keep := sh.Opts.On("p")
+	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, true)
 	if err != nil {
 		return nil, err
 	}
 	c.moves = moves
 	var sources []source
 	for _, path := range paths {
-		src, err := openLocal(path, !sh.opts.on("P"))
-		src.keepLinks = sh.opts.on("P")
+		src, err := openLocal(path, !sh.Opts.On("P"))
+		src.keepLinks = sh.Opts.On("P")
 		if err != nil {
-			sh.fail(err)
+			sh.Fail(err)
 			continue
 		}
 		sources = append(sources, src)
@@ -66,14 +66,14 @@ func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSou
 			walkErr = err
 			break
 		}
-		sh.fail(err)
+		sh.Fail(err)
 	}
 	err = cmp.Or(c.wait(ctx), walkErr)
 	return c.stored, err
 }
 
-func (c *copyJob) putOne(ctx context.Context, src source, dst operand) error {
-	target, err := c.sh.targetIn(ctx, dst, src.Base())
+func (c *copyJob) putOne(ctx context.Context, src source, dst Operand) error {
+	target, err := TargetIn(ctx, c.sh, dst, src.Base())
 	if err != nil {
 		return err
 	}
@@ -82,30 +82,30 @@ func (c *copyJob) putOne(ctx context.Context, src source, dst operand) error {
 		c.spawn(func() error { return c.uploadFile(ctx, src, target, false) })
 		return nil
 	}
-	if target.exists() && !mode.IsDir() && !c.force {
-		return failure(target.shown, fs.ErrExist)
+	if target.Exists() && !mode.IsDir() && !c.force {
+		return Failure(target.Shown, fs.ErrExist)
 	}
 	if inode := c.inodeOf(src); inode != 0 && mode.IsDir() { // on a mount
 		if nested, err := c.isInside(ctx, inode, target); err != nil || nested {
-			return cmp.Or(err, intoItselfError(src.Shown(), target.shown))
+			return cmp.Or(err, IntoItselfError(src.Shown(), target.Shown))
 		}
 	}
 	return c.upload(ctx, src, target, false)
 }
 
 // putStream stores standard input.
-func (sh *shell) putStream(ctx context.Context, dstArg string) error {
-	dst, err := sh.destination(ctx, dstArg, 1, sh.opts.on("f"))
+func putStream(ctx context.Context, sh *Shell, dstArg string) error {
+	dst, err := Destination(ctx, sh, dstArg, 1, sh.Opts.On("f"))
 	if err != nil {
 		return err
 	}
-	if dst.isDir() {
-		return failure(dst.shown, dfserr.ErrIsDir)
+	if dst.IsDir() {
+		return Failure(dst.Shown, dfserr.ErrIsDir)
 	}
-	c, work, err := sh.startCopying(ctx, preserved{}, true)
+	c, work, err := startCopying(ctx, sh, preserved{}, true)
 	if err != nil {
 		return err
 	}
-	c.spawn(func() error { return c.uploadFile(work, streamSource{sh.env.in}, dst, false) })
+	c.spawn(func() error { return c.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
 	return c.wait(ctx)
 }

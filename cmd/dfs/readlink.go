@@ -5,16 +5,16 @@ import (
 	"io/fs"
 )
 
-func runReadlink(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, false, nil, func(o operand) error {
-		if o.info.Mode&fs.ModeSymlink == 0 {
-			return failuref(o.shown, "Invalid argument: not a symbolic link")
+func runReadlink(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, false, nil, func(o Operand) error {
+		if o.Info.Mode&fs.ModeSymlink == 0 {
+			return Failuref(o.Shown, "Invalid argument: not a symbolic link")
 		}
-		if sh.json {
-			sh.printJSON(map[string]string{"path": o.shown, "target": o.info.Target})
+		if sh.JSON {
+			sh.PrintJSON(map[string]string{"path": o.Shown, "target": o.Info.Target})
 			return nil
 		}
-		sh.printf("%s\n", o.info.Target)
+		sh.Printf("%s\n", o.Info.Target)
 		return nil
 	})
 }

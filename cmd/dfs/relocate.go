@@ -20,7 +20,8 @@ import (
 	"dfs/master"
 )
 
-func relocateCommand(env *environ) *cobra.Command {
+// RelocateCommand returns `dfs relocate`.
+func RelocateCommand(env *Env) *cobra.Command {
 	r := relocation{env: env}
 	var asJSON bool
 	c := &cobra.Command{
@@ -31,37 +32,37 @@ The addresses give the cluster a new deployment id. Servers of different deploym
 
 The command changes 'masters' and 'deployment' in the configuration files, and your login. It uses no network. One master of three, or a single master, moves without it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			masters, err := parseMasters(strings.Join(args, ","))
+			masters, err := ParseMasters(strings.Join(args, ","))
 			if err != nil {
-				return &usageError{text: fmt.Sprintf("addresses: %v", err)}
+				return &UsageError{Text: fmt.Sprintf("addresses: %v", err)}
 			}
-			if r.config == "" && cmd.Flags().Changed("config-dir") {
-				return &usageError{text: "--config-dir is empty: want a directory"}
+			if r.Config == "" && cmd.Flags().Changed("config-dir") {
+				return &UsageError{Text: "--config-dir is empty: want a directory"}
 			}
-			r.config = cmp.Or(r.config, env.daemonDir)
+			r.Config = cmp.Or(r.Config, env.DaemonDir)
 			r.masters, r.deployment = rpc.Addresses(masters), dfs.DeploymentAt(masters)
 			if err := r.run(); err != nil {
 				return err
 			}
 			if asJSON {
-				encodeJSON(env.out, map[string]any{"deployment": r.deployment, "masters": r.masters, "changed": r.changed}, "")
+				EncodeJSON(env.Out, map[string]any{"deployment": r.deployment, "masters": r.masters, "changed": r.changed}, "")
 				return nil
 			}
-			printWrapped(env.out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
+			PrintWrapped(env.Out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
 				"Every machine must show the same deployment. Correct the addresses in /etc/fstab and gateway.toml, and 'advertise' in chunkserver.toml, where you have them.\n",
 				r.deployment, strings.Join(r.masters, ","), strings.Join(r.changed, "\n  "))
 			return nil
 		},
 	}
-	c.Flags().StringVar(&r.config, "config-dir", "", "where the configuration files are [DFS_CONFIG_DIR, or "+defaultConfigDir+"]")
+	c.Flags().StringVar(&r.Config, "config-dir", "", "where the configuration files are [DFS_CONFIG_DIR, or "+DefaultConfigDir+"]")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
 
 // relocation changes the files of one machine. Repeating it after a failure is safe.
 type relocation struct {
-	installDirs
-	env        *environ
+	InstallDirs
+	env        *Env
 	masters    []string
 	deployment dfs.Deployment
 	changed    []string // files
@@ -73,9 +74,9 @@ func (r *relocation) run() error {
 		return err
 	}
 	// A user who cannot write the servers' files has only a login to relocate.
-	if _, err := os.Stat(r.config); err == nil && checkWritableDir(r.config) == nil {
+	if _, err := os.Stat(r.Config); err == nil && checkWritableDir(r.Config) == nil {
 		for _, section := range []string{"master", "chunkserver"} {
-			if err := r.rewrite(r.file(section)); err != nil {
+			if err := r.rewrite(r.File(section)); err != nil {
 				return err
 			}
 		}
@@ -84,7 +85,7 @@ func (r *relocation) run() error {
 		return err
 	}
 	if len(r.changed) == 0 {
-		return fmt.Errorf("there is nothing to relocate: you have no login, and %s has no server's configuration that you can change", r.config)
+		return fmt.Errorf("there is nothing to relocate: you have no login, and %s has no server's configuration that you can change", r.Config)
 	}
 	return nil
 }
@@ -92,7 +93,7 @@ func (r *relocation) run() error {
 // checkMaster returns the cluster of this machine's master, 0 if it has none. It refuses a list
 // that cannot be all of that cluster's masters.
 func (r *relocation) checkMaster() (dfs.ClusterID, error) {
-	settings, err := masterSettingsIn(r.file("master"))
+	settings, err := MasterSettingsIn(r.File("master"))
 	if err != nil {
 		return 0, ignoreAbsent(err)
 	}
@@ -129,11 +130,11 @@ func (r *relocation) rewrite(path string) error {
 		return nil
 	}
 	if err == nil {
-		data, err = plainText(data)
+		data, err = PlainText(data)
 	}
 	if err == nil {
-		data = setTOMLKey(setTOMLKey(data, "masters", r.masters), "deployment", string(r.deployment))
-		err = writeFileAtomic(path, data)
+		data = SetTOMLKey(SetTOMLKey(data, "masters", r.masters), "deployment", string(r.deployment))
+		err = WriteFileAtomic(path, data)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -142,34 +143,34 @@ func (r *relocation) rewrite(path string) error {
 	return nil
 }
 
-// setTOMLKey removes a key's assignment, which may be a list on several lines, and appends a new
+// SetTOMLKey removes a key's assignment, which may be a list on several lines, and appends a new
 // one. Our configuration files have no tables.
-func setTOMLKey(text []byte, key string, value any) []byte {
+func SetTOMLKey(text []byte, key string, value any) []byte {
 	list := `\[(?:"[^"]*"|'[^']*'|#.*|[^\]"'#])*\]`
 	old := regexp.MustCompile(`(?mi)^[ \t]*["']?` + key + `["']?[ \t]*=[ \t]*(?:` + list + `)?.*\n?`)
 	text = old.ReplaceAll(text, nil)
 	if len(text) > 0 && text[len(text)-1] != '\n' {
 		text = append(text, '\n')
 	}
-	return fmt.Appendf(text, "%s = %s\n", key, tomlText(conf.Key{Value: reflect.ValueOf(value)}))
+	return fmt.Appendf(text, "%s = %s\n", key, TOMLText(conf.Key{Value: reflect.ValueOf(value)}))
 }
 
 // moveLogin relocates the user's newest login for a cluster; for the current one if cluster is 0.
 func (r *relocation) moveLogin(cluster dfs.ClusterID) error {
 	var current []string
 	if cluster == 0 {
-		where, err := findCluster(r.env, options{}, nil)
+		where, err := FindCluster(r.env, Options{}, nil)
 		if err != nil {
 			return nil // no cluster is current, so the user has no login
 		}
-		current = where.masters
+		current = where.Masters
 	}
-	logins, err := join.Kept(r.env.loginDir(), current)
+	logins, err := join.Kept(r.env.LoginDir(), current)
 	i := slices.IndexFunc(logins, func(m *join.Membership) bool { return cluster == 0 || m.Holder.Identity().Cluster == cluster })
 	if err != nil || i < 0 {
 		return err
 	}
-	if err := r.env.setCurrent(r.masters); err != nil {
+	if err := r.env.SetCurrent(r.masters); err != nil {
 		return err
 	}
 	if err := logins[i].Relocate(r.masters); err != nil {

@@ -13,7 +13,7 @@ import (
 func TestRelocateRewritesTheConfiguration(t *testing.T) {
 	masters := []string{"10.0.0.1:7400", "B:7400", "[fd00::1]:7400"}
 	for name, text := range map[string]string{
-		"as init writes it":  generatedMark + "\ndir = \"/data\"\n",
+		"as init writes it":  GeneratedMark + "\ndir = \"/data\"\n",
 		"without a last LF":  `dir = "/data"`,
 		"relocated before":   "masters = [\"x:1\"]\ndeployment = \"0123456789ab\"\ndir = \"/data\"\n",
 		"a list on lines":    "masters = [ # old ]\n  \"[fd00::9]:1\",\n  'y:2',\n] # gone\ndir = \"/data\"\n",
@@ -22,8 +22,8 @@ func TestRelocateRewritesTheConfiguration(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
-			file := filepath.Join(r.env.daemonDir, "master.toml")
-			if err := os.MkdirAll(r.env.daemonDir, 0o755); err != nil {
+			file := filepath.Join(r.env.DaemonDir, "master.toml")
+			if err := os.MkdirAll(r.env.DaemonDir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 			if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
@@ -35,7 +35,7 @@ func TestRelocateRewritesTheConfiguration(t *testing.T) {
 					t.Fatalf("exit %d\n%s%s", code, out, errOut)
 				}
 			}
-			got, err := masterSettingsIn(file)
+			got, err := MasterSettingsIn(file)
 			if err != nil || got.Dir != "/data" || got.Deployment != want || !slices.Equal(got.Masters, masters) {
 				t.Errorf("%+v, %v", got, err)
 			}

@@ -60,7 +60,7 @@ func (r remnant) stateText() string {
 }
 
 // printRemnants prints a line for each surviving or awaited replica.
-func (sh *shell) printRemnants(left []remnant) {
+func printRemnants(sh *Shell, left []remnant) {
 	for _, r := range left {
 		away := ""
 		switch {
@@ -69,14 +69,14 @@ func (sh *shell) printRemnants(left []remnant) {
 		case r.State != "live" && r.HeardAt.IsZero():
 			away = r.State + "; "
 		case r.State != "live":
-			away = fmt.Sprintf("%s, not heard since %s; ", r.State, r.HeardAt.In(sh.env.zone).Format(time.DateTime))
+			away = fmt.Sprintf("%s, not heard since %s; ", r.State, r.HeardAt.In(sh.Env.Zone).Format(time.DateTime))
 		}
-		sh.printf("  %s: %s%s\n", r.name(), away, r.stateText())
+		sh.Printf("  %s: %s%s\n", r.name(), away, r.stateText())
 	}
 }
 
 // advise prints what to do about the last file in found, if it has chunks without a good replica.
-func (sh *shell) advise(found []finding) {
+func advise(sh *Shell, found []finding) {
 	var waited []string
 	onFailedDisk := false
 	path, all, rest, unclear, revertible := found[len(found)-1].Path, 0, 0, 0, false
@@ -105,18 +105,18 @@ func (sh *shell) advise(found []finding) {
 	case all == 0:
 		return
 	case rest == 0:
-		fmt.Fprintln(sh.out, "  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.")
+		fmt.Fprintln(sh.Out, "  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.")
 	case len(waited) > 0:
-		sh.printf("  To do: start %s again, with the disks.\n", strings.Join(waited, ", "))
+		sh.Printf("  To do: start %s again, with the disks.\n", strings.Join(waited, ", "))
 	case onFailedDisk:
-		fmt.Fprintln(sh.out, "  To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space.")
+		fmt.Fprintln(sh.Out, "  To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space.")
 	case unclear > 0:
-		fmt.Fprintln(sh.out, "  To do: look again in a minute. What is there is being compared.")
+		fmt.Fprintln(sh.Out, "  To do: look again in a minute. What is there is being compared.")
 	default:
-		fmt.Fprintln(sh.out,
+		fmt.Fprintln(sh.Out,
 			"  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
 	}
 	if revertible {
-		sh.printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))
+		sh.Printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))
 	}
 }

@@ -13,16 +13,16 @@ import (
 	"dfs/internal/wording"
 )
 
-func runReport(ctx context.Context, sh *shell, args []string) error {
-	r, err := sh.reportByAddress(ctx, args)
+func runReport(ctx context.Context, sh *Shell, args []string) error {
+	r, err := reportByAddress(ctx, sh, args)
 	if err != nil {
 		return err
 	}
-	if sh.json {
-		sh.printJSON(reportJSON(r))
+	if sh.JSON {
+		sh.PrintJSON(reportJSON(r))
 		return nil
 	}
-	w, t := sh.out, r.Totals
+	w, t := sh.Out, r.Totals
 	if r.SafeMode {
 		fmt.Fprintln(w, "Safe mode is ON")
 	}
@@ -31,39 +31,39 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	bytesLine(w, "Present Capacity", present)
 	bytesLine(w, "DFS Remaining", t.Free)
 	bytesLine(w, "DFS Used", t.Used)
-	sh.printf("DFS Used%%: %s%%\n", percent(t.Used, present, 2))
+	sh.Printf("DFS Used%%: %s%%\n", Percent(t.Used, present, 2))
 	fmt.Fprintln(w, "Replicated Blocks:")
 	if !r.RepairsScanned {
 		fmt.Fprintln(w, "\t(a scan is under way; the numbers are of the last one)")
 	}
-	sh.printf("\tUnder replicated blocks: %d\n", r.UnderReplicated)
-	sh.printf("\tBlocks with corrupt replicas: %d\n", r.Corrupt)
-	sh.printf("\tMissing blocks: %d\n", r.Missing)
+	sh.Printf("\tUnder replicated blocks: %d\n", r.UnderReplicated)
+	sh.Printf("\tBlocks with corrupt replicas: %d\n", r.Corrupt)
+	sh.Printf("\tMissing blocks: %d\n", r.Missing)
 	if r.OneRack > 0 {
-		sh.printf("\tBlocks with all replicas in one rack: %d\n", r.OneRack)
+		sh.Printf("\tBlocks with all replicas in one rack: %d\n", r.OneRack)
 	}
 	if r.Waiting > 0 {
-		sh.printf("\tBlocks that wait for datanodes, or to be compared: %d\n", r.Waiting)
+		sh.Printf("\tBlocks that wait for datanodes, or to be compared: %d\n", r.Waiting)
 	}
 	if r.Missing+r.Waiting > 0 {
 		fmt.Fprintln(w, "\t('dfs admin fsck /' names their files and what to do)")
 	}
-	sh.printf("\tPending deletion blocks: %d\n", r.PendingDeletion)
-	sh.printf("\tBlocks being re-replicated: %d\n", r.RepairsRunning)
+	sh.Printf("\tPending deletion blocks: %d\n", r.PendingDeletion)
+	sh.Printf("\tBlocks being re-replicated: %d\n", r.RepairsRunning)
 	if b := r.Rebalance; b != nil && b.Running {
-		sh.printf("Rebalancing: %s moved, about %d left\n", wording.Count(b.Moved, "replica"), b.Left)
+		sh.Printf("Rebalancing: %s moved, about %d left\n", wording.Count(b.Moved, "replica"), b.Left)
 	}
-	sh.reportLoad(r)
+	reportLoad(sh, r)
 	for _, p := range health.Apart(r) {
-		sh.printf("WARNING: %s\n", p.Text)
+		sh.Printf("WARNING: %s\n", p.Text)
 	}
-	sh.reportBackup(r)
+	reportBackup(sh, r)
 	fmt.Fprintln(w, "\n-------------------------------------------------")
 	states := []string{"live", "away", "dead"}
-	all := !slices.ContainsFunc(states, sh.opts.on)
+	all := !slices.ContainsFunc(states, sh.Opts.On)
 	for _, state := range states {
-		if all || sh.opts.on(state) {
-			sh.reportServers(r, state, all)
+		if all || sh.Opts.On(state) {
+			reportServers(sh, r, state, all)
 		}
 	}
 	return nil
@@ -71,23 +71,23 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 
 // reportBackup prints the age of the master's newest backup, and warns if the backups are not
 // reliable.
-func (sh *shell) reportBackup(r *client.ClusterReport) {
+func reportBackup(sh *Shell, r *client.ClusterReport) {
 	b := r.Backup
 	if b == nil {
 		return
 	}
 	if b.Made.IsZero() {
-		sh.printf("Newest backup of the master: none\n")
+		sh.Printf("Newest backup of the master: none\n")
 	} else {
-		minutes := int64(max(0, sh.env.now().Sub(b.Made)) / time.Minute)
-		sh.printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.env.zone).Format(time.DateTime), minutes/60, minutes%60)
+		minutes := int64(max(0, sh.Env.Now().Sub(b.Made)) / time.Minute)
+		sh.Printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.Env.Zone).Format(time.DateTime), minutes/60, minutes%60)
 	}
-	if p, found := health.Backups(r, sh.env.now()); found {
-		sh.printf("WARNING: %s\n", p.Text)
+	if p, found := health.Backups(r, sh.Env.Now()); found {
+		sh.Printf("WARNING: %s\n", p.Text)
 	}
 }
 
-func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool) {
+func reportServers(sh *Shell, r *client.ClusterReport, state string, quiet bool) {
 	var some []client.ServerReport
 	for _, s := range r.Servers {
 		if s.State == state {
@@ -97,41 +97,41 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 	if len(some) == 0 && quiet && state != "live" {
 		return
 	}
-	w := sh.out
-	sh.printf("%s datanodes (%d):\n\n", wording.Capital(state), len(some))
+	w := sh.Out
+	sh.Printf("%s datanodes (%d):\n\n", wording.Capital(state), len(some))
 	for _, s := range some {
 		host, _, err := net.SplitHostPort(s.Addr)
 		if err != nil {
 			host = s.Addr
 		}
-		sh.printf("Name: %s (%s)\nHostname: %s\nServer: %s\nRack: %s\n", s.Addr, host, host, s.Server, s.Rack)
+		sh.Printf("Name: %s (%s)\nHostname: %s\nServer: %s\nRack: %s\n", s.Addr, host, host, s.Server, s.Rack)
 		bytesLine(w, "Configured Capacity", s.Capacity)
 		bytesLine(w, "DFS Used", s.Used)
 		bytesLine(w, "Non DFS Used", max(0, s.Capacity-s.Used-s.Free))
 		bytesLine(w, "DFS Remaining", s.Free)
-		sh.printf("DFS Used%%: %s%%\nDFS Remaining%%: %s%%\n", percent(s.Used, s.Capacity, 2), percent(s.Free, s.Capacity, 2))
+		sh.Printf("DFS Used%%: %s%%\nDFS Remaining%%: %s%%\n", Percent(s.Used, s.Capacity, 2), Percent(s.Free, s.Capacity, 2))
 		if s.ReadOnly {
 			fmt.Fprintln(w, "Read only: yes")
 		}
 		if s.FailedDisks > 0 {
-			sh.printf("Failed disks: %d\n", s.FailedDisks)
+			sh.Printf("Failed disks: %d\n", s.FailedDisks)
 		}
 		for _, d := range health.SlowDisks(r, s.Server) {
-			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), health.SlowDiskHint)
+			sh.Printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), health.SlowDiskHint)
 		}
 		if s.Draining {
-			sh.printf("Draining: %s\n", drainState(s, r.RepairsScanned))
+			sh.Printf("Draining: %s\n", DrainState(s, r.RepairsScanned))
 		}
 		if s.Load != nil {
-			sh.printf("Load: %s\n", loadText(s.Load))
+			sh.Printf("Load: %s\n", loadText(s.Load))
 		}
-		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.LastHeartbeat).In(sh.env.zone).Format(hadoopDate))
-		sh.printf("Num of Blocks: %d\n\n\n", s.Chunks)
+		sh.Printf("Last contact: %s\n", sh.Env.Now().Add(-s.LastHeartbeat).In(sh.Env.Zone).Format(hadoopDate))
+		sh.Printf("Num of Blocks: %d\n\n\n", s.Chunks)
 	}
 }
 
 func bytesLine(w io.Writer, label string, n int64) {
-	fmt.Fprintf(w, "%s: %d (%s)\n", label, n, byteDesc(n))
+	fmt.Fprintf(w, "%s: %d (%s)\n", label, n, ByteDesc(n))
 }
 
 // reportJSON returns the documented output of `dfs admin report --json`.

@@ -16,10 +16,10 @@ import (
 	"dfs/master/backup"
 )
 
-// restoreCommand takes the flags of `dfs master`, so that it finds the same directory.
-func restoreCommand(env *environ) *cobra.Command {
-	settings := defaultMaster()
-	l := newLayeredConfig("master", settings)
+// RestoreCommand takes the flags of `dfs master`, so that it finds the same directory.
+func RestoreCommand(env *Env) *cobra.Command {
+	settings := DefaultMaster()
+	l := NewLayered("master", settings)
 	var without []string
 	var asJSON bool
 	c := &cobra.Command{
@@ -34,40 +34,40 @@ created since, into a directory lost+found-<time>.
 Until then nothing has changed anywhere: the restore can be repeated, or given up by emptying the directory.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
 			}
 			gone, err := parseServers(without)
 			if err != nil {
 				return err
 			}
-			h, err := master.Restore(cmd.Context(), master.RestoreConfig{Dir: settings.Dir, File: localPath(args[0]), Without: gone})
+			h, err := master.Restore(cmd.Context(), master.RestoreConfig{Dir: settings.Dir, File: LocalPath(args[0]), Without: gone})
 			if err != nil {
 				return err
 			}
 			if asJSON {
-				encodeJSON(env.out, map[string]any{
+				EncodeJSON(env.Out, map[string]any{
 					"dir": settings.Dir, "cluster_id": h.Cluster.String(), "index": uint64(h.Index), "time": h.Time.Format(time.RFC3339),
 				}, "")
 				return nil
 			}
-			printWrapped(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
+			PrintWrapped(env.Out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir,
-				h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
+				h.Cluster, h.Time.In(env.Zone).Format(time.DateTime))
 			return nil
 		},
 	}
-	l.addFlags(c.Flags())
+	l.AddFlags(c.Flags())
 	c.Flags().StringSliceVar(&without, "without", nil,
 		"ids of chunkservers that are gone for good: the master does not wait for them, and what only they have is lost")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
 
-// salvageCommand makes a backup from the directory of a master that no longer starts.
-func salvageCommand(env *environ) *cobra.Command {
-	settings := defaultMaster()
-	l := newLayeredConfig("master", settings)
+// SalvageCommand makes a backup from the directory of a master that no longer starts.
+func SalvageCommand(env *Env) *cobra.Command {
+	settings := DefaultMaster()
+	l := NewLayered("master", settings)
 	replace := false
 	c := &cobra.Command{
 		Use: "salvage FILE", Short: "Make a backup out of the directory of a master that does not start any more",
@@ -77,31 +77,31 @@ It has all that the state and the log lead to; a copy of the state lies beside F
 is better if it is newer.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
 			}
-			name := localPath(args[0])
+			name := LocalPath(args[0])
 			disk, err := vfs.OS(filepath.Dir(name))
 			if err != nil {
 				return err
 			}
 			var lacks error
 			h, err := backup.Put(disk, filepath.Base(name), replace, func(w io.Writer) (err error) {
-				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), env.version, w)
+				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), env.Version, w)
 				return err
 			})
 			if err = errors.Join(err, disk.Close()); err != nil {
 				return err
 			}
 			if lacks != nil {
-				printWrapped(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
+				PrintWrapped(env.Err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
 			}
-			printWrapped(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster,
-				h.Index, h.Time.In(env.zone).Format(time.DateTime))
+			PrintWrapped(env.Out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster,
+				h.Index, h.Time.In(env.Zone).Format(time.DateTime))
 			return nil
 		},
 	}
-	l.addFlags(c.Flags())
+	l.AddFlags(c.Flags())
 	c.Flags().BoolVarP(&replace, "force", "f", false, "replace an existing file")
 	return c
 }
@@ -115,7 +115,7 @@ func parseServers(list []string) ([]dfs.ServerID, error) {
 			err = errors.New("it is zero")
 		}
 		if err != nil {
-			return nil, usagef("restore: --without %q: want the id of a chunkserver, as 'dfs admin report' and the master's log have it", text)
+			return nil, Usagef("restore: --without %q: want the id of a chunkserver, as 'dfs admin report' and the master's log have it", text)
 		}
 		ids = append(ids, dfs.ServerID(n))
 	}

@@ -42,17 +42,17 @@ func (r *rig) start() *testcluster.Cluster {
 }
 
 // dial is the shell's way to the cluster. The client acts for the user in r.env.ids.
-func (r *rig) dial(ctx context.Context, at target) (*client.Client, error) {
+func (r *rig) dial(ctx context.Context, at Target) (*client.Client, error) {
 	network := r.start().Net.Host(testcluster.ClientHost(0))
 	if r.hook != nil || r.tamper != nil {
 		network = r.newRelay(network)
 	}
-	return r.dialAs(ctx, network, at, client.Caller{UID: r.env.ids.uid, GID: r.env.ids.gid})
+	return r.dialAs(ctx, network, at, client.Caller{UID: r.env.IDs.UID, GID: r.env.IDs.GID})
 }
 
-func (r *rig) dialAs(ctx context.Context, network rpc.Network, at target, who client.Caller) (*client.Client, error) {
+func (r *rig) dialAs(ctx context.Context, network rpc.Network, at Target, who client.Caller) (*client.Client, error) {
 	return client.Dial(ctx, client.Config{
-		Masters: r.cluster.Masters(), Network: network, Caller: &who, Umask: uint32(at.umask), OpTimeout: opTimeout,
+		Masters: r.cluster.Masters(), Network: network, Caller: &who, Umask: uint32(at.Umask), OpTimeout: OpTimeout,
 		LoginDir: cmp.Or(r.login, filepath.Join(r.config.Dir, "no-logins")), MachineDir: filepath.Join(r.config.Dir, "no-mounts"),
 	})
 }
@@ -69,7 +69,7 @@ func (r *rig) logIn(role auth.Role, name string, users auth.Users) {
 // root returns the test's own client, which acts for root and is not intercepted.
 func (r *rig) root() *client.Client {
 	if r.client == nil {
-		c, err := r.dialAs(r.t.Context(), r.start().Net.Host(testcluster.ClientHost(1)), target{}, client.Caller{})
+		c, err := r.dialAs(r.t.Context(), r.start().Net.Host(testcluster.ClientHost(1)), Target{}, client.Caller{})
 		if err != nil {
 			r.t.Fatal(err)
 		}

@@ -15,59 +15,59 @@ import (
 // safelyLimit is how many files `rm -safely` removes without asking.
 const safelyLimit = 100
 
-func runRm(ctx context.Context, sh *shell, args []string) error {
-	recursive := sh.opts.on("r") || sh.opts.on("R")
-	force := sh.opts.on("f")
+func runRm(ctx context.Context, sh *Shell, args []string) error {
+	recursive := sh.Opts.On("r") || sh.Opts.On("R")
+	force := sh.Opts.On("f")
 	if force {
-		args = sh.dropUnmatched(ctx, args)
+		args = dropUnmatched(ctx, sh, args)
 	}
-	missing := func(o operand) error {
+	missing := func(o Operand) error {
 		if force {
 			return nil
 		}
-		return failure(o.shown, fs.ErrNotExist)
+		return Failure(o.Shown, fs.ErrNotExist)
 	}
-	return sh.eachOperand(ctx, args, false, missing, func(o operand) error {
-		if o.path == "/" {
-			return failuref(o.shown, "Operation not permitted: the root directory is never removed")
+	return sh.EachOperand(ctx, args, false, missing, func(o Operand) error {
+		if o.Path == "/" {
+			return Failuref(o.Shown, "Operation not permitted: the root directory is never removed")
 		}
-		if last := path.Base(o.shown); last == "." || last == ".." {
-			return failuref(o.shown, "Invalid argument: %s is never removed; name the directory", last)
+		if last := path.Base(o.Shown); last == "." || last == ".." {
+			return Failuref(o.Shown, "Invalid argument: %s is never removed; name the directory", last)
 		}
-		if !o.isDir() {
-			if err := sh.fs.Remove(ctx, o.path); err != nil {
+		if !o.IsDir() {
+			if err := sh.FS.Remove(ctx, o.Path); err != nil {
 				return err
 			}
-			sh.deleted(o)
+			deleted(sh, o)
 			return nil
 		}
 		if !recursive {
-			return failure(o.shown, dfserr.ErrIsDir)
+			return Failure(o.Shown, dfserr.ErrIsDir)
 		}
-		if sh.opts.on("safely") {
-			s, err := sh.summarize(ctx, o)
+		if sh.Opts.On("safely") {
+			s, err := summarize(ctx, sh, o)
 			if err != nil {
 				return err
 			}
-			if s.files > safelyLimit && !sh.confirm(ctx, fmt.Sprintf("Proceed deleting %d files?", s.files)) {
-				sh.notify("Delete aborted at user request.\n")
+			if s.files > safelyLimit && !confirm(ctx, sh, fmt.Sprintf("Proceed deleting %d files?", s.files)) {
+				sh.Notify("Delete aborted at user request.\n")
 				return nil
 			}
 		}
-		if err := sh.fs.RemoveAll(ctx, o.path); err != nil {
+		if err := sh.FS.RemoveAll(ctx, o.Path); err != nil {
 			return err
 		}
-		sh.deleted(o)
+		deleted(sh, o)
 		return nil
 	})
 }
 
 // dropUnmatched leaves out patterns that match nothing.
-func (sh *shell) dropUnmatched(ctx context.Context, args []string) []string {
+func dropUnmatched(ctx context.Context, sh *Shell, args []string) []string {
 	var kept []string
 	for _, arg := range args {
-		if hasMeta(arg) {
-			if _, err := sh.expand(ctx, arg, false); errors.Is(err, fs.ErrNotExist) {
+		if HasMeta(arg) {
+			if _, err := sh.Expand(ctx, arg, false); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
 		}
@@ -76,18 +76,18 @@ func (sh *shell) dropUnmatched(ctx context.Context, args []string) []string {
 	return kept
 }
 
-func (sh *shell) deleted(o operand) {
-	if sh.json {
-		sh.printJSON(map[string]string{"deleted": o.shown})
+func deleted(sh *Shell, o Operand) {
+	if sh.JSON {
+		sh.PrintJSON(map[string]string{"deleted": o.Shown})
 		return
 	}
-	sh.printf("Deleted %s\n", o.shown)
+	sh.Printf("Deleted %s\n", o.Shown)
 }
 
 // confirm asks a question on standard error and reads the answer from standard input.
-func (sh *shell) confirm(ctx context.Context, question string) bool {
-	fmt.Fprintf(sh.env.err, "%s (Y or N) ", question)
-	line, _ := bufio.NewReader(interruptibleReader{ctx, sh.env.in}).ReadString('\n')
+func confirm(ctx context.Context, sh *Shell, question string) bool {
+	fmt.Fprintf(sh.Env.Err, "%s (Y or N) ", question)
+	line, _ := bufio.NewReader(InterruptibleReader{ctx, sh.Env.In}).ReadString('\n')
 	answer := strings.ToLower(strings.TrimSpace(line))
 	return answer == "y" || answer == "yes"
 }

@@ -7,13 +7,13 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runRmdir(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, false, nil, func(o operand) error {
-		if !o.isDir() {
-			return failure(o.shown, dfserr.ErrNotDir)
+func runRmdir(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, false, nil, func(o Operand) error {
+		if !o.IsDir() {
+			return Failure(o.Shown, dfserr.ErrNotDir)
 		}
-		err := sh.fs.Remove(ctx, o.path)
-		if errors.Is(err, dfserr.ErrNotEmpty) && sh.opts.on("ignore-fail-on-non-empty") {
+		err := sh.FS.Remove(ctx, o.Path)
+		if errors.Is(err, dfserr.ErrNotEmpty) && sh.Opts.On("ignore-fail-on-non-empty") {
 			return nil
 		}
 		return err

@@ -35,7 +35,7 @@ func (p *roff) heading(kind, title string) {
 // description. An empty line ends a paragraph.
 func (p *roff) text(s string) {
 	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
-		switch m := termAndMeaning.FindStringSubmatch(line); {
+		switch m := TermAndMeaning.FindStringSubmatch(line); {
 		case m != nil:
 			p.term(m[1], m[2])
 		case line == "":

@@ -16,8 +16,8 @@ import (
 
 // limitMemory sets the heap size above which the collector works harder, and adjusts it until ctx
 // ends. The limit is soft: a process that needs more takes more.
-func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
-	if limit <= 0 || env.getenv("GOMEMLIMIT") != "" {
+func limitMemory(ctx context.Context, env *Env, limit conf.Size) {
+	if limit <= 0 || env.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
 	debug.SetMemoryLimit(int64(limit))
@@ -45,8 +45,8 @@ func heapLimit(limit, live int64) int64 { return min(max(limit, live+live/2), li
 // raiseGCPercent lets the heap grow to four times the live heap, instead of twice, between
 // collections. The live heap is small, and collecting after every few megabytes of messages took a
 // tenth of the CPU time.
-func raiseGCPercent(env *environ) {
-	if env.getenv("GOGC") == "" {
+func raiseGCPercent(env *Env) {
+	if env.Getenv("GOGC") == "" {
 		debug.SetGCPercent(300)
 	}
 }
@@ -78,13 +78,13 @@ func releaseMemoryWhenIdle(ctx context.Context, idle func() bool) {
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
-// tuneMountRuntime limits a mount's memory, and leaves half of the CPUs to the programs that use
+// TuneMountRuntime limits a mount's memory, and leaves half of the CPUs to the programs that use
 // it. With few CPUs this also makes the mount more efficient, because idle threads do not wake one
 // another.
-func tuneMountRuntime(ctx context.Context, env *environ) {
+func TuneMountRuntime(ctx context.Context, env *Env) {
 	limitMemory(ctx, env, mountMemory)
 	raiseGCPercent(env)
-	if env.getenv("GOMAXPROCS") == "" {
+	if env.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))
 	}
 }
@@ -92,8 +92,8 @@ func tuneMountRuntime(ctx context.Context, env *environ) {
 // raiseMaxProcs gives a master on a small machine a GOMAXPROCS above its CPU count. During Badger's
 // compactions several threads block in msync and page faults, where the scheduler counts them as
 // running. Each then blocked other goroutines for up to 10 ms, and calls took a second.
-func raiseMaxProcs(env *environ) {
-	if env.getenv("GOMAXPROCS") == "" {
+func raiseMaxProcs(env *Env) {
+	if env.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))
 	}
 }

@@ -4,22 +4,22 @@ import (
 	"context"
 )
 
-func runSafeMode(ctx context.Context, sh *shell, args []string) error {
+func runSafeMode(ctx context.Context, sh *Shell, args []string) error {
 	if args[0] != "get" {
-		return usagef("safemode knows only get")
+		return Usagef("safemode knows only get")
 	}
-	r, err := sh.fs.admin.ClusterReport(ctx)
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
-	if sh.json {
-		sh.printJSON(map[string]bool{"safe_mode": r.SafeMode})
+	if sh.JSON {
+		sh.PrintJSON(map[string]bool{"safe_mode": r.SafeMode})
 		return nil
 	}
 	state := "OFF"
 	if r.SafeMode {
 		state = "ON"
 	}
-	sh.printf("Safe mode is %s\n", state)
+	sh.Printf("Safe mode is %s\n", state)
 	return nil
 }

@@ -15,21 +15,21 @@ import (
 // This file implements `dfs admin servers`, and resolves the chunkserver names that administrators
 // type.
 
-func serversVerb() *verb {
-	return &verb{
-		name: "servers", parent: "admin", short: "List the chunkservers, one on a line",
-		long: `A chunkserver is live, away (the master does not hear it) or dead (its replicas are made anew elsewhere). A live one that takes no new replicas is full, or draining.
+func serversVerb() *Verb {
+	return &Verb{
+		Name: "servers", Parent: "admin", Short: "List the chunkservers, one on a line",
+		Long: `A chunkserver is live, away (the master does not hear it) or dead (its replicas are made anew elsewhere). A live one that takes no new replicas is full, or draining.
 The room is what is free for data. 'dfs admin report' and --json say more of each.`,
-		max: noLimit, printsJSON: true, run: runServers,
+		Max: NoLimit, PrintsJSON: true, Run: runServers,
 	}
 }
 
-func runServers(ctx context.Context, sh *shell, args []string) error {
-	r, err := sh.reportByAddress(ctx, args)
+func runServers(ctx context.Context, sh *Shell, args []string) error {
+	r, err := reportByAddress(ctx, sh, args)
 	if err != nil {
 		return err
 	}
-	t := table{right: []bool{2: true, 3: true, 6: true}}
+	t := Table{Right: []bool{2: true, 3: true, 6: true}}
 	// Add a column of ids if two chunkservers have had the same address.
 	addrs := map[string]bool{}
 	for _, s := range r.Servers {
@@ -39,12 +39,12 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		if len(addrs) < len(r.Servers) {
 			cells = append(cells, id)
 		}
-		t.add(cells...)
+		t.Add(cells...)
 	}
 	add("Id", "Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
 	for _, s := range r.Servers {
-		if sh.json {
-			sh.printJSON(serverJSON(r, s))
+		if sh.JSON {
+			sh.PrintJSON(serverJSON(r, s))
 			continue
 		}
 		state := s.State
@@ -57,11 +57,11 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		case s.ReadOnly:
 			state = "full"
 		}
-		add(s.Server.String(), printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack),
-			printable(s.Software), agoText(s.LastHeartbeat))
+		add(s.Server.String(), Printable(s.Addr), state, HumanSize(s.Free), fmt.Sprint(s.Chunks), Printable(s.Rack),
+			Printable(s.Software), agoText(s.LastHeartbeat))
 	}
-	if !sh.json {
-		t.print(sh.out)
+	if !sh.JSON {
+		t.Print(sh.Out)
 	}
 	return nil
 }
@@ -81,11 +81,11 @@ func agoText(d time.Duration) string {
 
 // reportByAddress returns the cluster report with its servers sorted by address. It refuses
 // operands.
-func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.ClusterReport, error) {
+func reportByAddress(ctx context.Context, sh *Shell, args []string) (*client.ClusterReport, error) {
 	if err := noOperands(args); err != nil {
 		return nil, err
 	}
-	r, err := sh.fs.admin.ClusterReport(ctx)
+	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -116,9 +116,9 @@ func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
 	return onHost
 }
 
-// findServer returns the one chunkserver that arg names. If several have had the same address in
+// FindServer returns the one chunkserver that arg names. If several have had the same address in
 // turn, it picks the dead one.
-func findServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
+func FindServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
 	found := matchServers(all, arg)
 	oneAddress := !slices.ContainsFunc(found, func(s client.ServerReport) bool { return s.Addr != found[0].Addr })
 	if dead := slices.DeleteFunc(slices.Clone(found), func(s client.ServerReport) bool { return s.State != "dead" }); oneAddress && len(dead) > 0 {

@@ -46,11 +46,11 @@ func TestRefusalsNameFlags(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "-p", "/d/e")
 	r.ok("put", r.local("f", "text"), "/d/e/f")
-	masters, err := r.env.recordedClusters()
+	masters, err := r.env.RecordedClusters()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.loginDir()})
+	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.LoginDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,8 +71,8 @@ func TestTestHonorsACLs(t *testing.T) {
 	r.ok("touchz", "/f")
 	r.ok("chmod", "604", "/f")
 	r.ok("setfacl", "-m", "u:bob:rw,u:carol:-", "/f")
-	for uid, want := range map[uint32]int{1002: exitDone, 1003: exitFailed} {
-		r.env.ids = identity{uid: uid, gid: 2002}
+	for uid, want := range map[uint32]int{1002: ExitDone, 1003: ExitFailed} {
+		r.env.IDs = Identity{UID: uid, GID: 2002}
 		for _, flag := range []string{"-r", "-w"} {
 			if code, _, errOut := r.run("test", flag, "/f"); code != want {
 				t.Errorf("test %s as user %d: exit %d, want %d\n%s", flag, uid, code, want, errOut)

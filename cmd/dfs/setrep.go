@@ -13,69 +13,69 @@ import (
 // setrepPoll is the polling interval of setrep -w.
 const setrepPoll = 500 * time.Millisecond
 
-func runSetrep(ctx context.Context, sh *shell, args []string) error {
+func runSetrep(ctx context.Context, sh *Shell, args []string) error {
 	n, err := strconv.Atoi(args[0])
 	if err != nil {
-		sh.fail(errors.New("illegal replication, a positive integer expected"))
-		return usagef("For input string: %q", args[0])
+		sh.Fail(errors.New("illegal replication, a positive integer expected"))
+		return Usagef("For input string: %q", args[0])
 	}
 	if n < 1 {
-		return usagef("replication must be >= 1")
+		return Usagef("replication must be >= 1")
 	}
 	if n > dfs.MaxReplication {
-		return usagef("replication must be <= %d", dfs.MaxReplication)
+		return Usagef("replication must be <= %d", dfs.MaxReplication)
 	}
-	var changed []operand
-	err = sh.eachOperand(ctx, args[1:], true, nil, func(o operand) error {
-		return sh.walk(ctx, o, func(ctx context.Context, item operand) error {
-			if !item.info.Mode.IsRegular() {
+	var changed []Operand
+	err = sh.EachOperand(ctx, args[1:], true, nil, func(o Operand) error {
+		return sh.Walk(ctx, o, func(ctx context.Context, item Operand) error {
+			if !item.Info.Mode.IsRegular() {
 				return nil
 			}
-			if err := sh.fs.SetReplication(ctx, item.path, n); err != nil {
+			if err := sh.FS.SetReplication(ctx, item.Path, n); err != nil {
 				return err
 			}
 			changed = append(changed, item)
-			if sh.json {
-				sh.printJSON(map[string]any{"path": item.shown, "replication": n})
+			if sh.JSON {
+				sh.PrintJSON(map[string]any{"path": item.Shown, "replication": n})
 				return nil
 			}
-			sh.printf("Replication %d set: %s\n", n, item.shown)
+			sh.Printf("Replication %d set: %s\n", n, item.Shown)
 			return nil
 		})
 	})
 	if err != nil || len(changed) == 0 {
 		return err
 	}
-	live, err := sh.liveServers(ctx)
+	live, err := liveServers(ctx, sh)
 	if err != nil {
 		return err
 	}
 	if live < n {
-		sh.notify("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.as, n, live)
+		sh.Notify("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.As, n, live)
 	}
-	if !sh.opts.on("w") {
+	if !sh.Opts.On("w") {
 		return nil
 	}
 	if live < n {
-		return &exitError{exitFailed} // the wait could last indefinitely
+		return &ExitError{ExitFailed} // the wait could last indefinitely
 	}
 	for _, o := range changed {
-		if !sh.json {
-			sh.printf("Waiting for %s ...", o.shown)
+		if !sh.JSON {
+			sh.Printf("Waiting for %s ...", o.Shown)
 		}
-		if err := sh.waitReplicated(ctx, o, n); err != nil {
-			return withPath(o.shown, err)
+		if err := waitReplicated(ctx, sh, o, n); err != nil {
+			return WithPath(o.Shown, err)
 		}
-		if !sh.json {
-			fmt.Fprintln(sh.out, " done")
+		if !sh.JSON {
+			fmt.Fprintln(sh.Out, " done")
 		}
 	}
 	return nil
 }
 
 // liveServers counts the live chunkservers.
-func (sh *shell) liveServers(ctx context.Context) (int, error) {
-	report, err := sh.fs.admin.ClusterReport(ctx)
+func liveServers(ctx context.Context, sh *Shell) (int, error) {
+	report, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -89,25 +89,25 @@ func (sh *shell) liveServers(ctx context.Context) (int, error) {
 }
 
 // waitReplicated returns when every chunk has n good replicas and no more.
-func (sh *shell) waitReplicated(ctx context.Context, o operand, n int) error {
+func waitReplicated(ctx context.Context, sh *Shell, o Operand, n int) error {
 	tick := time.NewTicker(setrepPoll)
 	defer tick.Stop()
 	for {
-		chunks, err := sh.fs.Chunks(ctx, o.path)
+		chunks, err := sh.FS.Chunks(ctx, o.Path)
 		if err != nil {
 			return err
 		}
 		done := true
 		for _, c := range chunks {
-			done = done && validReplicas(c) == n
+			done = done && ValidReplicas(c) == n
 		}
 		if done {
 			return nil
 		}
-		if !sh.json {
-			fmt.Fprint(sh.out, ".")
+		if !sh.JSON {
+			fmt.Fprint(sh.Out, ".")
 		}
-		if err := sh.out.Flush(); err != nil {
+		if err := sh.Out.Flush(); err != nil {
 			return err
 		}
 		select {

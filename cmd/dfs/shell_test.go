@@ -39,7 +39,7 @@ type rig struct {
 	// hook and tamper, if set, intercept the calls of the commands that follow; see relay.
 	hook   func(op, path string) error
 	tamper func(reply proto.Message)
-	env    *environ
+	env    *Env
 	now    time.Time
 	dir    string // of local files; relative local paths of scripts are relative to it
 }
@@ -62,12 +62,12 @@ func newRig(t *testing.T) *rig {
 			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack",
 		})
 	}
-	r.env = &environ{
-		in: strings.NewReader(""), lookup: func(string) (string, bool) { return "", false }, user: "root", umask: 0o022,
-		now: now, zone: time.UTC, names: fixedNames(), configDir: filepath.Join(r.dir, "config"), daemonDir: filepath.Join(r.dir, "etc"),
-		dial: r.dial, wrapAdmin: func(*client.Client) clusterAdmin { return r.staged },
+	r.env = &Env{
+		In: strings.NewReader(""), Lookup: func(string) (string, bool) { return "", false }, User: "root", Umask: 0o022,
+		Now: now, Zone: time.UTC, Names: fixedNames(), ConfigDir: filepath.Join(r.dir, "config"), DaemonDir: filepath.Join(r.dir, "etc"),
+		Dial: r.dial, WrapAdmin: func(*client.Client) Admin { return r.staged },
 	}
-	if err := r.env.setCurrent([]string{"127.0.0.1:7400"}); err != nil {
+	if err := r.env.SetCurrent([]string{"127.0.0.1:7400"}); err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -81,7 +81,7 @@ func (r *rig) run(args ...string) (code int, stdout, stderr string) {
 func (r *rig) runContext(ctx context.Context, args ...string) (code int, stdout, stderr string) {
 	var out, errOut bytes.Buffer
 	env := *r.env
-	env.out, env.err = &out, &errOut
+	env.Out, env.Err = &out, &errOut
 	code = run(ctx, &env, args)
 	return code, out.String(), errOut.String()
 }
@@ -298,12 +298,12 @@ func TestHumanSize(t *testing.T) {
 		3000000: "2.9 M", 9000000: "8.6 M", 9171609: "8.7 M", 64 << 20: "64 M", 1<<20 - 1: "1 M", 811659522048: "755.9 G",
 		230437490688: "214.6 G", 1 << 50: "1 P", 1<<63 - 1: "8.0 E", -2048: "-2 K",
 	} {
-		if got := humanSize(n); got != want {
+		if got := HumanSize(n); got != want {
 			t.Errorf("humanSize(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[int64]string{207929917440: "193.65 GB", 0: "0 B", 64 << 20: "64 MB", 1234567: "1.18 MB"} {
-		if got := byteDesc(n); got != want {
+		if got := ByteDesc(n); got != want {
 			t.Errorf("byteDesc(%d) = %q, want %q", n, got, want)
 		}
 	}
@@ -330,7 +330,7 @@ func TestModes(t *testing.T) {
 		{0o755, "o+t", 0o755 | fs.ModeSticky},
 		{0o777, "o=,ug-w+t", 0o550 | fs.ModeSticky},
 	} {
-		change, err := parseMode(c.text)
+		change, err := ParseMode(c.text)
 		if err != nil {
 			t.Errorf("parseMode(%q): %v", c.text, err)
 			continue
@@ -340,11 +340,11 @@ func TestModes(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "u", "9", "u+q", "77777", "z+x", "u+x,", "+-z"} {
-		if _, err := parseMode(text); err == nil {
+		if _, err := ParseMode(text); err == nil {
 			t.Errorf("parseMode(%q) is accepted", text)
 		}
 	}
-	if got := modeText(fs.ModeDir | fs.ModeSticky | 0o776); got != "drwxrwxrwT" {
+	if got := ModeText(fs.ModeDir | fs.ModeSticky | 0o776); got != "drwxrwxrwT" {
 		t.Errorf("modeText = %s", got)
 	}
 }
@@ -359,13 +359,13 @@ func TestBraces(t *testing.T) {
 		"/{a}":           "/a",
 		"/[{,]x":         "/[{,]x",
 	} {
-		got, err := expandBraces(pattern)
+		got, err := ExpandBraces(pattern)
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("expandBraces(%q) = %q, %v; want %q", pattern, got, err, want)
 		}
 	}
 	for _, bad := range []string{"/{a", "/{a,{b}", strings.Repeat("{0,1,2,3,4,5,6,7,8,9}", 6)} {
-		if _, err := expandBraces(bad); err == nil {
+		if _, err := ExpandBraces(bad); err == nil {
 			t.Errorf("expandBraces(%.20q) is accepted", bad)
 		}
 	}
@@ -536,7 +536,7 @@ func TestTextOfTruncatedFile(t *testing.T) {
 	r.place("/cut.gz", packed.String()[:packed.Len()-10], recordedAt)
 	r.place("/cut.bz2", "BZh91AY&SY", recordedAt)
 	var both bytes.Buffer // output and messages share one terminal
-	r.env.out, r.env.err = &both, &both
+	r.env.Out, r.env.Err = &both, &both
 	if code := run(t.Context(), r.env, []string{"text", "/cut.gz", "/cut.bz2"}); code != 1 {
 		t.Errorf("exit %d", code)
 	}

@@ -12,55 +12,55 @@ import (
 )
 
 // runCurrent prints which cluster commands use, and why.
-func runCurrent(ctx context.Context, sh *shell, args []string) error {
+func runCurrent(ctx context.Context, sh *Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	env, at := sh.env, sh.at
-	m, err := join.Find(ctx, nil, cmp.Or(at.loginDir, env.loginDir()), at.masters)
+	env, at := sh.Env, sh.At
+	m, err := join.Find(ctx, nil, cmp.Or(at.LoginDir, env.LoginDir()), at.Masters)
 	if err != nil {
 		return err
 	}
-	mounted := at.source == env.runDir
+	mounted := at.Source == env.RunDir
 	if m != nil {
-		if given := m.Instead(ctx, nil, at.runDir, at.masters); given != nil {
+		if given := m.Instead(ctx, nil, at.RunDir, at.Masters); given != nil {
 			m, mounted = given, true
 		}
 	}
-	open := join.IsMarkedUnencrypted(env.loginDir(), at.masters)
-	why := at.source + " names it"
+	open := join.IsMarkedUnencrypted(env.LoginDir(), at.Masters)
+	why := at.Source + " names it"
 	switch {
-	case at.loginDir != "":
+	case at.LoginDir != "":
 		why = "this machine runs one of its masters"
 	case mounted:
 		why = "this machine has mounted it"
-	case at.source == env.currentFile() && m != nil:
+	case at.Source == env.CurrentFile() && m != nil:
 		why = "it is that of your last login"
-	case at.source == env.currentFile():
+	case at.Source == env.CurrentFile():
 		why = "'dfs mini' or 'dfs local up' has started it"
 	}
-	line := map[string]any{"masters": at.masters, "source": at.source, "why": why}
+	line := map[string]any{"masters": at.Masters, "source": at.Source, "why": why}
 	access := "none of yours; this machine's mount may let you in"
 	switch {
 	case open:
 		access = "it takes no login"
 	case m != nil:
 		who := m.Holder.Identity()
-		until := m.Holder.Ends().In(env.zone)
+		until := m.Holder.Ends().In(env.Zone)
 		access = fmt.Sprintf("%s %s of cluster %s, until %s", who.Role, who.ID, who.Cluster, until.Format(time.DateOnly))
 		line["cluster_id"], line["role"], line["name"], line["until"] = who.Cluster.String(), who.Role, who.ID, until.Format(time.RFC3339)
-	case !slices.ContainsFunc(join.Here(env.runDir), func(a string) bool { return slices.Contains(at.masters, a) }):
+	case !slices.ContainsFunc(join.Here(env.RunDir), func(a string) bool { return slices.Contains(at.Masters, a) }):
 		access = "none: connections are not encrypted"
 	}
-	if sh.json {
-		sh.printJSON(line)
+	if sh.JSON {
+		sh.PrintJSON(line)
 		return nil
 	}
-	t := table{}
-	t.add("Cluster", "at "+strings.Join(at.masters, ","))
-	t.add("Why", why)
-	t.add("Login", access)
-	all, err := join.Kept(env.loginDir(), nil)
+	t := Table{}
+	t.Add("Cluster", "at "+strings.Join(at.Masters, ","))
+	t.Add("Why", why)
+	t.Add("Login", access)
+	all, err := join.Kept(env.LoginDir(), nil)
 	if err != nil {
 		return err
 	}
@@ -68,10 +68,10 @@ func runCurrent(ctx context.Context, sh *shell, args []string) error {
 	for _, o := range all {
 		if m == nil || o.Path() != m.Path() {
 			who := o.Holder.Identity()
-			t.add(title, fmt.Sprintf("at %s: %s %s of cluster %s", strings.Join(o.Masters, ","), who.Role, who.ID, who.Cluster))
+			t.Add(title, fmt.Sprintf("at %s: %s %s of cluster %s", strings.Join(o.Masters, ","), who.Role, who.ID, who.Cluster))
 			title = ""
 		}
 	}
-	t.print(sh.out)
+	t.Print(sh.Out)
 	return nil
 }

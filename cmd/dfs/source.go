@@ -67,7 +67,7 @@ func openLocal(path string, follow bool) (localSource, error) {
 	if link {
 		info, err = os.Stat(path)
 	}
-	return localSource{path: path, info: info, link: link}, withPath(path, err)
+	return localSource{path: path, info: info, link: link}, WithPath(path, err)
 }
 
 func (s localSource) Shown() string { return s.path }
@@ -102,15 +102,15 @@ func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	}
 	f, err := os.OpenFile(s.path, flags, 0)
 	if err != nil {
-		return nil, withPath(s.path, err)
+		return nil, WithPath(s.path, err)
 	}
 	info, err := f.Stat()
 	if err != nil {
 		f.Close() //nolint:errcheck // nothing was written
-		return nil, withPath(s.path, err)
+		return nil, WithPath(s.path, err)
 	}
 	if !info.Mode().IsRegular() || hidesLength(f, info) {
-		return streamFile{interruptibleReader{ctx, f}, f}, nil
+		return streamFile{InterruptibleReader{ctx, f}, f}, nil
 	}
 	return &localFile{SectionReader: io.NewSectionReader(f, 0, info.Size()), file: f, path: s.path, was: info}, nil
 }
@@ -130,7 +130,7 @@ func hidesLength(f *os.File, info fs.FileInfo) bool {
 func (s localSource) List(ctx context.Context, failed func(error)) ([]source, error) {
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
-		return nil, withPath(s.path, err)
+		return nil, WithPath(s.path, err)
 	}
 	var items []source
 	for _, e := range entries {
@@ -167,7 +167,7 @@ func (s localSource) checkCycle() error {
 		}
 	}
 	if back {
-		return failuref(s.path, "leads back into its own path; it was skipped")
+		return Failuref(s.path, "leads back into its own path; it was skipped")
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func (s localSource) remove() error {
 	}
 	written := now.Size() != s.info.Size() || !now.ModTime().Equal(s.info.ModTime())
 	if !os.SameFile(now, s.info) || written && now.Mode().IsRegular() {
-		return failuref(s.path, "has changed since it was stored, and stays here")
+		return Failuref(s.path, "has changed since it was stored, and stays here")
 	}
 	return os.Remove(s.path)
 }
@@ -244,29 +244,29 @@ func (f *localFile) EachData(_ context.Context, off, end int64, each func(from, 
 func (f *localFile) Unchanged(n int64) error {
 	now, err := f.file.Stat()
 	if err != nil {
-		return withPath(f.path, err)
+		return WithPath(f.path, err)
 	}
 	for try := 0; try < appendRetries && now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()); try++ {
 		<-time.After(appendPause)
 		if now, err = f.file.Stat(); err != nil {
-			return withPath(f.path, err)
+			return WithPath(f.path, err)
 		}
 	}
 	switch {
 	case n < f.was.Size() || now.Size() < f.was.Size():
-		return failuref(f.path,
+		return Failuref(f.path,
 			"changed while it was read (it had %d bytes and became shorter: %d were read, now it has %d); nothing was stored, try again when nobody cuts it",
 			f.was.Size(), n, now.Size())
 	case now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()):
-		return failuref(f.path, "changed while it was read (it was modified at %s); nothing was stored, try again when nobody writes to it",
+		return Failuref(f.path, "changed while it was read (it was modified at %s); nothing was stored, try again when nobody writes to it",
 			now.ModTime().Format(time.RFC3339Nano))
 	}
 	named, err := os.Stat(f.path)
 	if err != nil {
-		return failuref(f.path, "vanished while it was read; nothing was stored")
+		return Failuref(f.path, "vanished while it was read; nothing was stored")
 	}
 	if !os.SameFile(named, now) {
-		return failuref(f.path, "was replaced while it was read; nothing was stored, try again")
+		return Failuref(f.path, "was replaced while it was read; nothing was stored, try again")
 	}
 	return nil
 }
@@ -281,8 +281,8 @@ const (
 // localArgs turns a local argument into paths. It expands a pattern unless a file has that literal
 // name.
 func localArgs(arg string) []string {
-	path := localPath(arg)
-	if _, err := os.Lstat(path); err == nil || !hasMeta(path) {
+	path := LocalPath(arg)
+	if _, err := os.Lstat(path); err == nil || !HasMeta(path) {
 		return []string{path}
 	}
 	matches, err := filepath.Glob(path)
@@ -302,7 +302,7 @@ func (s streamSource) Info() sourceInfo {
 }
 
 func (s streamSource) Open(ctx context.Context) (sourceFile, error) {
-	return streamFile{interruptibleReader{ctx, s.r}, io.NopCloser(s.r)}, nil
+	return streamFile{InterruptibleReader{ctx, s.r}, io.NopCloser(s.r)}, nil
 }
 
 func (s streamSource) List(context.Context, func(error)) ([]source, error) {
@@ -320,38 +320,38 @@ func (streamFile) Unchanged(int64) error { return nil }
 
 // remoteSource is a file of the cluster.
 type remoteSource struct {
-	sh *shell
-	o  operand
+	sh *Shell
+	o  Operand
 }
 
-func (s remoteSource) Shown() string { return s.o.shown }
-func (s remoteSource) Base() string  { return s.o.base() }
+func (s remoteSource) Shown() string { return s.o.Shown }
+func (s remoteSource) Base() string  { return s.o.Base() }
 
 func (s remoteSource) Info() sourceInfo {
-	i := s.o.info
+	i := s.o.Info
 	return sourceInfo{mode: i.Mode, size: i.Size, sparse: i.Holes > 0, atime: i.Atime, mtime: i.Mtime, uid: int(i.UID), gid: int(i.GID)}
 }
 
 func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
-	r, err := s.sh.fs.Open(s.sh.pinnedContext(ctx, s.o), s.o.path)
+	r, err := s.sh.FS.Open(s.sh.PinnedContext(ctx, s.o), s.o.Path)
 	if err != nil {
-		return nil, withPath(s.o.shown, err)
+		return nil, WithPath(s.o.Shown, err)
 	}
-	if s.o.info.Holes > 0 {
+	if s.o.Info.Holes > 0 {
 		return sparseRemote{r}, nil
 	}
 	return remoteFile{r}, nil
 }
 
 func (s remoteSource) List(ctx context.Context, failed func(error)) ([]source, error) {
-	items, err := s.sh.list(ctx, s.o)
+	items, err := s.sh.List(ctx, s.o)
 	if err != nil {
 		return nil, err
 	}
 	sources := make([]source, 0, len(items))
 	for _, item := range items {
-		if err := dfs.CheckName([]byte(item.info.Name)); err != nil {
-			failed(withPath(item.shown, err))
+		if err := dfs.CheckName([]byte(item.Info.Name)); err != nil {
+			failed(WithPath(item.Shown, err))
 			continue
 		}
 		sources = append(sources, remoteSource{sh: s.sh, o: item})
@@ -359,15 +359,15 @@ func (s remoteSource) List(ctx context.Context, failed func(error)) ([]source, e
 	return sources, nil
 }
 
-func (s remoteSource) Target() (string, error) { return s.o.info.Target, nil }
+func (s remoteSource) Target() (string, error) { return s.o.Info.Target, nil }
 
-type remoteFile struct{ reader }
+type remoteFile struct{ Reader }
 
 // Unchanged has nothing to check: the bytes that the SDK returned were the file's contents.
 func (remoteFile) Unchanged(int64) error { return nil }
 
 // sparseRemote is a file of the cluster that has holes.
-type sparseRemote struct{ fileReader }
+type sparseRemote struct{ FileReader }
 
 func (sparseRemote) Unchanged(int64) error { return nil }
 
@@ -376,8 +376,8 @@ func (f sparseRemote) Length(ctx context.Context) (int64, error) { return f.Size
 
 // kindError returns the error for a source of a file type that cannot be copied.
 func kindError(s source) error {
-	return &operandError{
-		path: s.Shown(), err: dfserr.ErrUnsupported,
-		text: fmt.Sprintf("is a %s: only files, directories and symbolic links are copied", typeText(s.Info().mode)),
+	return &OperandError{
+		Path: s.Shown(), Err: dfserr.ErrUnsupported,
+		Text: fmt.Sprintf("is a %s: only files, directories and symbolic links are copied", TypeText(s.Info().mode)),
 	}
 }

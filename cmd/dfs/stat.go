@@ -10,36 +10,36 @@ import (
 	"dfs/internal/wording"
 )
 
-func runStat(ctx context.Context, sh *shell, args []string) error {
+func runStat(ctx context.Context, sh *Shell, args []string) error {
 	format := "%y"
 	switch {
-	case sh.opts.on("c"):
-		format = sh.opts["c"]
+	case sh.Opts.On("c"):
+		format = sh.Opts["c"]
 	case strings.Contains(args[0], "%"):
 		format, args = args[0], args[1:]
 		if len(args) == 0 {
-			return usagef("Not enough arguments: expected 1 but got 0")
+			return Usagef("Not enough arguments: expected 1 but got 0")
 		}
 	}
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		if sh.json {
-			sh.printJSON(sh.infoJSON(o))
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		if sh.JSON {
+			sh.PrintJSON(sh.InfoJSON(o))
 			return nil
 		}
 		if strings.Contains(format, "%b") || strings.Contains(format, "%s") {
-			if err := o.sizeKnown(); err != nil {
+			if err := o.SizeKnown(); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintln(sh.out, sh.statText(format, o))
+		fmt.Fprintln(sh.Out, statText(sh, format, o))
 		return nil
 	})
 }
 
 // statText expands a stat format. An unknown format letter prints as itself.
-func (sh *shell) statText(format string, o operand) string {
+func statText(sh *Shell, format string, o Operand) string {
 	var b strings.Builder
-	info := o.info
+	info := o.Info
 	stamp := func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") }
 	size, repl, chunk := info.Size, info.Replication, info.ChunkSize
 	if !info.Mode.IsRegular() {
@@ -56,23 +56,23 @@ func (sh *shell) statText(format string, o operand) string {
 		i++
 		switch format[i] {
 		case 'a':
-			fmt.Fprintf(&b, "%o", modeBits(info.Mode))
+			fmt.Fprintf(&b, "%o", ModeBits(info.Mode))
 		case 'A':
 			b.WriteString(wording.Permissions(info.Mode))
 		case 'b', 's':
 			b.WriteString(strconv.FormatInt(size, 10))
 		case 'F':
-			b.WriteString(typeText(info.Mode))
+			b.WriteString(TypeText(info.Mode))
 		case 'g':
-			b.WriteString(sh.env.names.Group(info.GID))
+			b.WriteString(sh.Env.Names.Group(info.GID))
 		case 'n':
-			b.WriteString(sh.text(o.base()))
+			b.WriteString(sh.Text(o.Base()))
 		case 'o':
 			b.WriteString(strconv.FormatInt(chunk, 10))
 		case 'r':
 			b.WriteString(strconv.Itoa(repl))
 		case 'u':
-			b.WriteString(sh.env.names.User(info.UID))
+			b.WriteString(sh.Env.Names.User(info.UID))
 		case 'x':
 			b.WriteString(stamp(info.Atime))
 		case 'X':

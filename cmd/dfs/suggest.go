@@ -2,9 +2,9 @@ package main
 
 import "slices"
 
-// nearest returns the known words with the smallest edit distance from word, in their given order.
+// Nearest returns the known words with the smallest edit distance from word, in their given order.
 // It returns none if the distance is about half of word's length or more.
-func nearest(word string, known []string) []string {
+func Nearest(word string, known []string) []string {
 	var best []string
 	least := max(1, len(word)/2-1)
 	for _, k := range known {

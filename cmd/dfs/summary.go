@@ -18,7 +18,7 @@ const summaryReaders = 16
 
 // summarize adds up everything at and below o, each inode once; links are counted as files and not
 // followed.
-func (sh *shell) summarize(ctx context.Context, o operand) (summary, error) {
+func summarize(ctx context.Context, sh *Shell, o Operand) (summary, error) {
 	c := counter{sh: sh, seen: map[uint64]bool{}}
 	g, ctx := errgroup.WithContext(ctx)
 	c.group = g
@@ -33,7 +33,7 @@ func (sh *shell) summarize(ctx context.Context, o operand) (summary, error) {
 }
 
 type counter struct {
-	sh    *shell
+	sh    *Shell
 	group *errgroup.Group
 
 	mu    sync.Mutex // guards total and seen
@@ -41,24 +41,24 @@ type counter struct {
 	seen  map[uint64]bool // inodes with several links
 }
 
-func (c *counter) visit(ctx context.Context, o operand) error {
+func (c *counter) visit(ctx context.Context, o Operand) error {
 	c.mu.Lock()
-	if o.isDir() {
+	if o.IsDir() {
 		c.total.dirs++
-	} else if o.info.Nlink < 2 || !c.seen[uint64(o.info.Inode)] {
-		c.seen[uint64(o.info.Inode)] = o.info.Nlink > 1
+	} else if o.Info.Nlink < 2 || !c.seen[uint64(o.Info.Inode)] {
+		c.seen[uint64(o.Info.Inode)] = o.Info.Nlink > 1
 		c.total.files++
-		if o.info.Mode.IsRegular() {
-			c.total.length += o.info.Size
-			c.total.disk += o.info.Size * int64(o.info.Replication)
+		if o.Info.Mode.IsRegular() {
+			c.total.length += o.Info.Size
+			c.total.disk += o.Info.Size * int64(o.Info.Replication)
 		}
 	}
 	c.mu.Unlock()
-	if !o.isDir() {
+	if !o.IsDir() {
 		return nil
 	}
 	list := func() error {
-		items, err := c.sh.list(ctx, o)
+		items, err := c.sh.List(ctx, o)
 		if err != nil {
 			return err
 		}

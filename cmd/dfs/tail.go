@@ -10,28 +10,28 @@ import (
 	"time"
 )
 
-func runTail(ctx context.Context, sh *shell, args []string) error {
+func runTail(ctx context.Context, sh *Shell, args []string) error {
 	fromStart := false
 	for _, name := range []string{"c", "n"} {
-		if sh.opts.on(name) {
-			fromStart = strings.HasPrefix(sh.opts[name], "+")
-			sh.opts[name] = strings.TrimPrefix(sh.opts[name], "-") // the same as no sign
+		if sh.Opts.On(name) {
+			fromStart = strings.HasPrefix(sh.Opts[name], "+")
+			sh.Opts[name] = strings.TrimPrefix(sh.Opts[name], "-") // the same as no sign
 		}
 	}
-	size, lines, err := sh.endOptions()
+	size, lines, err := endOptions(sh)
 	if err != nil {
 		return err
 	}
 	every := time.Second
-	if sh.opts.on("s") {
-		ms, err := strconv.ParseInt(sh.opts["s"], 10, 32)
+	if sh.Opts.On("s") {
+		ms, err := strconv.ParseInt(sh.Opts["s"], 10, 32)
 		if err != nil || ms <= 0 {
-			return usagef("Option -s needs a number of milliseconds, not %q", sh.opts["s"])
+			return Usagef("Option -s needs a number of milliseconds, not %q", sh.Opts["s"])
 		}
 		every = time.Duration(ms) * time.Millisecond
 	}
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.withReader(ctx, o, func(r reader) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		return WithReader(ctx, sh, o, func(r Reader) error {
 			length, err := r.Size(ctx)
 			if err != nil {
 				return err
@@ -48,23 +48,23 @@ func runTail(ctx context.Context, sh *shell, args []string) error {
 			if err != nil {
 				return err
 			}
-			if err := sh.printFrom(ctx, r, from, length); err != nil || !sh.opts.on("f") {
+			if err := printFrom(ctx, sh, r, from, length); err != nil || !sh.Opts.On("f") {
 				return err
 			}
-			return sh.follow(ctx, r, length, every)
+			return follow(ctx, sh, r, length, every)
 		})
 	})
 }
 
 // printFrom prints bytes [from, to).
-func (sh *shell) printFrom(ctx context.Context, r reader, from, to int64) error {
-	_, err := copyFrames(ctx, sh.out, io.NewSectionReader(r, from, to-from))
+func printFrom(ctx context.Context, sh *Shell, r Reader, from, to int64) error {
+	_, err := CopyFrames(ctx, sh.Out, io.NewSectionReader(r, from, to-from))
 	return err
 }
 
 // lineStart finds where line n, counted from 1, begins; length if there are fewer.
 func lineStart(r io.ReaderAt, length, n int64) (int64, error) {
-	in := bufio.NewReaderSize(io.NewSectionReader(r, 0, length), copyBuffer)
+	in := bufio.NewReaderSize(io.NewSectionReader(r, 0, length), BufferSize)
 	at := int64(0)
 	for line := int64(1); line < n; {
 		part, err := in.ReadSlice('\n')
@@ -111,11 +111,11 @@ func lastLines(r io.ReaderAt, length, n int64) (int64, error) {
 }
 
 // follow prints appended data until ctx ends. After a truncation it continues from the new end.
-func (sh *shell) follow(ctx context.Context, r reader, at int64, every time.Duration) error {
+func follow(ctx context.Context, sh *Shell, r Reader, at int64, every time.Duration) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
-		if err := sh.out.Flush(); err != nil {
+		if err := sh.Out.Flush(); err != nil {
 			return err
 		}
 		select {
@@ -128,7 +128,7 @@ func (sh *shell) follow(ctx context.Context, r reader, at int64, every time.Dura
 			return err
 		}
 		if length > at {
-			if err := sh.printFrom(ctx, r, at, length); err != nil {
+			if err := printFrom(ctx, sh, r, at, length); err != nil {
 				return err
 			}
 		}

@@ -14,8 +14,8 @@ import (
 // may contain any bytes. A terminal interprets some as control sequences, and a newline would split
 // a line of output.
 
-// printable replaces unprintable characters with ?.
-func printable(s string) string {
+// Printable replaces unprintable characters with ?.
+func Printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
 			return '?'
@@ -24,8 +24,8 @@ func printable(s string) string {
 	}, s)
 }
 
-// printableLines is like printable, but keeps newlines and tabs.
-func printableLines(s string) string {
+// PrintableLines is like printable, but keeps newlines and tabs.
+func PrintableLines(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) && r != '\n' && r != '\t' {
 			return '?'
@@ -34,8 +34,8 @@ func printableLines(s string) string {
 	}, s)
 }
 
-// escaped percent-encodes the bytes of unprintable characters, as in URLs.
-func escaped(s string) string {
+// Escaped percent-encodes the bytes of unprintable characters, as in URLs.
+func Escaped(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
 		r, n := utf8.DecodeRuneInString(s)
@@ -51,8 +51,8 @@ func escaped(s string) string {
 	return b.String()
 }
 
-// shown returns a copy of args with each string passed through text.
-func shown(args []any, text func(string) string) []any {
+// Shown returns a copy of args with each string passed through text.
+func Shown(args []any, text func(string) string) []any {
 	all := make([]any, len(args))
 	for i, a := range args {
 		if s, ok := a.(string); ok {
@@ -63,8 +63,8 @@ func shown(args []any, text func(string) string) []any {
 	return all
 }
 
-// isTerminal reports whether f is a terminal.
-func isTerminal(f *os.File) bool {
+// IsTerminal reports whether f is a terminal.
+func IsTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	return err == nil
 }

@@ -14,7 +14,7 @@ import (
 func TestNamesOnATerminal(t *testing.T) {
 	for _, screen := range []bool{true, false} {
 		r := newRig(t)
-		r.env.outIsTerminal = screen
+		r.env.OutIsTerminal = screen
 		const name = "report\x1b]0;title\x07\x1b[8m\n\xc2\x9b2J\xff"
 		r.place("/d/", "", time.Time{})
 		r.place("/d/"+name, "x", time.Time{})
@@ -92,7 +92,7 @@ func TestProseOnATerminal(t *testing.T) {
 	p := newTerminal(t)
 	command := "  dfs join 10.77.1.4 " + strings.Repeat("x", 150)
 	text := strings.Repeat("between words ", 20) + "\n\n" + command + "\n" + strings.Repeat("x", 110) + " or 'dfs logout 10.77.1.4' does\n"
-	got := wrapped(p, text)
+	got := Wrapped(p, text)
 	for line := range strings.Lines(got) {
 		if len(line) > 121 && line != command+"\n" {
 			t.Errorf("%d columns: %s", len(line)-1, line)
@@ -102,7 +102,7 @@ func TestProseOnATerminal(t *testing.T) {
 		!strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
 		t.Errorf("%s", got)
 	}
-	if got := wrapped(&strings.Builder{}, text); got != text {
+	if got := Wrapped(&strings.Builder{}, text); got != text {
 		t.Errorf("to a program: %s", got)
 	}
 }

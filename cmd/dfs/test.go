@@ -6,58 +6,58 @@ import (
 	"io/fs"
 )
 
-func runTest(ctx context.Context, sh *shell, args []string) error {
+func runTest(ctx context.Context, sh *Shell, args []string) error {
 	var question string
-	for _, f := range sh.verb.flags {
-		if !sh.opts.on(f.name) {
+	for _, f := range sh.Verb.Flags {
+		if !sh.Opts.On(f.Name) {
 			continue
 		}
 		if question != "" {
-			return usagef("Only one test flag is allowed")
+			return Usagef("Only one test flag is allowed")
 		}
-		question = f.name
+		question = f.Name
 	}
 	if question == "" {
-		return usagef("No test flag given")
+		return Usagef("No test flag given")
 	}
-	items, err := sh.expand(ctx, args[0], true)
+	items, err := sh.Expand(ctx, args[0], true)
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist) {
-			sh.fail(err)
+			sh.Fail(err)
 		}
-		return &exitError{exitFailed}
+		return &ExitError{ExitFailed}
 	}
 	for _, o := range items {
-		if o.exists() && o.info.Size == 0 && (question == "s" || question == "z") {
-			if err := o.sizeKnown(); err != nil {
+		if o.Exists() && o.Info.Size == 0 && (question == "s" || question == "z") {
+			if err := o.SizeKnown(); err != nil {
 				return err
 			}
 		}
-		if !o.exists() || !sh.answer(question, o) {
-			return &exitError{exitFailed}
+		if !o.Exists() || !answer(sh, question, o) {
+			return &ExitError{ExitFailed}
 		}
 	}
 	return nil
 }
 
-func (sh *shell) answer(question string, o operand) bool {
-	size := o.info.Size
-	if o.isDir() {
+func answer(sh *Shell, question string, o Operand) bool {
+	size := o.Info.Size
+	if o.IsDir() {
 		size = 0
 	}
 	switch question {
 	case "d":
-		return o.isDir()
+		return o.IsDir()
 	case "f":
-		return !o.isDir()
+		return !o.IsDir()
 	case "s":
 		return size > 0
 	case "z":
 		return size == 0
 	case "r":
-		return sh.fs.may(o.info, 4)
+		return sh.FS.May(o.Info, 4)
 	case "w":
-		return sh.fs.may(o.info, 2)
+		return sh.FS.May(o.Info, 2)
 	}
 	return true
 }

@@ -10,14 +10,14 @@ import (
 	"io"
 )
 
-func runText(ctx context.Context, sh *shell, args []string) error {
-	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		return sh.withReader(ctx, o, func(r reader) error {
-			plain, err := decompress(bufio.NewReaderSize(r, copyBuffer))
+func runText(ctx context.Context, sh *Shell, args []string) error {
+	return sh.EachOperand(ctx, args, true, nil, func(o Operand) error {
+		return WithReader(ctx, sh, o, func(r Reader) error {
+			plain, err := decompress(bufio.NewReaderSize(r, BufferSize))
 			if err != nil {
 				return err
 			}
-			_, err = copyFrames(ctx, sh.out, plain)
+			_, err = CopyFrames(ctx, sh.Out, plain)
 			return err
 		})
 	})

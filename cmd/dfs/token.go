@@ -18,55 +18,55 @@ import (
 	"dfs/internal/rpc"
 )
 
-func runToken(ctx context.Context, sh *shell, args []string) error {
-	if id, ok := sh.opts["revoke"]; ok {
+func runToken(ctx context.Context, sh *Shell, args []string) error {
+	if id, ok := sh.Opts["revoke"]; ok {
 		if len(args) > 0 {
-			return usagef("--revoke ends one token, and makes none")
+			return Usagef("--revoke ends one token, and makes none")
 		}
-		return sh.revoke(ctx, id)
+		return revoke(ctx, sh, id)
 	}
 	if len(args) == 0 {
-		return usagef("Not enough arguments: expected 1 but got 0")
+		return Usagef("Not enough arguments: expected 1 but got 0")
 	}
 	life, joins, name := 24*time.Hour, 1, ""
 	var err error
-	if text, ok := sh.opts["for"]; ok {
+	if text, ok := sh.Opts["for"]; ok {
 		if life, err = parseLife(text); err != nil {
 			return err
 		}
 	}
-	if text, ok := sh.opts["joins"]; ok {
+	if text, ok := sh.Opts["joins"]; ok {
 		if joins, err = strconv.Atoi(text); err != nil {
-			return usagef("-joins %s: want a number", text)
+			return Usagef("-joins %s: want a number", text)
 		}
 	}
 	role := args[0]
 	switch {
 	case role == "gateway":
-		return usagef("a gateway is a client: dfs admin token client NAME --gateway")
+		return Usagef("a gateway is a client: dfs admin token client NAME --gateway")
 	case !slices.Contains(auth.TokenRoles(), auth.Role(role)):
-		return usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
+		return Usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
 	case !auth.Role(role).Numbered() && len(args) < 2:
-		return usagef("token for a %s: what is it to be called?", role)
+		return Usagef("token for a %s: what is it to be called?", role)
 	case len(args) > 1:
 		name = args[1]
 	}
-	users, specified, err := usersFor(sh.opts)
+	users, specified, err := usersFor(sh.Opts)
 	if err != nil {
 		return err
 	}
 	if specified && (role != "client" || joins != 1) {
-		return usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
+		return Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
 	}
-	members, err := sh.fs.admin.Members(ctx)
+	members, err := sh.FS.Admin.Members(ctx)
 	if err != nil {
 		return err
 	}
 	var token string
 	if specified {
-		token, err = sh.fs.admin.MakeClientToken(ctx, name, users, life)
+		token, err = sh.FS.Admin.MakeClientToken(ctx, name, users, life)
 	} else {
-		token, err = sh.fs.admin.MakeToken(ctx, role, name, life, joins)
+		token, err = sh.FS.Admin.MakeToken(ctx, role, name, life, joins)
 	}
 	if err != nil {
 		return err
@@ -75,47 +75,47 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	if auth.Role(role).Numbered() {
 		verb = "join"
 	}
-	call, until := fmt.Sprintf("dfs %s %s ", verb, sh.joinAddresses(ctx)), sh.env.now().Add(life)
+	call, until := fmt.Sprintf("dfs %s %s ", verb, joinAddresses(ctx, sh)), sh.Env.Now().Add(life)
 	holder := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name && !m.Expelled })
-	if sh.json {
-		sh.printJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
 		return nil
 	}
 	if holder >= 0 {
-		sh.notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
-			role, name, members[holder].Since.In(sh.env.zone).Format(time.DateTime))
+		sh.Notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+			role, name, members[holder].Since.In(sh.Env.Zone).Format(time.DateTime))
 	}
 	if users.Gateway {
-		sh.notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+		sh.Notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
 	}
 	if users.Path != "" {
-		if _, err := sh.fs.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
-			sh.notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+		if _, err := sh.FS.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
+			sh.Notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
 		}
 	}
-	if !sh.env.outIsTerminal {
-		fmt.Fprintln(sh.out, call+token)
+	if !sh.Env.OutIsTerminal {
+		fmt.Fprintln(sh.Out, call+token)
 		return nil
 	}
-	fmt.Fprint(sh.out, wrapped(sh.env.out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
+	fmt.Fprint(sh.Out, Wrapped(sh.Env.Out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
 		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n",
-		until.In(sh.env.zone).Format(time.DateTime), call, token)))
+		until.In(sh.Env.Zone).Format(time.DateTime), call, token)))
 	return nil
 }
 
 // joinAddresses returns the addresses for a join or login command: all masters, the leader first.
 // For a single master it returns the address by which this machine knows it.
-func (sh *shell) joinAddresses(ctx context.Context) string {
-	masters, err := sh.fs.admin.ListMasters(ctx)
-	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.at.masters) == 1 && sh.at.loginDir == "" {
-		return shortAddress(sh.at.masters[0])
+func joinAddresses(ctx context.Context, sh *Shell) string {
+	masters, err := sh.FS.Admin.ListMasters(ctx)
+	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.At.Masters) == 1 && sh.At.LoginDir == "" {
+		return ShortAddress(sh.At.Masters[0])
 	}
 	var addrs []string
 	for _, m := range masters {
 		if m.Leads {
-			addrs = slices.Insert(addrs, 0, shortAddress(m.Addr))
+			addrs = slices.Insert(addrs, 0, ShortAddress(m.Addr))
 		} else {
-			addrs = append(addrs, shortAddress(m.Addr))
+			addrs = append(addrs, ShortAddress(m.Addr))
 		}
 	}
 	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
@@ -128,28 +128,28 @@ func parseLife(text string) (time.Duration, error) {
 	}
 	life, err := time.ParseDuration(text)
 	if err != nil {
-		return 0, usagef("-for %s: want a duration such as 24h or 7d, up to 720h (30d)", text)
+		return 0, Usagef("-for %s: want a duration such as 24h or 7d, up to 720h (30d)", text)
 	}
 	return life, nil
 }
 
-func (sh *shell) revoke(ctx context.Context, id string) error {
-	t, err := sh.fs.RevokeToken(ctx, id)
+func revoke(ctx context.Context, sh *Shell, id string) error {
+	t, err := sh.FS.RevokeToken(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("no token has the id %s: 'dfs admin tokens' lists them", id)
 	}
 	if err != nil {
 		return err
 	}
-	if sh.json {
-		sh.printJSON(tokenJSON(t))
+	if sh.JSON {
+		sh.PrintJSON(tokenJSON(t))
 		return nil
 	}
-	fmt.Fprintf(sh.out, "Nobody can join by token %s any more\n", t.ID)
+	fmt.Fprintf(sh.Out, "Nobody can join by token %s any more\n", t.ID)
 	if len(t.Members) > 0 {
-		fmt.Fprintln(sh.out, "Who has joined by it stays. To end that, too:")
+		fmt.Fprintln(sh.Out, "Who has joined by it stays. To end that, too:")
 		for _, name := range t.Members {
-			fmt.Fprintf(sh.out, "  dfs admin expel %s %s\n", t.Role, name)
+			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s\n", t.Role, name)
 		}
 	}
 	return nil
@@ -171,14 +171,14 @@ func usersFor(opts map[string]string) (users client.Users, specified bool, err e
 	}
 	if some {
 		if users.Only != nil || users.First == 0 {
-			return users, false, usagef("--gids is for a client that asks for several users, and not for root")
+			return users, false, Usagef("--gids is for a client that asks for several users, and not for root")
 		}
 		if _, err := auth.ParseRanges(groups); err != nil {
-			return users, false, usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
+			return users, false, Usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
 		}
 	}
 	if users.Path, err = dfs.CleanLimit(path); err != nil || below && path == "" {
-		return users, false, usagef("--path %.200q: want a directory in dfs by its path from the root, as in /backups, without \"..\"", path)
+		return users, false, Usagef("--path %.200q: want a directory in dfs by its path from the root, as in /backups, without \"..\"", path)
 	}
 	users.Groups, users.ReadOnly, users.Gateway = groups, readOnly, gateway
 	return users, true, nil
@@ -191,14 +191,14 @@ func idsFor(opts map[string]string) (users client.Users, specified bool, err err
 	ids, some := opts["uids"]
 	switch {
 	case root && (one || some) || one && some:
-		return users, false, usagef("only one of --root, --user and --uids can be given")
+		return users, false, Usagef("only one of --root, --user and --uids can be given")
 	case one:
 		who, err := lookupUser(name)
 		return client.Users{Only: &who}, true, err
 	case some:
 		var ok bool
 		if users.First, users.Last, ok = uidRange(ids); !ok {
-			return users, false, usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
+			return users, false, Usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
 		}
 		return users, true, nil
 	}

@@ -10,27 +10,27 @@ import (
 	"dfs/client"
 )
 
-func runTokens(ctx context.Context, sh *shell, args []string) error {
+func runTokens(ctx context.Context, sh *Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	tokens, err := sh.fs.Tokens(ctx)
+	tokens, err := sh.FS.Tokens(ctx)
 	if err != nil {
 		return err
 	}
-	t := table{}
+	t := Table{}
 	for _, k := range tokens {
-		if sh.json {
-			sh.printJSON(tokenJSON(k))
+		if sh.JSON {
+			sh.PrintJSON(tokenJSON(k))
 			continue
 		}
-		text := fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.env.zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
+		text := fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
 		if k.Role == "client" && k.Users != client.AllButRoot() {
 			text += "; " + k.Users.String()
 		}
-		t.add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), text)
+		t.Add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), text)
 	}
-	t.print(sh.out)
+	t.Print(sh.Out)
 	return nil
 }
 

@@ -7,45 +7,45 @@ import (
 	"time"
 )
 
-func runTouch(ctx context.Context, sh *shell, args []string) error {
-	at := sh.env.now()
-	if text, ok := sh.opts["t"]; ok {
-		t, err := time.ParseInLocation("20060102:150405", text, sh.env.zone)
+func runTouch(ctx context.Context, sh *Shell, args []string) error {
+	at := sh.Env.Now()
+	if text, ok := sh.Opts["t"]; ok {
+		t, err := time.ParseInLocation("20060102:150405", text, sh.Env.Zone)
 		if err != nil {
-			return usagef("Unable to parse the specified timestamp %s. The expected format is yyyyMMdd:HHmmss", text)
+			return Usagef("Unable to parse the specified timestamp %s. The expected format is yyyyMMdd:HHmmss", text)
 		}
 		at = t
 	}
-	set := func(o operand) error {
+	set := func(o Operand) error {
 		atime, mtime := at, at
-		if sh.opts.on("m") && !sh.opts.on("a") {
+		if sh.Opts.On("m") && !sh.Opts.On("a") {
 			atime = time.Time{}
 		}
-		if sh.opts.on("a") && !sh.opts.on("m") {
+		if sh.Opts.On("a") && !sh.Opts.On("m") {
 			mtime = time.Time{}
 		}
-		return sh.fs.Chtimes(ctx, o.path, atime, mtime)
+		return sh.FS.Chtimes(ctx, o.Path, atime, mtime)
 	}
-	missing := func(o operand) error {
-		if sh.opts.on("c") {
+	missing := func(o Operand) error {
+		if sh.Opts.On("c") {
 			return nil
 		}
-		if err := sh.createEmpty(ctx, o); err != nil {
+		if err := createEmpty(ctx, sh, o); err != nil {
 			return err
 		}
-		if !sh.opts.on("t") {
+		if !sh.Opts.On("t") {
 			return nil
 		}
 		return set(o)
 	}
-	return sh.eachOperand(ctx, args, true, missing, set)
+	return sh.EachOperand(ctx, args, true, missing, set)
 }
 
 // createEmpty makes an empty file; a missing parent is named in full, as HDFS does.
-func (sh *shell) createEmpty(ctx context.Context, o operand) error {
-	err := sh.fs.WriteSmall(ctx, o.path, nil, sh.newPerm(0o666))
+func createEmpty(ctx context.Context, sh *Shell, o Operand) error {
+	err := sh.FS.WriteSmall(ctx, o.Path, nil, sh.NewPerm(0o666))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &operandError{path: o.shown, text: describe(err), full: sh.qualified(o.path), err: err}
+		return &OperandError{Path: o.Shown, Text: Describe(err), Full: sh.Qualified(o.Path), Err: err}
 	}
 	return err
 }

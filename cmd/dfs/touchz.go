@@ -7,17 +7,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func runTouchz(ctx context.Context, sh *shell, args []string) error {
-	missing := func(o operand) error { return sh.createEmpty(ctx, o) }
-	return sh.eachOperand(ctx, args, true, missing, func(o operand) error {
+func runTouchz(ctx context.Context, sh *Shell, args []string) error {
+	missing := func(o Operand) error { return createEmpty(ctx, sh, o) }
+	return sh.EachOperand(ctx, args, true, missing, func(o Operand) error {
 		switch {
-		case o.isDir():
-			return failure(o.shown, dfserr.ErrIsDir)
-		case o.info.Size != 0:
-			return failuref(o.shown, "Not a zero-length file")
-		case o.info.SizeIsBound:
-			return o.sizeKnown()
+		case o.IsDir():
+			return Failure(o.Shown, dfserr.ErrIsDir)
+		case o.Info.Size != 0:
+			return Failuref(o.Shown, "Not a zero-length file")
+		case o.Info.SizeIsBound:
+			return o.SizeKnown()
 		}
-		return sh.fs.Chtimes(ctx, o.path, time.Time{}, sh.env.now())
+		return sh.FS.Chtimes(ctx, o.Path, time.Time{}, sh.Env.Now())
 	})
 }

@@ -11,18 +11,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// copyBuffer is the size of one read or write of a copy: one frame.
-const copyBuffer = dfs.FrameSize
+// BufferSize is the size of one read or write of a copy: one frame.
+const BufferSize = dfs.FrameSize
 
-// frameBuffers pools the buffers of copyFrames, which runs for each of thousands of small files.
+// frameBuffers pools the buffers of CopyFrames, which runs for each of thousands of small files.
 var frameBuffers = sync.Pool{New: func() any {
-	b := make([]byte, copyBuffer)
+	b := make([]byte, BufferSize)
 	return &b
 }}
 
-// copyFrames copies r to w in whole frames. If r is truncated (io.ErrUnexpectedEOF), it writes the
+// CopyFrames copies r to w in whole frames. If r is truncated (io.ErrUnexpectedEOF), it writes the
 // bytes that it has read and returns the error.
-func copyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
+func CopyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 	kept := frameBuffers.Get().(*[]byte)
 	defer frameBuffers.Put(kept)
 	buf := *kept
@@ -75,7 +75,7 @@ func skip(ctx context.Context, w io.Writer, n int64) error {
 	if s, ok := w.(skipper); ok {
 		return s.Skip(n)
 	}
-	_, err := copyFrames(ctx, w, io.LimitReader(zeros{}, n))
+	_, err := CopyFrames(ctx, w, io.LimitReader(zeros{}, n))
 	return err
 }
 
@@ -90,15 +90,15 @@ func (zeros) Read(p []byte) (int, error) {
 // errShorter means that a file shrank while it was being read.
 var errShorter = errors.New("the file became shorter")
 
-// transfer is like copyFrames, but preserves the holes of r. shown is r's name for messages.
+// transfer is like CopyFrames, but preserves the holes of r. shown is r's name for messages.
 func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
 	file, ok := r.(sparseFile)
 	if !ok {
-		return copyFrames(ctx, w, &namedReader{r: r, shown: shown})
+		return CopyFrames(ctx, w, &namedReader{r: r, shown: shown})
 	}
 	length, err := file.Length(ctx)
 	if err != nil {
-		return 0, withPath(shown, err)
+		return 0, WithPath(shown, err)
 	}
 	at := int64(0)
 	var failed error // an error of the copy, as opposed to the search for data
@@ -111,7 +111,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 			return failed
 		}
 		var n int64
-		n, failed = copyFrames(ctx, w, &namedReader{io.LimitReader(file, to-from), shown, from})
+		n, failed = CopyFrames(ctx, w, &namedReader{io.LimitReader(file, to-from), shown, from})
 		if at += n; failed == nil && at < to {
 			failed = errShorter
 		}
@@ -123,21 +123,21 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 	case failed != nil:
 		return at, failed
 	case err != nil:
-		return at, withPath(shown, err)
+		return at, WithPath(shown, err)
 	}
 	return length, skip(ctx, w, length-at)
 }
 
-// withReader opens a regular file, passes it to use, and closes it.
-func (sh *shell) withReader(ctx context.Context, o operand, use func(reader) error) error {
-	if o.isDir() {
-		return failure(o.shown, dfserr.ErrIsDir)
+// WithReader opens a regular file, passes it to use, and closes it.
+func WithReader(ctx context.Context, sh *Shell, o Operand, use func(Reader) error) error {
+	if o.IsDir() {
+		return Failure(o.Shown, dfserr.ErrIsDir)
 	}
-	r, err := sh.fs.Open(ctx, o.path)
+	r, err := sh.FS.Open(ctx, o.Path)
 	if err != nil {
 		return err
 	}
-	err = use(&exactReader{reader: r, shown: o.shown})
+	err = use(&exactReader{Reader: r, shown: o.Shown})
 	if closeErr := r.Close(); err == nil {
 		err = closeErr
 	}
@@ -147,7 +147,7 @@ func (sh *shell) withReader(ctx context.Context, o operand, use func(reader) err
 // exactReader reads right up to the first block that is corrupt on every replica. The underlying
 // reader fails any read that touches such a block, so exactReader retries with shorter reads.
 type exactReader struct {
-	reader
+	Reader
 	shown string
 	at    int64 // offset of the next byte
 	step  int   // maximum read size near corruption; 0 until a read meets some
@@ -155,7 +155,7 @@ type exactReader struct {
 
 func (r *exactReader) Read(p []byte) (int, error) {
 	if r.step == 0 {
-		n, err := r.reader.Read(p)
+		n, err := r.Reader.Read(p)
 		r.at += int64(n)
 		if n > 0 || !errors.Is(err, dfserr.ErrCorrupt) {
 			return n, unreadable(r.shown, r.at, err)
@@ -183,10 +183,10 @@ func (r *exactReader) Read(p []byte) (int, error) {
 // at. A corruption error already names the affected bytes.
 func unreadable(shown string, at int64, err error) error {
 	if errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
-		return &operandError{path: shown, text: fmt.Sprintf("Bytes from %d on cannot be read: %v", at, cause(err)), err: err}
+		return &OperandError{Path: shown, Text: fmt.Sprintf("Bytes from %d on cannot be read: %v", at, Cause(err)), Err: err}
 	}
 	if errors.Is(err, io.EOF) {
 		return err
 	}
-	return withPath(shown, err)
+	return WithPath(shown, err)
 }

@@ -21,11 +21,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// filesInFlight is the number of files that a copy handles concurrently, unless -t overrides it. An
+// FilesInFlight is the number of files that a copy handles concurrently, unless -t overrides it. An
 // upload allows smallFactor times as many while most of them are small: a small file takes one
 // request, and the master batches many such requests.
 const (
-	filesInFlight = 16
+	FilesInFlight = 16
 	smallFactor   = 4
 )
 
@@ -35,9 +35,9 @@ const cleanupTimeout = 5 * time.Second
 // copyJob is one put, get or cp. The goroutines of group copy the files, and the goroutine that
 // walks the source creates the directories.
 type copyJob struct {
-	sh            *shell
+	sh            *Shell
 	group         *errgroup.Group
-	progress      progress
+	progress      Progress
 	stallReporter sync.WaitGroup // the goroutine of reportStalls
 	force         bool
 	keep          preserved
@@ -63,12 +63,12 @@ type preserved struct{ times, owner, mode bool }
 // startCopying prepares a copy with the verb's options. The copy must run under the returned
 // context, which ends on a fatal error or in wait. upload means that the destination is the
 // cluster.
-func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copyJob, context.Context, error) {
-	workers := filesInFlight
-	if text, ok := sh.opts["t"]; ok {
+func startCopying(ctx context.Context, sh *Shell, keep preserved, upload bool) (*copyJob, context.Context, error) {
+	workers := FilesInFlight
+	if text, ok := sh.Opts["t"]; ok {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > 256 {
-			return nil, nil, usagef("Option -t needs a number from 1 to 256, not %q", text)
+			return nil, nil, Usagef("Option -t needs a number from 1 to 256, not %q", text)
 		}
 		workers = n
 	}
@@ -78,10 +78,10 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 		g.SetLimit(smallFactor * workers)
 	}
 	c := &copyJob{
-		sh: sh, group: g, force: sh.opts.on("f"), keep: keep, large: make(chan struct{}, workers),
-		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.fs.URI(), scheme), own: map[uint64]bool{}},
+		sh: sh, group: g, force: sh.Opts.On("f"), keep: keep, large: make(chan struct{}, workers),
+		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.FS.URI(), Scheme), own: map[uint64]bool{}},
 	}
-	sh.stored = c.progress.stored
+	sh.Stored = c.progress.Stored
 	if upload {
 		c.stallReporter.Go(func() { c.reportStalls(work) })
 	}
@@ -96,7 +96,7 @@ func (c *copyJob) spawn(one func() error) {
 		if err != nil && fatal(err) {
 			return err
 		}
-		c.sh.fail(err)
+		c.sh.Fail(err)
 		return nil
 	})
 }
@@ -123,7 +123,7 @@ func (c *copyJob) wait(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		c.sh.fail(finish(ctx))
+		c.sh.Fail(finish(ctx))
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (c *copyJob) addFinalizer(f func(context.Context) error) {
 func (c *copyJob) inodeOf(src source) uint64 {
 	switch s := src.(type) {
 	case remoteSource:
-		return uint64(s.o.info.Inode)
+		return uint64(s.o.Info.Inode)
 	case localSource:
 		return c.mounts.inode(s.info)
 	}
@@ -162,7 +162,7 @@ func (c *copyJob) checkNotTargetDir(src source) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.targetDirs[inode] {
-		return failuref(src.Shown(), "is where the copies go; it was skipped")
+		return Failuref(src.Shown(), "is where the copies go; it was skipped")
 	}
 	return nil
 }
@@ -178,14 +178,14 @@ func (c *copyJob) recordStored(src source) {
 	c.stored = append(c.stored, s)
 }
 
-// temporaryMark is part of the name of a file that is being written, as in HDFS.
-const temporaryMark = "._COPYING_"
+// TemporaryMark is part of the name of a file that is being written, as in HDFS.
+const TemporaryMark = "._COPYING_"
 
-// temporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
-func temporaryName(base string) string {
+// TemporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
+func TemporaryName(base string) string {
 	var random [6]byte
 	rand.Read(random[:]) //nolint:errcheck // crypto/rand never fails
-	suffix := temporaryMark + hex.EncodeToString(random[:])
+	suffix := TemporaryMark + hex.EncodeToString(random[:])
 	if len(base)+len(suffix) > dfs.NameMax {
 		base = base[:dfs.NameMax-len(suffix)]
 	}
@@ -194,7 +194,7 @@ func temporaryName(base string) string {
 
 // upload copies src recursively to target in the cluster. fresh means that this copy created the
 // parent directory, so target cannot exist yet.
-func (c *copyJob) upload(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) upload(ctx context.Context, src source, target Operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -213,33 +213,33 @@ func (c *copyJob) upload(ctx context.Context, src source, target operand, fresh 
 }
 
 // uploadDir copies a directory.
-func (c *copyJob) uploadDir(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadDir(ctx context.Context, src source, target Operand, fresh bool) error {
 	d := c.makeDir(ctx, target, fresh)
 	if d.err != nil {
 		return d.err
 	}
-	c.recordTargetDir(uint64(d.info.Inode))
+	c.recordTargetDir(uint64(d.Info.Inode))
 	return c.fillDir(ctx, src, d)
 }
 
 // madeDir is a directory of the cluster that a copy fills.
 type madeDir struct {
-	operand
+	Operand
 	made bool // the copy created it
 	err  error
 }
 
 // makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
 // that name.
-func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
-	ctx = c.sh.pinnedContext(ctx, target)
+func (c *copyJob) makeDir(ctx context.Context, target Operand, fresh bool) madeDir {
+	ctx = c.sh.PinnedContext(ctx, target)
 	// The owner must be able to write into the directory until the copy is complete, whatever its
 	// final mode.
 	const perm = 0o777
-	info, err := c.sh.fs.Mkdir(ctx, target.path, perm)
+	info, err := c.sh.FS.Mkdir(ctx, target.Path, perm)
 	made := err == nil
 	if errors.Is(err, fs.ErrExist) && !fresh {
-		info, err = c.sh.fs.Lstat(ctx, target.path)
+		info, err = c.sh.FS.Lstat(ctx, target.Path)
 		switch {
 		case err != nil:
 		case info.Mode.IsDir():
@@ -247,26 +247,26 @@ func (c *copyJob) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
 		case !c.force:
-			err = linkInTheWay(target.shown)
+			err = linkInTheWay(target.Shown)
 		default:
-			if err = c.sh.fs.Remove(ctx, target.path); err == nil {
-				info, err = c.sh.fs.Mkdir(ctx, target.path, perm)
+			if err = c.sh.FS.Remove(ctx, target.Path); err == nil {
+				info, err = c.sh.FS.Mkdir(ctx, target.Path, perm)
 				made = err == nil
 			}
 		}
 	}
-	target.info = &info
-	return madeDir{target, made, withPath(target.shown, err)}
+	target.Info = &info
+	return madeDir{target, made, WithPath(target.Shown, err)}
 }
 
 // linkInTheWay returns the error for a symbolic link at a destination below the path from the
 // command line.
 func linkInTheWay(shown string) error {
-	return failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
+	return Failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
 }
 
 // makeDirs concurrently creates a directory in target for each directory among items.
-func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, fresh bool) []madeDir {
+func (c *copyJob) makeDirs(ctx context.Context, items []source, target Operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
 	g.SetLimit(cap(c.large))
@@ -276,7 +276,7 @@ func (c *copyJob) makeDirs(ctx context.Context, items []source, target operand, 
 				continue
 			}
 			g.Go(func() error {
-				out[i] = c.makeDir(ctx, target.within(item.Base()), fresh)
+				out[i] = c.makeDir(ctx, target.Within(item.Base()), fresh)
 				return nil
 			})
 		}
@@ -290,16 +290,16 @@ func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error
 	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
-	items, err := src.List(ctx, c.sh.fail)
+	items, err := src.List(ctx, c.sh.Fail)
 	if err != nil {
-		return withPath(src.Shown(), err)
+		return WithPath(src.Shown(), err)
 	}
-	dirs := c.makeDirs(ctx, items, target.operand, target.made)
+	dirs := c.makeDirs(ctx, items, target.Operand, target.made)
 	for i, item := range items {
 		var err error
 		switch {
 		case !item.Info().mode.IsDir():
-			err = c.upload(ctx, item, target.within(item.Base()), target.made)
+			err = c.upload(ctx, item, target.Within(item.Base()), target.made)
 		case ctx.Err() != nil:
 			err = ctx.Err()
 		case dirs[i].err != nil:
@@ -310,46 +310,46 @@ func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error
 		if err != nil && (fatal(err) || ctx.Err() != nil) {
 			return err
 		}
-		c.sh.fail(err)
+		c.sh.Fail(err)
 	}
 	c.recordStored(src)
 	if c.keep != (preserved{}) {
-		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.operand, target.path) })
+		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.Operand, target.Path) })
 	}
 	return nil
 }
 
-func (c *copyJob) uploadLink(ctx context.Context, src source, target operand) error {
+func (c *copyJob) uploadLink(ctx context.Context, src source, target Operand) error {
 	to, err := src.Target()
 	if err != nil {
-		return withPath(src.Shown(), err)
+		return WithPath(src.Shown(), err)
 	}
-	into := c.sh.pinnedContext(ctx, target)
-	err = c.sh.fs.Symlink(into, to, target.path)
+	into := c.sh.PinnedContext(ctx, target)
+	err = c.sh.FS.Symlink(into, to, target.Path)
 	if errors.Is(err, fs.ErrExist) && c.force {
 		// Create the link under a temporary name and rename it, so that the name always exists.
-		temp := target.tempSibling()
-		if err = c.sh.fs.Symlink(into, to, temp); err == nil {
-			if err = c.sh.fs.Rename(into, temp, target.path, true); err != nil {
+		temp := tempSibling(target)
+		if err = c.sh.FS.Symlink(into, to, temp); err == nil {
+			if err = c.sh.FS.Rename(into, temp, target.Path, true); err != nil {
 				c.discard(into, temp)
 			}
 		}
 	}
 	if err != nil {
-		return withPath(target.shown, err)
+		return WithPath(target.Shown, err)
 	}
 	c.progress.finished()
 	c.recordStored(src)
-	return c.preserveAttributes(ctx, src, target, target.path)
+	return c.preserveAttributes(ctx, src, target, target.Path)
 }
 
 // uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
 // any other is written under a temporary name and renamed when it is complete and the source is
 // known not to have changed.
-func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
+func (c *copyJob) uploadFile(ctx context.Context, src source, target Operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
-		return withPath(src.Shown(), err)
+		return WithPath(src.Shown(), err)
 	}
 	defer f.Close()
 	var begin []byte
@@ -360,7 +360,7 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target operand, fr
 		n, err := io.ReadFull(f, begin)
 		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !ended {
-			return withPath(src.Shown(), err)
+			return WithPath(src.Shown(), err)
 		}
 	}
 	if ended {
@@ -386,56 +386,56 @@ func (c *copyJob) filePerm(src source) fs.FileMode {
 	if c.keep.mode {
 		return src.Info().mode.Perm()
 	}
-	return c.sh.newPerm(0o666)
+	return c.sh.NewPerm(0o666)
 }
 
-func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
+func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target Operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.sh.fs.WriteSmall(c.sh.pinnedContext(ctx, target), target.path, data, c.filePerm(src)); err != nil {
+	if err := c.sh.FS.WriteSmall(c.sh.PinnedContext(ctx, target), target.Path, data, c.filePerm(src)); err != nil {
 		if ctx.Err() != nil {
-			c.progress.uncertain.Add(1) // the master may have received the request
+			c.progress.Uncertain.Add(1) // the master may have received the request
 		}
-		return withPath(target.shown, err)
+		return WithPath(target.Shown, err)
 	}
 	c.progress.moved(int64(len(data)))
-	return c.preserveAttributes(ctx, src, target, target.path)
+	return c.preserveAttributes(ctx, src, target, target.Path)
 }
 
 // uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
 // caller has already read from f.
-func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target operand, fresh bool) (err error) {
+func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target Operand, fresh bool) (err error) {
 	select {
 	case c.large <- struct{}{}:
 		defer func() { <-c.large }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	into := c.sh.pinnedContext(ctx, target)
+	into := c.sh.PinnedContext(ctx, target)
 	if !fresh { // fail before the transfer if possible; the final rename is the real check
-		now := operand{shown: target.shown, path: target.path, in: target.in}
-		if err := c.sh.fill(ctx, &now, false); err != nil {
+		now := Operand{Shown: target.Shown, Path: target.Path, In: target.In}
+		if err := c.sh.Fill(ctx, &now, false); err != nil {
 			return err
 		}
-		if now.exists() && now.info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
-			return failuref(target.shown, "is a fifo, a socket or a device, which a copy does not replace")
+		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
+			return Failuref(target.Shown, "is a fifo, a socket or a device, which a copy does not replace")
 		}
-		if now.isDir() && c.force {
-			return failure(target.shown, dfserr.ErrIsDir)
+		if now.IsDir() && c.force {
+			return Failure(target.Shown, dfserr.ErrIsDir)
 		}
-		if now.exists() && !c.force {
-			return failure(target.shown, fs.ErrExist)
+		if now.Exists() && !c.force {
+			return Failure(target.Shown, fs.ErrExist)
 		}
 	}
-	temp := target.tempSibling()
-	w, err := c.sh.fs.Create(into, temp, c.filePerm(src), !src.Info().sparse)
+	temp := tempSibling(target)
+	w, err := c.sh.FS.Create(into, temp, c.filePerm(src), !src.Info().sparse)
 	if err != nil {
 		c.discard(into, temp)
-		return withPath(target.shown, err)
+		return WithPath(target.Shown, err)
 	}
 	renaming := false // the final rename has started
 	defer func() {
@@ -449,12 +449,12 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	out := progressWriter{ctx, w, &c.progress}
 	var total int64
 	if len(begin) > 0 {
-		total, err = copyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
+		total, err = CopyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
 	} else {
 		total, err = transfer(ctx, out, f, src.Shown())
 	}
 	if err != nil {
-		return withPath(target.shown, err)
+		return WithPath(target.Shown, err)
 	}
 	if err := f.Unchanged(total); err != nil {
 		return err
@@ -462,21 +462,21 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if c.moves {
 		// The local source is about to be removed, which leaves this as the only copy.
 		if err := w.Sync(); err != nil {
-			return withPath(target.shown, err)
+			return WithPath(target.Shown, err)
 		}
 	}
 	if c.keep == (preserved{}) {
 		renaming = true
-		return withPath(target.shown, w.CloseAs(target.path, c.force))
+		return WithPath(target.Shown, w.CloseAs(target.Path, c.force))
 	}
 	if err := w.Close(); err != nil {
-		return withPath(target.shown, err)
+		return WithPath(target.Shown, err)
 	}
 	if err := c.preserveAttributes(ctx, src, target, temp); err != nil {
 		return err
 	}
 	renaming = true
-	return withPath(target.shown, c.sh.fs.Rename(into, temp, target.path, c.force))
+	return WithPath(target.Shown, c.sh.FS.Rename(into, temp, target.Path, c.force))
 }
 
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
@@ -484,46 +484,46 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	err := c.sh.fs.Remove(ctx, temp)
-	if err != nil && !isGone(err) {
-		c.sh.notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.as, temp, describe(err))
+	err := c.sh.FS.Remove(ctx, temp)
+	if err != nil && !IsGone(err) {
+		c.sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.As, temp, Describe(err))
 	}
-	return !isGone(err)
+	return !IsGone(err)
 }
 
 // preserveAttributes copies the attributes that the options select from src to the path at, which
 // is target or will be renamed to it.
-func (c *copyJob) preserveAttributes(ctx context.Context, src source, target operand, at string) error {
-	ctx, info := c.sh.pinnedContext(ctx, target), src.Info()
+func (c *copyJob) preserveAttributes(ctx context.Context, src source, target Operand, at string) error {
+	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
 	if c.keep.owner {
-		now, err := c.sh.fs.Lstat(ctx, at)
+		now, err := c.sh.FS.Lstat(ctx, at)
 		if err != nil {
-			return withPath(target.shown, err)
+			return WithPath(target.Shown, err)
 		}
 		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
-			if err := c.sh.fs.Chown(ctx, at, info.uid, info.gid); err != nil {
-				return &operandError{path: target.shown, text: fmt.Sprintf("cannot keep the owner %d:%d: %s", info.uid, info.gid, describe(err)), err: err}
+			if err := c.sh.FS.Chown(ctx, at, info.uid, info.gid); err != nil {
+				return &OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot keep the owner %d:%d: %s", info.uid, info.gid, Describe(err)), Err: err}
 			}
 		}
 	}
 	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
 		if c.keep.times {
-			return withPath(target.shown, c.sh.fs.Lchtimes(ctx, at, info.atime, info.mtime))
+			return WithPath(target.Shown, c.sh.FS.Lchtimes(ctx, at, info.atime, info.mtime))
 		}
 		return nil
 	}
-	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.at.umask) != 0) {
-		if err := c.sh.fs.Chmod(ctx, at, bitsMode(modeBits(info.mode))); err != nil {
-			return withPath(target.shown, err)
+	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
+		if err := c.sh.FS.Chmod(ctx, at, BitsMode(ModeBits(info.mode))); err != nil {
+			return WithPath(target.Shown, err)
 		}
 	}
 	if c.keep.times {
-		return withPath(target.shown, c.sh.fs.Chtimes(ctx, at, info.atime, info.mtime))
+		return WithPath(target.Shown, c.sh.FS.Chtimes(ctx, at, info.atime, info.mtime))
 	}
 	return nil
 }
 
 // tempSibling returns a temporary path in o's directory.
-func (o operand) tempSibling() string {
-	return strings.TrimRight(parentOf(o.path), "/") + "/" + temporaryName(o.base())
+func tempSibling(o Operand) string {
+	return strings.TrimRight(ParentOf(o.Path), "/") + "/" + TemporaryName(o.Base())
 }

@@ -33,24 +33,24 @@ func TestWrongUsage(t *testing.T) {
 			t.Errorf("%s: dfs %s: exit %d, want %d\nstdout: %s\nstderr: %s", why, strings.Join(words, " "), code, want, out, errOut)
 		}
 	}
-	verbs := map[string]*verb{}
-	for _, v := range append(shellVerbs(), webVerb()) {
-		verbs[v.name] = v
+	verbs := map[string]*Verb{}
+	for _, v := range append(shellVerbs(), WebVerb()) {
+		verbs[v.Name] = v
 	}
-	for _, v := range keyVerbs() {
-		verbs["key "+v.name] = v
+	for _, v := range KeyVerbs() {
+		verbs["key "+v.Name] = v
 	}
 	for _, v := range verbsOfAdmin() {
-		verbs["admin "+v.name] = v
+		verbs["admin "+v.Name] = v
 	}
 	seen := 0
 	eachCommand(newRoot(r.env), func(c *cobra.Command, words []string) {
 		name := strings.Join(words, " ")
 		v := verbs[name]
-		want := exitNativeUsage
+		want := ExitNativeUsage
 		switch {
 		case v != nil, name == "admin", name == "help", name == "usage":
-			want = exitVerbUsage
+			want = ExitVerbUsage
 		}
 		with := func(more ...string) []string { return append(words[:len(words):len(words)], more...) }
 		refused(with("--no-such-option"), want, "an unknown option")
@@ -68,11 +68,11 @@ func TestWrongUsage(t *testing.T) {
 		switch {
 		case v != nil:
 			seen++
-			for n := range v.min {
+			for n := range v.Min {
 				refused(with(strings.Fields(strings.Repeat("x ", n))...), want, "too few operands")
 			}
-			if v.max > 0 && v.max < noLimit {
-				refused(with(strings.Fields(strings.Repeat("x ", v.max+1))...), want, "too many operands")
+			if v.Max > 0 && v.Max < NoLimit {
+				refused(with(strings.Fields(strings.Repeat("x ", v.Max+1))...), want, "too many operands")
 			}
 			refused(with("--masters", ",", "x"), want, "no masters")
 			refused(with("--log-level", "loud", "x"), want, "an unknown level")
@@ -105,7 +105,7 @@ func TestWrongUsage(t *testing.T) {
 func TestHelpFits(t *testing.T) {
 	r := newRig(t)
 	folded := newRig(t)
-	folded.env.columns = helpWidth
+	folded.env.Columns = HelpWidth
 	eachCommand(newRoot(r.env), func(_ *cobra.Command, words []string) {
 		if words[0] == "completion" { // cobra's texts have lines to copy
 			return
@@ -113,7 +113,7 @@ func TestHelpFits(t *testing.T) {
 		line := append([]string{"help"}, words...)
 		whole, fits := r.ok(line...), folded.ok(line...)
 		for l := range strings.Lines(fits) {
-			if len(l) > helpWidth+1 {
+			if len(l) > HelpWidth+1 {
 				t.Errorf("help %s: %d columns: %s", words, len(l)-1, l)
 			}
 		}
@@ -129,7 +129,7 @@ func TestNearest(t *testing.T) {
 	for word, want := range map[string]string{
 		"sl": "ls", "reprt": "report", "dd": "du df", "chekcsum": "checksum", "xy": "", "": "", "revort": "report revert",
 	} {
-		if got := strings.Join(nearest(word, known), " "); got != want {
+		if got := strings.Join(Nearest(word, known), " "); got != want {
 			t.Errorf("%q is near %q, want %q", word, got, want)
 		}
 	}

@@ -15,56 +15,56 @@ import (
 	"unicode"
 )
 
-// verb is one command of the shell. Its options follow Hadoop's CommandFormat: they are single-dash
+// Verb is one command of the shell. Its options follow Hadoop's CommandFormat: they are single-dash
 // words before the operands, and an unknown one exits with status 255. In addition, options may be
 // bundled (-rf), and the GNU spellings (--skip-trash, --json) work anywhere before "--".
-type verb struct {
-	name    string
-	parent  string // the parent command, such as "admin"; "" at the top level
-	aliases []string
-	usage   string // what follows the name in the usage line
-	short   string // one line of help
-	long    string // more help
-	flags   []flagDef
-	min     int
-	max     int // 0: no limit
-	// printsJSON means that the verb supports --json.
-	printsJSON bool
-	// lenient leaves unknown single-dash words among the operands, for modes like -w.
-	lenient bool
-	// raw leaves everything but the global options to the verb.
-	raw bool
-	// replaced names the replacement of a deprecated spelling.
-	replaced string
-	// report means that the verb escapes names even when the output is not a terminal, so that each
+type Verb struct {
+	Name    string
+	Parent  string // the parent command, such as "admin"; "" at the top level
+	Aliases []string
+	Usage   string // what follows the name in the usage line
+	Short   string // one line of help
+	Long    string // more help
+	Flags   []Flag
+	Min     int
+	Max     int // 0: no limit
+	// PrintsJSON means that the verb supports --json.
+	PrintsJSON bool
+	// Lenient leaves unknown single-dash words among the operands, for modes like -w.
+	Lenient bool
+	// Raw leaves everything but the global options to the verb.
+	Raw bool
+	// Replaced names the replacement of a deprecated spelling.
+	Replaced string
+	// Report means that the verb escapes names even when the output is not a terminal, so that each
 	// name stays on one line.
-	report bool
-	// noSession means that the verb contacts the masters by itself, and shell.fs stays nil.
-	noSession bool
-	// timeout bounds the whole verb. Zero means no limit.
-	timeout time.Duration
-	// onUnreachable, if set, reports in the verb's own format that no cluster is reachable, and
+	Report bool
+	// NoSession means that the verb contacts the masters by itself, and shell.fs stays nil.
+	NoSession bool
+	// Timeout bounds the whole verb. Zero means no limit.
+	Timeout time.Duration
+	// OnUnreachable, if set, reports in the verb's own format that no cluster is reachable, and
 	// returns the verb's result.
-	onUnreachable func(sh *shell, why error) error
-	run           func(ctx context.Context, sh *shell, args []string) error
+	OnUnreachable func(sh *Shell, why error) error
+	Run           func(ctx context.Context, sh *Shell, args []string) error
 }
 
-// flagDef is one option of a verb.
-type flagDef struct {
-	name  string // Hadoop spelling, without the dash
-	long  string // GNU spelling, without the dashes; empty: derived from name if that has several letters
-	value string // what the option's value is called; empty: the option takes none
-	help  string
-	// attached lists letters that may follow the option in the same word (-ptopax).
-	attached string
+// Flag is one option of a verb.
+type Flag struct {
+	Name  string // Hadoop spelling, without the dash
+	Long  string // GNU spelling, without the dashes; empty: derived from name if that has several letters
+	Value string // what the option's value is called; empty: the option takes none
+	Help  string
+	// Attached lists letters that may follow the option in the same word (-ptopax).
+	Attached string
 }
 
-func (f flagDef) longName() string {
-	if f.long != "" || len(f.name) == 1 {
-		return f.long
+func (f Flag) longName() string {
+	if f.Long != "" || len(f.Name) == 1 {
+		return f.Long
 	}
 	var b strings.Builder
-	for _, r := range strings.TrimLeft(f.name, "-") {
+	for _, r := range strings.TrimLeft(f.Name, "-") {
 		if unicode.IsUpper(r) {
 			b.WriteByte('-')
 			r = unicode.ToLower(r)
@@ -74,27 +74,27 @@ func (f flagDef) longName() string {
 	return b.String()
 }
 
-// globalFlags are options of every verb.
-func globalFlags(printsJSON bool) []flagDef {
-	defs := []flagDef{
-		{name: "--masters", long: "masters", value: "host:port,…", help: "the cluster's masters (else DFS_MASTERS, else the current cluster)"},
-		{name: "fs", long: "fs", value: "dfs://host:port", help: "the same as an address"},
-		{name: "--log-level", long: "log-level", value: "level", help: "what the client logs to standard error: off, error, warn, info, debug"},
-		{name: "help", long: "help", help: "show this help"},
+// GlobalFlags are options of every verb.
+func GlobalFlags(printsJSON bool) []Flag {
+	defs := []Flag{
+		{Name: "--masters", Long: "masters", Value: "host:port,…", Help: "the cluster's masters (else DFS_MASTERS, else the current cluster)"},
+		{Name: "fs", Long: "fs", Value: "dfs://host:port", Help: "the same as an address"},
+		{Name: "--log-level", Long: "log-level", Value: "level", Help: "what the client logs to standard error: off, error, warn, info, debug"},
+		{Name: "help", Long: "help", Help: "show this help"},
 	}
 	if printsJSON {
-		defs = append(defs, flagDef{name: "--json", long: "json", help: "print JSON, one object per line"})
+		defs = append(defs, Flag{Name: "--json", Long: "json", Help: "print JSON, one object per line"})
 	}
 	return defs
 }
 
-// parse splits args into options and operands.
-func (v *verb) parse(args []string) (options, []string, error) {
-	opts := options{}
+// Parse splits args into options and operands.
+func (v *Verb) Parse(args []string) (Options, []string, error) {
+	opts := Options{}
 	var operands []string
-	globals := globalFlags(v.printsJSON)
-	own := v.flags
-	if v.raw {
+	globals := GlobalFlags(v.PrintsJSON)
+	own := v.Flags
+	if v.Raw {
 		own = nil
 	}
 	defs := slices.Concat(own, globals)
@@ -102,7 +102,7 @@ func (v *verb) parse(args []string) (options, []string, error) {
 	for i := 0; i < len(args); i++ {
 		arg := args[i]
 		if arg == "--" {
-			if v.raw {
+			if v.Raw {
 				operands = append(operands, arg)
 			}
 			operands = append(operands, args[i+1:]...)
@@ -113,7 +113,7 @@ func (v *verb) parse(args []string) (options, []string, error) {
 			operands = append(operands, arg)
 			continue
 		}
-		def, value, hasValue, ok := findFlag(defs, arg)
+		def, value, hasValue, ok := FindFlag(defs, arg)
 		if !ok && !strings.HasPrefix(arg, "--") {
 			if bundle, fits := v.bundle(own, arg); fits {
 				for _, name := range bundle {
@@ -123,287 +123,289 @@ func (v *verb) parse(args []string) (options, []string, error) {
 			}
 		}
 		if !ok {
-			if v.lenient || v.raw {
-				over = over || v.raw
+			if v.Lenient || v.Raw {
+				over = over || v.Raw
 				operands = append(operands, arg)
 				continue
 			}
-			return nil, nil, usagef("Illegal option %s", arg)
+			return nil, nil, Usagef("Illegal option %s", arg)
 		}
 		switch {
-		case def.value == "" && hasValue && def.attached == "":
-			return nil, nil, usagef("Option %s takes no value", arg)
-		case def.value != "" && !hasValue:
+		case def.Value == "" && hasValue && def.Attached == "":
+			return nil, nil, Usagef("Option %s takes no value", arg)
+		case def.Value != "" && !hasValue:
 			if i+1 == len(args) {
-				return nil, nil, usagef("Option %s needs a value", arg)
+				return nil, nil, Usagef("Option %s needs a value", arg)
 			}
 			i++
 			value = args[i]
 		}
-		opts[strings.TrimLeft(def.name, "-")] = value
+		opts[strings.TrimLeft(def.Name, "-")] = value
 	}
-	if opts.on("help") {
+	if opts.On("help") {
 		return opts, operands, nil
 	}
-	if len(operands) < v.min {
-		return nil, nil, usagef("Not enough arguments: expected %d but got %d", v.min, len(operands))
+	if len(operands) < v.Min {
+		return nil, nil, Usagef("Not enough arguments: expected %d but got %d", v.Min, len(operands))
 	}
-	if v.max > 0 && len(operands) > v.max {
-		return nil, nil, usagef("Too many arguments: expected %d but got %d", v.max, len(operands))
+	if v.Max > 0 && len(operands) > v.Max {
+		return nil, nil, Usagef("Too many arguments: expected %d but got %d", v.Max, len(operands))
 	}
 	return opts, operands, nil
 }
 
-// findFlag looks arg up in any of its spellings: -name, --name, --long, --long=value, -p with
+// FindFlag looks arg up in any of its spellings: -name, --name, --long, --long=value, -p with
 // attached letters.
-func findFlag(defs []flagDef, arg string) (def flagDef, value string, hasValue, ok bool) {
+func FindFlag(defs []Flag, arg string) (def Flag, value string, hasValue, ok bool) {
 	if len(arg) < 2 || arg[0] != '-' {
-		return flagDef{}, "", false, false
+		return Flag{}, "", false, false
 	}
 	if word, double := strings.CutPrefix(arg, "--"); double {
 		word, value, hasValue = strings.Cut(word, "=")
 		for _, d := range defs {
-			if word == d.longName() || word == d.name && len(word) > 1 {
+			if word == d.longName() || word == d.Name && len(word) > 1 {
 				return d, value, hasValue, true
 			}
 		}
-		return flagDef{}, "", false, false
+		return Flag{}, "", false, false
 	}
 	word := arg[1:]
 	for _, d := range defs {
-		if word == d.name {
+		if word == d.Name {
 			return d, "", false, true
 		}
 	}
 	for _, d := range defs {
-		if letters, cut := strings.CutPrefix(word, d.name); cut && d.attached != "" && strings.Trim(letters, d.attached) == "" {
+		if letters, cut := strings.CutPrefix(word, d.Name); cut && d.Attached != "" && strings.Trim(letters, d.Attached) == "" {
 			return d, letters, true, true
 		}
 	}
-	return flagDef{}, "", false, false
+	return Flag{}, "", false, false
 }
 
 // bundle splits -rf into r and f if every letter is an option without a value.
-func (v *verb) bundle(defs []flagDef, arg string) ([]string, bool) {
+func (v *Verb) bundle(defs []Flag, arg string) ([]string, bool) {
 	var names []string
 	for _, r := range arg[1:] {
-		i := slices.IndexFunc(defs, func(d flagDef) bool { return d.name == string(r) && d.value == "" })
+		i := slices.IndexFunc(defs, func(d Flag) bool { return d.Name == string(r) && d.Value == "" })
 		if i < 0 {
 			return nil, false
 		}
-		names = append(names, defs[i].name)
+		names = append(names, defs[i].Name)
 	}
 	return names, len(names) > 1
 }
 
-// shell holds the state of one run of a verb.
-type shell struct {
-	env  *environ
-	fs   *clusterFS
-	at   target // the selected cluster
-	verb *verb
-	opts options
-	as   string // the verb as typed
-	out  *bufio.Writer
-	json bool
-	// plain replaces unprintable characters even if standard output is not a terminal.
-	plain bool
+// Shell holds the state of one run of a verb.
+type Shell struct {
+	Env  *Env
+	FS   *FS
+	At   Target // the selected cluster
+	Verb *Verb
+	Opts Options
+	As   string // the verb as typed
+	Out  *bufio.Writer
+	JSON bool
+	// Plain replaces unprintable characters even if standard output is not a terminal.
+	Plain bool
 	// stored, if not nil, says what the verb has stored so far, for the message after an interrupt.
-	stored func() string
+	Stored func() string
 
 	// mu guards failed, messages and standard output, which the goroutines of a copy share.
 	mu       sync.Mutex
-	failed   bool
+	Failed   bool
 	messages io.Writer // standard error, or the progress bar's writer
 }
 
-// fail prints err, if it is not nil, and marks the command as failed. The command continues.
-func (sh *shell) fail(err error) {
+// Fail prints err, if it is not nil, and marks the command as failed. The command continues.
+func (sh *Shell) Fail(err error) {
 	if err == nil {
 		return
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.failed = true
+	sh.Failed = true
 	if errors.Is(err, context.Canceled) {
 		return // the interrupt is reported once, by the exit status
 	}
-	sh.out.Flush() // keeps output and errors in order; runVerb reports a failed flush
-	text := firstLine(describe(err))
-	var known *operandError
-	var refused *refusal
+	sh.Out.Flush() // keeps output and errors in order; Run reports a failed flush
+	text := FirstLine(Describe(err))
+	var known *OperandError
+	var refused *Refusal
 	switch {
 	case errors.As(err, &refused): // already a single line that names the path
-		text = refused.text
+		text = refused.Text
 	case errors.As(err, &known):
-		text = firstLine(known.Error())
+		text = FirstLine(known.Error())
 	}
-	printWrapped(sh.messages, "%s: %s\n", sh.as, printable(text))
+	PrintWrapped(sh.messages, "%s: %s\n", sh.As, Printable(text))
 }
 
-// notify prints a message on standard error.
-func (sh *shell) notify(format string, args ...any) {
+// Notify prints a message on standard error.
+func (sh *Shell) Notify(format string, args ...any) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	printWrapped(sh.messages, format+"\n", shown(args, printable)...)
+	PrintWrapped(sh.messages, format+"\n", Shown(args, Printable)...)
 }
 
-// runVerb runs v with args and returns the exit status.
-func runVerb(ctx context.Context, env *environ, v *verb, as string, args []string) int {
-	opts, operands, err := v.parse(args)
+// Run runs v with args and returns the exit status.
+func Run(ctx context.Context, env *Env, v *Verb, as string, args []string) int {
+	opts, operands, err := v.Parse(args)
 	if err != nil {
 		return reportUsage(env, v, as, err)
 	}
-	if opts.on("help") {
-		printVerbHelp(env, v)
-		return exitDone
+	if opts.On("help") {
+		PrintVerbHelp(env, v)
+		return ExitDone
 	}
-	sh := &shell{env: env, verb: v, opts: opts, as: as, out: bufio.NewWriterSize(env.out, 64<<10), json: opts.on("json"), messages: env.err}
-	if v.replaced != "" {
-		sh.notify("%s: DEPRECATED: Please use '%s' instead.", as, v.replaced)
+	sh := &Shell{Env: env, Verb: v, Opts: opts, As: as, Out: bufio.NewWriterSize(env.Out, 64<<10), JSON: opts.On("json"), messages: env.Err}
+	if v.Replaced != "" {
+		sh.Notify("%s: DEPRECATED: Please use '%s' instead.", as, v.Replaced)
 	}
-	if v.timeout > 0 {
+	if v.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, v.timeout)
+		ctx, cancel = context.WithTimeout(ctx, v.Timeout)
 		defer cancel()
 	}
-	where, err := findCluster(env, opts, operands)
-	var usage *usageError
+	where, err := FindCluster(env, opts, operands)
+	var usage *UsageError
 	if errors.As(err, &usage) {
 		return reportUsage(env, v, as, err)
 	}
-	err = env.asMachineAdmin(ctx, &where, err, v.parent == "admin")
-	sh.at = where
-	if err == nil && where.loginDir == "" {
-		env.announceCluster(ctx, where)
+	err = asMachineAdmin(ctx, env, &where, err, v.Parent == "admin")
+	sh.At = where
+	if err == nil && where.LoginDir == "" {
+		env.AnnounceCluster(ctx, where)
 	}
-	if err == nil && !v.noSession {
+	if err == nil && !v.NoSession {
 		err = sh.dial(ctx)
 	}
 	switch {
 	case err == nil:
-		err = v.run(ctx, sh, operands)
-	case v.onUnreachable != nil:
-		err = v.onUnreachable(sh, err)
+		err = v.Run(ctx, sh, operands)
+	case v.OnUnreachable != nil:
+		err = v.OnUnreachable(sh, err)
 	}
-	if flushErr := sh.out.Flush(); err == nil && flushErr != nil {
+	if flushErr := sh.Out.Flush(); err == nil && flushErr != nil {
 		err = fmt.Errorf("writing to standard output: %w", flushErr)
 	}
-	if sh.fs != nil {
-		if closeErr := sh.fs.Close(); err == nil && closeErr != nil {
-			sh.env.debugf("closing the session: %v", closeErr)
+	if sh.FS != nil {
+		if closeErr := sh.FS.Close(); err == nil && closeErr != nil {
+			sh.Env.Debugf("closing the session: %v", closeErr)
 		}
 	}
-	var exit *exitError
+	var exit *ExitError
 	switch {
-	case interrupted(ctx):
-		if sh.stored != nil {
+	case Interrupted(ctx):
+		if sh.Stored != nil {
 			begin := ""
-			if env.errIsTerminal {
+			if env.ErrIsTerminal {
 				begin = "\r" // overwrite the ^C
 			}
-			sh.notify(begin+"%s: interrupted; %s", as, sh.stored())
+			sh.Notify(begin+"%s: interrupted; %s", as, sh.Stored())
 		}
-		return exitInterrupted
+		return ExitInterrupted
 	case errors.As(err, &exit):
-		return exit.code
+		return exit.Code
 	case errors.As(err, &usage):
 		return reportUsage(env, v, as, err)
 	case err != nil:
-		sh.fail(err)
+		sh.Fail(err)
 	}
-	if sh.failed {
-		return exitFailed
+	if sh.Failed {
+		return ExitFailed
 	}
-	return exitDone
+	return ExitDone
 }
 
 const ownerBits fs.FileMode = 0o700
 
-// newPerm returns the permission bits to request for a new inode. It applies the owner's part of
+// NewPerm returns the permission bits to request for a new inode. It applies the owner's part of
 // the umask, and the client applies the rest. The split lets a copy keep write access to the
 // directories that it creates.
-func (sh *shell) newPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.env.umask & ownerBits) }
+func (sh *Shell) NewPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.Env.Umask & ownerBits) }
 
 // dial connects to the selected cluster.
-func (sh *shell) dial(ctx context.Context) error {
-	sh.at.umask = sh.env.umask &^ ownerBits
-	cluster, err := sh.env.dial(ctx, sh.at)
+func (sh *Shell) dial(ctx context.Context) error {
+	sh.At.Umask = sh.Env.Umask &^ ownerBits
+	cluster, err := sh.Env.Dial(ctx, sh.At)
 	if err != nil {
-		return sh.env.unreachable(sh.at, err)
+		return sh.Env.Unreachable(sh.At, err)
 	}
-	sh.fs = newClusterFS(sh.env, cluster)
+	sh.FS = newClusterFS(sh.Env, cluster)
 	return nil
 }
 
-func reportUsage(env *environ, v *verb, as string, err error) int {
-	fmt.Fprintf(env.err, "-%s: %s\n%s\n", as, printable(err.Error()), v.usageLine())
-	return exitVerbUsage
+func reportUsage(env *Env, v *Verb, as string, err error) int {
+	fmt.Fprintf(env.Err, "-%s: %s\n%s\n", as, Printable(err.Error()), v.UsageLine())
+	return ExitVerbUsage
 }
 
-func (v *verb) usageLine() string {
-	call := "dfs [generic options] -" + v.name
-	if v.parent != "" {
-		call = "dfs " + v.parent + " " + v.name
+// UsageLine returns the line that wrong usage prints.
+func (v *Verb) UsageLine() string {
+	call := "dfs [generic options] -" + v.Name
+	if v.Parent != "" {
+		call = "dfs " + v.Parent + " " + v.Name
 	}
-	return strings.TrimRight("Usage: "+call+" "+v.usage, " ")
+	return strings.TrimRight("Usage: "+call+" "+v.Usage, " ")
 }
 
-func printVerbHelp(env *environ, v *verb) {
-	text := fmt.Sprintf("%s\n\n%s\n", v.usageLine(), v.description())
-	if len(v.aliases) > 0 {
-		text += fmt.Sprintf("\nAlso: %s\n", strings.Join(v.aliases, ", "))
+// PrintVerbHelp prints a verb's usage, description and options.
+func PrintVerbHelp(env *Env, v *Verb) {
+	text := fmt.Sprintf("%s\n\n%s\n", v.UsageLine(), v.Description())
+	if len(v.Aliases) > 0 {
+		text += fmt.Sprintf("\nAlso: %s\n", strings.Join(v.Aliases, ", "))
 	}
-	text += "\nOptions:\n" + optionsText(append(slices.Clone(v.flags), globalFlags(v.printsJSON)...))
-	env.printHelp(text)
+	text += "\nOptions:\n" + OptionsText(append(slices.Clone(v.Flags), GlobalFlags(v.PrintsJSON)...))
+	env.PrintHelp(text)
 }
 
-// description returns the verb's short and long help.
-func (v *verb) description() string {
-	return strings.TrimRight(strings.TrimRight(v.short, ".")+".\n"+v.long, "\n")
+// Description returns the verb's short and long help.
+func (v *Verb) Description() string {
+	return strings.TrimRight(strings.TrimRight(v.Short, ".")+".\n"+v.Long, "\n")
 }
 
-// optionsText formats options as a table.
-func optionsText(defs []flagDef) string {
-	t := table{}
+// OptionsText formats options as a table.
+func OptionsText(defs []Flag) string {
+	t := Table{}
 	for _, d := range defs {
-		spelling := d.name
-		if !strings.HasPrefix(d.name, "--") {
-			spelling = "-" + d.name
+		spelling := d.Name
+		if !strings.HasPrefix(d.Name, "--") {
+			spelling = "-" + d.Name
 		}
-		if d.attached != "" {
-			spelling += "[" + d.attached + "]"
+		if d.Attached != "" {
+			spelling += "[" + d.Attached + "]"
 		}
 		if long := "--" + d.longName(); long != "--" && long != spelling {
 			spelling += ", " + long
 		}
-		if d.value != "" {
-			spelling += " " + d.value
+		if d.Value != "" {
+			spelling += " " + d.Value
 		}
-		t.add("  "+spelling, d.help)
+		t.Add("  "+spelling, d.Help)
 	}
 	var b strings.Builder
-	t.print(&b)
+	t.Print(&b)
 	return b.String()
 }
 
-// noLimit is an explicit max for verbs whose operand count the parser does not limit.
-const noLimit = math.MaxInt
+// NoLimit is an explicit max for verbs whose operand count the parser does not limit.
+const NoLimit = math.MaxInt
 
-// eachOperand expands every argument and calls do for each resulting path, in order. It passes a
+// EachOperand expands every argument and calls do for each resulting path, in order. It passes a
 // nonexistent path to missing, or reports it if missing is nil. It reports failures and continues
 // with the next path.
-func (sh *shell) eachOperand(ctx context.Context, args []string, follow bool, missing, do func(operand) error) error {
-	return sh.eachItem(ctx, sh.expandAll(ctx, args, follow), missing, do)
+func (sh *Shell) EachOperand(ctx context.Context, args []string, follow bool, missing, do func(Operand) error) error {
+	return sh.EachItem(ctx, sh.ExpandAll(ctx, args, follow), missing, do)
 }
 
-// expandAll expands every argument. It reports and omits those that fail.
-func (sh *shell) expandAll(ctx context.Context, args []string, follow bool) []operand {
-	var all []operand
+// ExpandAll expands every argument. It reports and omits those that fail.
+func (sh *Shell) ExpandAll(ctx context.Context, args []string, follow bool) []Operand {
+	var all []Operand
 	for _, arg := range args {
-		items, err := sh.expand(ctx, arg, follow)
+		items, err := sh.Expand(ctx, arg, follow)
 		if err != nil {
-			sh.fail(err)
+			sh.Fail(err)
 			continue
 		}
 		all = append(all, items...)
@@ -411,33 +413,33 @@ func (sh *shell) expandAll(ctx context.Context, args []string, follow bool) []op
 	return all
 }
 
-// eachItem calls do for each item that exists and missing for the others; see eachOperand.
-func (sh *shell) eachItem(ctx context.Context, items []operand, missing, do func(operand) error) error {
+// EachItem calls do for each item that exists and missing for the others; see EachOperand.
+func (sh *Shell) EachItem(ctx context.Context, items []Operand, missing, do func(Operand) error) error {
 	for _, item := range items {
 		var err error
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case item.exists():
+		case item.Exists():
 			err = do(item)
 		case missing != nil:
 			err = missing(item)
 		default:
-			err = failure(item.shown, fs.ErrNotExist)
+			err = Failure(item.Shown, fs.ErrNotExist)
 		}
-		var usage *usageError
+		var usage *UsageError
 		if errors.As(err, &usage) {
 			return err
 		}
-		sh.fail(withPath(item.shown, err))
+		sh.Fail(WithPath(item.Shown, err))
 	}
 	return ctx.Err()
 }
 
-// verbNamed finds a verb by name or alias.
-func verbNamed(verbs []*verb, name string) *verb {
+// VerbNamed finds a verb by name or alias.
+func VerbNamed(verbs []*Verb, name string) *Verb {
 	for _, v := range verbs {
-		if v.name == name || slices.Contains(v.aliases, name) {
+		if v.Name == name || slices.Contains(v.Aliases, name) {
 			return v
 		}
 	}

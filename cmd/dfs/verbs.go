@@ -7,32 +7,32 @@ import (
 )
 
 // verbsOfAdmin returns the verbs of `dfs admin`.
-func verbsOfAdmin() []*verb {
-	return append(adminVerbs(), verbNamed(inspectVerbs(), "fsck"))
+func verbsOfAdmin() []*Verb {
+	return append(AdminVerbs(), VerbNamed(InspectVerbs(), "fsck"))
 }
 
 // verbOf returns the verb that a command runs, or nil if the command is not a verb.
-func verbOf(c *cobra.Command) *verb {
+func verbOf(c *cobra.Command) *Verb {
 	switch c.Parent().CommandPath() {
 	case "dfs":
-		return verbNamed(append(shellVerbs(), webVerb()), c.Name())
+		return VerbNamed(append(shellVerbs(), WebVerb()), c.Name())
 	case "dfs key":
-		return verbNamed(keyVerbs(), c.Name())
+		return VerbNamed(KeyVerbs(), c.Name())
 	case "dfs admin":
-		return verbNamed(verbsOfAdmin(), c.Name())
+		return VerbNamed(verbsOfAdmin(), c.Name())
 	}
 	return nil
 }
 
 // daemonCommands returns the commands that set up and run servers.
-func daemonCommands(env *environ) []*cobra.Command {
+func daemonCommands(env *Env) []*cobra.Command {
 	return []*cobra.Command{
-		miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env),
-		loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env),
+		MiniCommand(env), LocalCommand(env), DemoCommand(env), InitCommand(env), JoinCommand(env), RelocateCommand(env),
+		LoginCommand(env), LogoutCommand(env), MasterCommand(env), ChunkserverCommand(env), GatewayCommand(env),
 	}
 }
 
 // shellVerbs returns the file verbs, in the order of the help.
-func shellVerbs() []*verb {
-	return slices.Concat(fileVerbs(), inspectVerbs())
+func shellVerbs() []*Verb {
+	return slices.Concat(FileVerbs(), InspectVerbs())
 }

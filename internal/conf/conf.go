@@ -40,7 +40,7 @@ func Keys(config any) []Key {
 	value := reflect.ValueOf(config).Elem()
 	var all []Key
 	for _, f := range reflect.VisibleFields(value.Type()) {
-		if name := f.Tag.Get("toml"); name != "" {
+		if name := f.Tag.Get("toml"); name != "" && name != "-" {
 			all = append(all, Key{name, value.FieldByIndex(f.Index), f.Tag})
 		}
 	}
