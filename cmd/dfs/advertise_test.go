@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/daemon"
+)
 
 func TestAdvertised(t *testing.T) {
 	for _, c := range []struct {
@@ -22,7 +27,7 @@ func TestAdvertised(t *testing.T) {
 		{"10.1.2.3", "0.0.0.0:0", "", true},
 		{"", "nonsense", "", true},
 	} {
-		got, err := AdvertisedAddr(c.said, c.listen, "a master whose name is gone", "127.0.0.1:7400")
+		got, err := daemon.AdvertisedAddr(c.said, c.listen, "a master whose name is gone", "127.0.0.1:7400")
 		if got != c.want || (err != nil) != c.wrong {
 			t.Errorf("%q, listening on %q: %q, %v", c.said, c.listen, got, err)
 		}
@@ -31,7 +36,7 @@ func TestAdvertised(t *testing.T) {
 
 func TestIsHere(t *testing.T) {
 	for advertise, want := range map[string]bool{"": true, "node2:7410": true, "127.0.0.1:7410": true, "127.0.0.2:7410": true, "192.0.2.1:7410": false} {
-		if IsLocalAddr(advertise) != want {
+		if cli.IsLocalAddr(advertise) != want {
 			t.Errorf("%q: %v", advertise, !want)
 		}
 	}

@@ -16,6 +16,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/mount"
+	"dfs/cmd/dfs/internal/setup"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/accounts"
 	"dfs/internal/join"
 )
@@ -28,12 +35,12 @@ var (
 )
 
 // processEnviron returns the environ of this process.
-func processEnviron() *Env {
-	env := &Env{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: IsTerminal(os.Stderr), OutIsTerminal: IsTerminal(os.Stdout), Columns: HelpWidth,
-		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: Dial, Version: version,
+func processEnviron() *cli.Env {
+	env := &cli.Env{
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: cli.IsTerminal(os.Stderr), OutIsTerminal: cli.IsTerminal(os.Stdout), Columns: cli.HelpWidth,
+		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: cli.Dial, Version: version,
 	}
-	env.IDs = Identity{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
+	env.IDs = cli.Identity{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {
 		for _, g := range groups {
 			env.IDs.Groups = append(env.IDs.Groups, uint32(g))
@@ -46,16 +53,16 @@ func processEnviron() *Env {
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)
 	env.Umask = os.FileMode(mask) & 0o777
-	env.ConfigDir, env.RunDir, env.DaemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), DefaultConfigDir)
+	env.ConfigDir, env.RunDir, env.DaemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), config.DefaultConfigDir)
 	return env
 }
 
 // run executes one command line and returns the exit status.
-func run(ctx context.Context, env *Env, args []string) int {
+func run(ctx context.Context, env *cli.Env, args []string) int {
 	args, err := normalize(args)
 	if err != nil {
 		fmt.Fprintf(env.Err, "dfs: %v\n", err)
-		return ExitVerbUsage
+		return cli.ExitVerbUsage
 	}
 	root := newRoot(env)
 	root.SetArgs(args)
@@ -63,21 +70,21 @@ func run(ctx context.Context, env *Env, args []string) int {
 	root.SetOut(env.Out)
 	root.SetErr(env.Err)
 	err = root.ExecuteContext(ctx)
-	var exit *ExitError
-	var usage *UsageError
+	var exit *cli.ExitError
+	var usage *cli.UsageError
 	switch {
 	case err == nil:
-		return ExitDone
+		return cli.ExitDone
 	case errors.As(err, &exit):
 		return exit.Code
 	case errors.As(err, &usage):
-		PrintWrapped(env.Err, "dfs: %s\n", PrintableLines(Sentence(err)))
-		return ExitNativeUsage
-	case Interrupted(ctx):
-		return ExitInterrupted
+		cli.PrintWrapped(env.Err, "dfs: %s\n", cli.PrintableLines(cli.Sentence(err)))
+		return cli.ExitNativeUsage
+	case cli.Interrupted(ctx):
+		return cli.ExitInterrupted
 	}
-	PrintWrapped(env.Err, "dfs: %s\n", PrintableLines(Sentence(err)))
-	return ExitFailed
+	cli.PrintWrapped(env.Err, "dfs: %s\n", cli.PrintableLines(cli.Sentence(err)))
+	return cli.ExitFailed
 }
 
 // normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
@@ -87,7 +94,7 @@ func normalize(args []string) ([]string, error) {
 	var generic []string
 	i := 0
 	for i < len(args) {
-		def, _, hasValue, ok := FindFlag(GlobalFlags(true), args[i])
+		def, _, hasValue, ok := shell.FindFlag(shell.GlobalFlags(true), args[i])
 		if !ok || def.Value == "" && def.Name != "--json" {
 			break
 		}
@@ -125,7 +132,7 @@ func normalize(args []string) ([]string, error) {
 	if name == "--version" {
 		name = "version"
 	}
-	if word, dashed := strings.CutPrefix(name, "-"); dashed && (VerbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
+	if word, dashed := strings.CutPrefix(name, "-"); dashed && (shell.VerbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
 		name = word
 	} else if dashed && name != "-h" && !strings.HasPrefix(word, "-") {
 		return []string{"--", name}, nil // not a verb; keep cobra from parsing it as one-letter options
@@ -134,7 +141,7 @@ func normalize(args []string) ([]string, error) {
 }
 
 // newRoot builds the command tree.
-func newRoot(env *Env) *cobra.Command {
+func newRoot(env *cli.Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "dfs",
 		Short: "A distributed file system: shell, administration and daemons in one command",
@@ -147,13 +154,13 @@ func newRoot(env *Env) *cobra.Command {
 File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs dfs -ls are the same.`,
 		SilenceErrors: true, SilenceUsage: true,
 	}
-	OnlySubcommands(env, root)
+	cli.OnlySubcommands(env, root)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if code := UsageStatus(cmd); code == ExitVerbUsage {
+		if code := cli.UsageStatus(cmd); code == cli.ExitVerbUsage {
 			fmt.Fprintf(env.Err, "%s: %v\n", cmd.CommandPath(), err)
-			return &ExitError{code}
+			return &cli.ExitError{Code: code}
 		}
-		return &UsageError{Text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
+		return &cli.UsageError{Text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
 	})
 	root.AddGroup(
 		&cobra.Group{ID: "files", Title: "Files:"},
@@ -165,27 +172,27 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 		root.AddCommand(verbCommand(env, v, "files"))
 	}
 	adminGroup := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
-	OnlySubcommands(env, adminGroup)
+	cli.OnlySubcommands(env, adminGroup)
 	for _, v := range verbsOfAdmin() {
 		adminGroup.AddCommand(verbCommand(env, v, ""))
 	}
-	adminGroup.AddCommand(RestoreCommand(env), SalvageCommand(env))
+	adminGroup.AddCommand(setup.RestoreCommand(env), setup.SalvageCommand(env))
 	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Make, list and remove the keys by which programs use a gateway", GroupID: "web"}
-	OnlySubcommands(env, key)
-	for _, v := range KeyVerbs() {
+	cli.OnlySubcommands(env, key)
+	for _, v := range admin.KeyVerbs() {
 		key.AddCommand(verbCommand(env, v, ""))
 	}
-	root.AddCommand(key, verbCommand(env, WebVerb(), "web"))
+	root.AddCommand(key, verbCommand(env, admin.WebVerb(), "web"))
 	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
 		root.AddCommand(c)
 	}
-	for _, c := range []*cobra.Command{MountCommand(env), UmountCommand(env), FlushCommand(env)} {
+	for _, c := range []*cobra.Command{mount.Command(env), mount.UmountCommand(env), mount.FlushCommand(env)} {
 		c.GroupID = "files"
 		root.AddCommand(c)
 	}
-	root.AddCommand(ConfigCommand(env))
+	root.AddCommand(daemon.ConfigCommand(env))
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
 		var text strings.Builder
@@ -198,7 +205,7 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	if c := childNamed(root, "completion"); c != nil {
-		OnlySubcommands(env, c)
+		cli.OnlySubcommands(env, c)
 	}
 	checkArgs(root)
 	return root
@@ -214,9 +221,9 @@ func checkArgs(c *cobra.Command) {
 			}
 			name := strings.TrimPrefix(cmd.CommandPath(), "dfs ")
 			if len(args) == 0 || check(cmd, append(slices.Clone(args), "one more")) == nil {
-				return Usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
+				return cli.Usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
 			}
-			return Usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
+			return cli.Usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
 		}
 	}
 	for _, sub := range c.Commands() {
@@ -232,7 +239,7 @@ func emptyOption(cmd *cobra.Command) (err error) {
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.Type() == "string" && f.Value.String() == "" {
-			err = Usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
+			err = cli.Usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
 		}
 	})
 	return err
@@ -250,7 +257,7 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 
 // helpCommand prints the help of commands. Each operand names a subcommand of the previous operand,
 // or else another top-level command.
-func helpCommand(env *Env) *cobra.Command {
+func helpCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -263,7 +270,7 @@ func helpCommand(env *Env) *cobra.Command {
 				} else if another := childNamed(root, name); another != nil {
 					wanted = append(wanted, another)
 				} else {
-					return UnknownCommand(env, last, name)
+					return cli.UnknownCommand(env, last, name)
 				}
 			}
 			for i, c := range wanted {
@@ -280,7 +287,7 @@ func helpCommand(env *Env) *cobra.Command {
 }
 
 // verbCommand wraps a verb for cobra; the verb parses its own options.
-func verbCommand(env *Env, v *Verb, group string) *cobra.Command {
+func verbCommand(env *cli.Env, v *shell.Verb, group string) *cobra.Command {
 	c := &cobra.Command{
 		Use: v.Name + " " + v.Usage, Aliases: v.Aliases, Short: v.Short, GroupID: group,
 		Hidden: v.Replaced != "", DisableFlagParsing: true, DisableFlagsInUseLine: true,
@@ -292,13 +299,13 @@ func verbCommand(env *Env, v *Verb, group string) *cobra.Command {
 			if v.Parent == "key" { // "new" and "list" alone say little
 				as = "key " + as
 			}
-			if code := Run(cmd.Context(), env, v, as, args); code != ExitDone {
-				return &ExitError{code}
+			if code := shell.Run(cmd.Context(), env, v, as, args); code != cli.ExitDone {
+				return &cli.ExitError{Code: code}
 			}
 			return nil
 		},
 	}
-	c.SetHelpFunc(func(*cobra.Command, []string) { PrintVerbHelp(env, v) })
+	c.SetHelpFunc(func(*cobra.Command, []string) { shell.PrintVerbHelp(env, v) })
 	c.ValidArgsFunction = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		return v.Completion(cmd.Context(), env, args, word)
 	}
@@ -306,7 +313,7 @@ func verbCommand(env *Env, v *Verb, group string) *cobra.Command {
 }
 
 // usageCommand prints usage lines, as `hdfs dfs -usage` does.
-func usageCommand(env *Env) *cobra.Command {
+func usageCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "usage [cmd ...]", Short: "Print the usage lines of commands", DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -319,10 +326,10 @@ func usageCommand(env *Env) *cobra.Command {
 				return nil
 			}
 			for _, name := range args {
-				v := VerbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
+				v := shell.VerbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
 				if v == nil {
 					fmt.Fprintf(env.Err, "%s: Unknown command\n", name)
-					return &ExitError{ExitVerbUsage}
+					return &cli.ExitError{Code: cli.ExitVerbUsage}
 				}
 				fmt.Fprintln(env.Out, v.UsageLine())
 			}
@@ -357,7 +364,7 @@ func thisBuild() build {
 	return b
 }
 
-func versionCommand(env *Env) *cobra.Command {
+func versionCommand(env *cli.Env) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
@@ -373,7 +380,7 @@ func versionCommand(env *Env) *cobra.Command {
 func printVersion(w io.Writer, asJSON bool) {
 	b := thisBuild()
 	if asJSON {
-		EncodeJSON(w, b, "")
+		cli.EncodeJSON(w, b, "")
 		return
 	}
 	fmt.Fprintf(w, "dfs %s (commit %s, %s, %s)\n", b.Version, b.Commit, b.Date, b.Go)

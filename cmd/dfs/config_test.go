@@ -22,14 +22,18 @@ import (
 	"github.com/spf13/pflag"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/local"
 	"dfs/internal/dfserr"
 )
 
 // loadMaster loads a configuration from a file's text, variables and flags.
-func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*MasterSettings, *Layered, error) {
+func loadMaster(t *testing.T, file string, env map[string]string, args ...string) (*config.Master, *config.Layered, error) {
 	t.Helper()
-	s := DefaultMaster()
-	l := NewLayered("master", s)
+	s := config.DefaultMaster()
+	l := config.NewLayered("master", s)
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	l.AddFlags(flags)
 	if file != "" {
@@ -102,7 +106,7 @@ func TestConfigErrors(t *testing.T) {
 
 // TestConfigRanges checks that every numeric key has a range that contains its default.
 func TestConfigRanges(t *testing.T) {
-	for _, l := range []*Layered{NewLayered("master", DefaultMaster()), NewLayered("chunkserver", DefaultChunkserver())} {
+	for _, l := range []*config.Layered{config.NewLayered("master", config.DefaultMaster()), config.NewLayered("chunkserver", config.DefaultChunkserver())} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.Config).Elem()) {
 			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok {
 				t.Errorf("%s of %s has no range", f.Name, l.Section)
@@ -155,7 +159,7 @@ func TestConfigAsWritten(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if diff := cmp.Diff(want, got, cmp.AllowUnexported(MasterSettings{})); diff != "" {
+		if diff := cmp.Diff(want, got, cmp.AllowUnexported(config.Master{})); diff != "" {
 			t.Errorf("%s (-clean +this):\n%s", name, diff)
 		}
 		if !strings.HasSuffix(l.Origin["min_replicas"], "master.toml") {
@@ -252,30 +256,30 @@ func TestConfigShow(t *testing.T) {
 func TestFindCluster(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct {
-		opts     Options
+		opts     cli.Options
 		env      string
 		operands []string
 		want     string
 	}{
-		{Options{}, "-", nil, "127.0.0.1:7400"},
-		{Options{}, "e1,e2:1", nil, "e1:7400 e2:1"},
-		{Options{"masters": "f:1"}, "e", nil, "f:1"},
-		{Options{"masters": "f:1", "fs": "dfs://g:2/"}, "e", nil, "g:2"},
-		{Options{"masters": "f:1"}, "e", []string{"/x", "dfs://h:3/y"}, "h:3"},
-		{Options{}, "e", []string{"dfs:///y"}, "e:7400"},
+		{cli.Options{}, "-", nil, "127.0.0.1:7400"},
+		{cli.Options{}, "e1,e2:1", nil, "e1:7400 e2:1"},
+		{cli.Options{"masters": "f:1"}, "e", nil, "f:1"},
+		{cli.Options{"masters": "f:1", "fs": "dfs://g:2/"}, "e", nil, "g:2"},
+		{cli.Options{"masters": "f:1"}, "e", []string{"/x", "dfs://h:3/y"}, "h:3"},
+		{cli.Options{}, "e", []string{"dfs:///y"}, "e:7400"},
 	} {
 		variables := map[string]string{"DFS_MASTERS": c.env}
 		if c.env == "-" {
 			variables = nil
 		}
 		r.env.Lookup = lookupIn(variables)
-		if got, err := FindCluster(r.env, c.opts, c.operands); err != nil || strings.Join(got.Masters, " ") != c.want {
+		if got, err := cli.FindCluster(r.env, c.opts, c.operands); err != nil || strings.Join(got.Masters, " ") != c.want {
 			t.Errorf("%v %q %v: %v, %v; want %s", c.opts, c.env, c.operands, got.Masters, err, c.want)
 		}
 	}
 	r.env.Lookup = lookupIn(nil)
 	r.env.DropCurrent(t.Context(), []string{"other:1"})
-	if _, err := FindCluster(r.env, Options{}, nil); err != nil {
+	if _, err := cli.FindCluster(r.env, cli.Options{}, nil); err != nil {
 		t.Errorf("another cluster's end made ours forgotten: %v", err)
 	}
 	// The most recent earlier cluster that still runs becomes current again.
@@ -291,11 +295,11 @@ func TestFindCluster(t *testing.T) {
 	}
 	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7400"}) // another process may listen there
 	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:2"})
-	if got, err := FindCluster(r.env, Options{}, nil); err != nil || got.Masters[0] != running.Addr().String() {
+	if got, err := cli.FindCluster(r.env, cli.Options{}, nil); err != nil || got.Masters[0] != running.Addr().String() {
 		t.Errorf("after the end of the current cluster: %v, %v", got.Masters, err)
 	}
 	r.env.DropCurrent(t.Context(), []string{running.Addr().String()})
-	if _, err := FindCluster(r.env, Options{}, nil); err == nil || !strings.Contains(err.Error(), "dfs mini") {
+	if _, err := cli.FindCluster(r.env, cli.Options{}, nil); err == nil || !strings.Contains(err.Error(), "dfs mini") {
 		t.Errorf("without any cluster: %v", err)
 	}
 }
@@ -305,7 +309,7 @@ func TestProcessIdentity(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	id, err := Identify(cmd.Process.Pid)
+	id, err := local.Identify(cmd.Process.Pid)
 	if err != nil || !id.Alive() {
 		t.Fatalf("identify: %+v, %v", id, err)
 	}
@@ -314,7 +318,7 @@ func TestProcessIdentity(t *testing.T) {
 	if other.Alive() {
 		t.Error("a recycled pid counts as alive")
 	}
-	if err := other.Signal(syscall.SIGKILL); err != ErrNoProcess { //nolint:errorlint // the very value
+	if err := other.Signal(syscall.SIGKILL); err != local.ErrNoProcess { //nolint:errorlint // the very value
 		t.Errorf("signalling a recycled pid: %v", err)
 	}
 	if err := other.Kill(t.Context()); err != nil {
@@ -335,7 +339,7 @@ func TestProcessIdentity(t *testing.T) {
 	if id.Alive() {
 		t.Error("a killed process counts as alive")
 	}
-	if err := id.Signal(syscall.SIGTERM); err != ErrNoProcess { //nolint:errorlint // the very value
+	if err := id.Signal(syscall.SIGTERM); err != local.ErrNoProcess { //nolint:errorlint // the very value
 		t.Errorf("signalling a dead process: %v", err)
 	}
 	cmd.Wait() //nolint:errcheck // it was killed
@@ -344,12 +348,12 @@ func TestProcessIdentity(t *testing.T) {
 		ended          bool
 	}{{"S", "1", false}, {"S", "9", false}, {"Z", "1", true}, {"Z", "2", false}, {"X", "0", true}} {
 		line := fmt.Sprintf("12 (a) b) %s 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 %s 18 4711 20\n", c.state, c.threads)
-		if start, ended, err := ParseStat([]byte(line)); err != nil || start != 4711 || ended != c.ended {
+		if start, ended, err := local.ParseStat([]byte(line)); err != nil || start != 4711 || ended != c.ended {
 			t.Errorf("state %s with %s threads: started at %d, ended %v, %v", c.state, c.threads, start, ended, err)
 		}
 	}
 	for _, bad := range []string{"", "12", "12 (x) S 1"} {
-		if _, _, err := ParseStat([]byte(bad)); err == nil {
+		if _, _, err := local.ParseStat([]byte(bad)); err == nil {
 			t.Errorf("parseStat(%q) is accepted", bad)
 		}
 	}
@@ -357,11 +361,11 @@ func TestProcessIdentity(t *testing.T) {
 
 func TestPorts(t *testing.T) {
 	ctx := t.Context()
-	first, err := NextFreePort(ctx, "127.0.0.1:38400", nil)
+	first, err := daemon.NextFreePort(ctx, "127.0.0.1:38400", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := NextFreePort(ctx, first, map[string]bool{first: true})
+	second, err := daemon.NextFreePort(ctx, first, map[string]bool{first: true})
 	if err != nil || second == first {
 		t.Errorf("next free port after %s: %s, %v", first, second, err)
 	}
@@ -376,14 +380,14 @@ func TestPorts(t *testing.T) {
 
 func TestLockPorts(t *testing.T) {
 	say := func(string, ...any) {}
-	release, err := LockPorts(t.Context(), say)
+	release, err := daemon.LockPorts(t.Context(), say)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	got := make(chan error, 1)
 	go func() {
-		_, err := LockPorts(ctx, say)
+		_, err := daemon.LockPorts(ctx, say)
 		got <- err
 	}()
 	cancel()
@@ -391,7 +395,7 @@ func TestLockPorts(t *testing.T) {
 		t.Errorf("a caller who gives up got %v", err)
 	}
 	release()
-	release, err = LockPorts(t.Context(), say)
+	release, err = daemon.LockPorts(t.Context(), say)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -401,7 +405,7 @@ func TestLockPorts(t *testing.T) {
 // TestNoClusterThere checks that a refused connection is reported once, with the address's source.
 func TestNoClusterThere(t *testing.T) {
 	r := newRig(t)
-	r.env.Dial = func(_ context.Context, where Target) (*client.Client, error) {
+	r.env.Dial = func(_ context.Context, where cli.Target) (*client.Client, error) {
 		refused := dfserr.Errorf(dfserr.ErrRefused, "dial %s", where.Masters[0])
 		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.Masters[0], dfserr.Errorf(refused, "cannot reach %s", where.Masters[0]))
 	}

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
@@ -33,12 +35,12 @@ func bytesOf(n int) string {
 func (r *rig) noLeftovers() {
 	r.t.Helper()
 	for _, name := range r.names() {
-		if strings.Contains(name, TemporaryMark) {
+		if strings.Contains(name, transfer.TemporaryMark) {
 			r.t.Errorf("left in the cluster: %s", name)
 		}
 	}
 	err := filepath.WalkDir(r.dir, func(path string, _ fs.DirEntry, err error) error {
-		if strings.Contains(path, TemporaryMark) {
+		if strings.Contains(path, transfer.TemporaryMark) {
 			r.t.Errorf("left here: %s", path)
 		}
 		return err
@@ -51,12 +53,12 @@ func (r *rig) noLeftovers() {
 // interruptedContext is cancelled as a signal cancels it, when fire is called.
 func interruptedContext() (ctx context.Context, fire func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return ctx, func() { cancel(ErrInterrupted) }
+	return ctx, func() { cancel(cli.ErrInterrupted) }
 }
 
 func TestTreeThereAndBack(t *testing.T) {
 	r := newRig(t)
-	sizes := []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, BufferSize - 1, BufferSize, BufferSize + 1, 3*BufferSize + 7}
+	sizes := []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, transfer.BufferSize - 1, transfer.BufferSize, transfer.BufferSize + 1, 3*transfer.BufferSize + 7}
 	var want []string
 	for i, n := range sizes {
 		r.local(fmt.Sprintf("tree/d%d/f%d", i%3, n), bytesOf(n))
@@ -172,7 +174,7 @@ func TestPutKeepsOutOfTheWay(t *testing.T) {
 
 func TestStandardStreams(t *testing.T) {
 	r := newRig(t)
-	for _, n := range []int{0, 5, dfs.InlineMax + 1, 2*BufferSize + 1} {
+	for _, n := range []int{0, 5, dfs.InlineMax + 1, 2*transfer.BufferSize + 1} {
 		path := fmt.Sprintf("/s%d", n)
 		r.env.In = strings.NewReader(bytesOf(n))
 		r.ok("put", "-", path)
@@ -208,8 +210,8 @@ func TestSourceChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
-			path := r.local("big", bytesOf(3*BufferSize))
-			r.local("other", bytesOf(3*BufferSize))
+			path := r.local("big", bytesOf(3*transfer.BufferSize))
+			r.local("other", bytesOf(3*transfer.BufferSize))
 			var fired atomic.Bool
 			r.hook = func(op, _ string) error {
 				if op == "Create" && !fired.Swap(true) {
@@ -237,11 +239,11 @@ func TestSourceChanges(t *testing.T) {
 func TestInterrupt(t *testing.T) {
 	suite.Long(t)
 	prepare := func(r *rig) {
-		r.local("tree/big", bytesOf(2*BufferSize+9))
+		r.local("tree/big", bytesOf(2*transfer.BufferSize+9))
 		r.local("tree/small", "small")
-		r.local("tree/sub/big", bytesOf(BufferSize+1))
+		r.local("tree/sub/big", bytesOf(transfer.BufferSize+1))
 		r.place("/src/", "", recordedAt)
-		r.place("/src/big", bytesOf(2*BufferSize+9), recordedAt)
+		r.place("/src/big", bytesOf(2*transfer.BufferSize+9), recordedAt)
 		r.place("/src/small", "small", recordedAt)
 	}
 	for _, line := range []string{"put -t 1 DIR/tree /dst", "cp -t 1 /src /dst", "get -t 1 /src DIR/dst"} {
@@ -269,13 +271,13 @@ func TestInterrupt(t *testing.T) {
 					}
 					return
 				}
-				if code != ExitInterrupted {
+				if code != cli.ExitInterrupted {
 					t.Errorf("step %d: exit %d\n%s", step, code, errOut)
 				}
 				r.noLeftovers()
 				there := int64(0)
 				for path, want := range map[string]string{
-					"/dst/big": bytesOf(2*BufferSize + 9), "/dst/small": "small", "/dst/sub/big": bytesOf(BufferSize + 1),
+					"/dst/big": bytesOf(2*transfer.BufferSize + 9), "/dst/small": "small", "/dst/sub/big": bytesOf(transfer.BufferSize + 1),
 				} {
 					got, stored := r.content(path)
 					if b, err := os.ReadFile(filepath.Join(r.dir, path)); err == nil {
@@ -301,7 +303,7 @@ func TestInterrupt(t *testing.T) {
 // error and leave no partial file.
 func TestClusterFails(t *testing.T) {
 	r := newRig(t)
-	r.local("tree/big", bytesOf(2*BufferSize+9))
+	r.local("tree/big", bytesOf(2*transfer.BufferSize+9))
 	r.local("tree/small", "small")
 	for step := 1; ; step++ {
 		r.ok("rm", "-rf", "/dst")
@@ -327,7 +329,7 @@ func TestClusterFails(t *testing.T) {
 			t.Errorf("step %d: exit %d\n%s", step, code, errOut)
 		}
 		r.noLeftovers()
-		if got, there := r.content("/dst/big"); there && got != bytesOf(2*BufferSize+9) {
+		if got, there := r.content("/dst/big"); there && got != bytesOf(2*transfer.BufferSize+9) {
 			t.Errorf("step %d: half a file", step)
 		}
 	}
@@ -338,7 +340,7 @@ func TestGetIntoFullDisk(t *testing.T) {
 		t.Skip("no /dev/full")
 	}
 	r := newRig(t)
-	r.place("/big", bytesOf(2*BufferSize), recordedAt)
+	r.place("/big", bytesOf(2*transfer.BufferSize), recordedAt)
 	code, _, errOut := r.run("get", "/big", "/dev/full")
 	if code != 1 || errOut != "get: `/dev/full': No space left on device\n" {
 		t.Errorf("exit %d: %s", code, errOut)
@@ -348,12 +350,12 @@ func TestGetIntoFullDisk(t *testing.T) {
 // TestGetMeetsFullDisk simulates a full file system in the middle of a get, with a file size limit.
 func TestGetMeetsFullDisk(t *testing.T) {
 	r := newRig(t)
-	r.place("/big", bytesOf(4*BufferSize), recordedAt)
+	r.place("/big", bytesOf(4*transfer.BufferSize), recordedAt)
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was); err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: BufferSize + 1, Max: was.Max}); err != nil {
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: transfer.BufferSize + 1, Max: was.Max}); err != nil {
 		t.Skip(err)
 	}
 	path := filepath.Join(r.dir, "big")
@@ -392,8 +394,8 @@ func TestMoveFromLocal(t *testing.T) {
 
 func TestTemporaryName(t *testing.T) {
 	long := strings.Repeat("x", dfs.NameMax)
-	a, b := TemporaryName(long), TemporaryName(long)
-	if len(a) > dfs.NameMax || a == b || !strings.Contains(a, TemporaryMark) {
+	a, b := transfer.TemporaryName(long), transfer.TemporaryName(long)
+	if len(a) > dfs.NameMax || a == b || !strings.Contains(a, transfer.TemporaryMark) {
 		t.Errorf("temporary names %q and %q", a, b)
 	}
 }

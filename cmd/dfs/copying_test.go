@@ -20,6 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/chunkserver"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/testcluster"
@@ -45,7 +47,7 @@ func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	}
 	t.Cleanup(func() { cl.Close() })
 	r = newRig(t)
-	r.env.Dial, r.env.WrapAdmin = Dial, nil
+	r.env.Dial, r.env.WrapAdmin = cli.Dial, nil
 	if err := r.env.SetCurrent(cl.Masters()); err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +61,7 @@ func (r *rig) fails(want []string, args ...string) {
 	got := strings.Split(strings.TrimSuffix(errOut, "\n"), "\n")
 	slices.Sort(got)
 	slices.Sort(want)
-	if code != ExitFailed || !slices.Equal(got, want) {
+	if code != cli.ExitFailed || !slices.Equal(got, want) {
 		r.t.Errorf("dfs %s: exit %d\n%s\nwant\n%s", strings.Join(args, " "), code, strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
@@ -67,7 +69,7 @@ func (r *rig) fails(want []string, args ...string) {
 // TestPutOfGrowingFile appends to a file at every operation of a put. The put must store the
 // contents that the file had when the put began.
 func TestPutOfGrowingFile(t *testing.T) {
-	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, BufferSize, 3*BufferSize + 5} {
+	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, transfer.BufferSize, 3*transfer.BufferSize + 5} {
 		r := newRig(t)
 		path := r.local("log", bytesOf(n))
 		log, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
@@ -285,7 +287,7 @@ func TestHolesThereAndBack(t *testing.T) {
 	r.ok("cp", "/d", "/e")
 	r.ok("get", "/e", filepath.Join(r.dir, "back"))
 	for name, want := range map[string]int64{"sparse": dfs.MiB, "hole": 0} {
-		s, err := Dial(t.Context(), Target{Masters: r.masters()})
+		s, err := cli.Dial(t.Context(), cli.Target{Masters: r.masters()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -403,7 +405,7 @@ func TestDamagedReplicas(t *testing.T) {
 	}
 	named := fmt.Sprintf("`/f': Bytes %d to %d of the file are damaged in every replica", at, at+dfs.BlockSize)
 	code, out, errOut := r.run("cat", "/f", "/g", "/none")
-	if code != ExitFailed || out != data[:at]+"good" {
+	if code != cli.ExitFailed || out != data[:at]+"good" {
 		t.Errorf("cat: exit %d, %d bytes", code, len(out))
 	}
 	if lines := strings.Split(errOut, "\n"); len(lines) != 3 || !strings.HasPrefix(lines[1], "cat: "+named) {
@@ -412,7 +414,7 @@ func TestDamagedReplicas(t *testing.T) {
 	r.ok("mkdir", "/d")
 	r.ok("mv", "/f", "/g", "/d")
 	back := filepath.Join(r.dir, "back")
-	if code, _, errOut := r.run("get", "/d", back); code != ExitFailed || !strings.HasPrefix(errOut, "get: "+strings.Replace(named, "/f", "/d/f", 1)) {
+	if code, _, errOut := r.run("get", "/d", back); code != cli.ExitFailed || !strings.HasPrefix(errOut, "get: "+strings.Replace(named, "/f", "/d/f", 1)) {
 		t.Errorf("get: exit %d: %s", code, errOut)
 	}
 	left, err := os.ReadDir(back)
@@ -426,7 +428,7 @@ func TestDamagedReplicas(t *testing.T) {
 func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	r := newRig(t)
 	log, other := r.local("tree/a.log", "line\n"), r.local("else/f", "f")
-	r.local("tree/b", bytesOf(2*BufferSize))
+	r.local("tree/b", bytesOf(2*transfer.BufferSize))
 	link := filepath.Join(r.dir, "tree/link")
 	if err := os.Symlink("../else", link); err != nil {
 		t.Fatal(err)
@@ -444,7 +446,7 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 		return errors.Join(err, f.Close())
 	}
 	code, _, errOut := r.run("moveFromLocal", "-t", "1", filepath.Join(r.dir, "tree"), "/t")
-	if code != ExitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
+	if code != cli.ExitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
 		t.Errorf("exit %d: %s", code, errOut)
 	}
 	for path, there := range map[string]bool{
@@ -529,9 +531,9 @@ func TestProgressNeverGoesBack(t *testing.T) {
 	suite.Long(t)
 	r := newRig(t)
 	for i := range 4 {
-		r.local(fmt.Sprintf("tree/%d/f", i), bytesOf((i+1)*BufferSize))
+		r.local(fmt.Sprintf("tree/%d/f", i), bytesOf((i+1)*transfer.BufferSize))
 		r.place(fmt.Sprintf("/tree/%d/", i), "", recordedAt)
-		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*BufferSize), recordedAt)
+		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*transfer.BufferSize), recordedAt)
 	}
 	for _, args := range [][]string{
 		{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"},
@@ -571,9 +573,9 @@ func TestPreservedModeLocksOut(t *testing.T) {
 	r.ok("mkdir", "-p", "/src/a/b")
 	r.ok("chmod", "-R", "055", "/src")
 	r.ok("chmod", "777", "/")
-	r.env.IDs = Identity{UID: 1002, GID: 2002}
+	r.env.IDs = cli.Identity{UID: 1002, GID: 2002}
 	r.ok("cp", "-ptp", "/src", "/dst")
-	r.env.IDs = Identity{}
+	r.env.IDs = cli.Identity{}
 	if got := r.ok("stat", "%a %u", "/dst", "/dst/a", "/dst/a/b"); got != strings.Repeat("55 bob\n", 3) {
 		t.Errorf("the copies have\n%s", got)
 	}

@@ -13,6 +13,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/setup"
 	"dfs/internal/dfs"
 )
 
@@ -33,7 +37,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 		want error
 	}{{unclosableServer{nil, closing}, closing}, {unclosableServer{failure, closing}, failure}} {
 		var log strings.Builder
-		if err := Serve(t.Context(), c.s, "0.1.0", hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
+		if err := daemon.Serve(t.Context(), c.s, "0.1.0", hclog.New(&hclog.LoggerOptions{Output: &log})); !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v", c.s, err)
 		}
 		if !strings.Contains(log.String(), closing.Error()) || strings.Contains(log.String(), "stopped\n") {
@@ -46,7 +50,7 @@ func TestServeLogsCloseErrors(t *testing.T) {
 func TestIDsInLogs(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out strings.Builder
-		log, err := Logger((&Env{Err: &out}), "chunkserver", LogSettings{LogLevel: "info", LogFormat: format})
+		log, err := daemon.Logger((&cli.Env{Err: &out}), "chunkserver", config.LogSettings{LogLevel: "info", LogFormat: format})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +69,7 @@ func TestIDsInLogs(t *testing.T) {
 func TestMasterRefusesEmptyDataDir(t *testing.T) {
 	r := newRig(t)
 	dir, file := filepath.Join(r.dir, "master"), filepath.Join(r.dir, "master.toml")
-	if err := WriteConfig(file, [][2]any{{"dir", dir}}); err != nil {
+	if err := setup.WriteConfig(file, [][2]any{{"dir", dir}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ option, value, says string }{
@@ -82,8 +86,8 @@ func TestMasterRefusesEmptyDataDir(t *testing.T) {
 			t.Errorf("%v: the directory was made: %v", args, err)
 		}
 	}
-	settings := DefaultMaster()
-	l := NewLayered("master", settings)
+	settings := config.DefaultMaster()
+	l := config.NewLayered("master", settings)
 	if err := l.LoadFile(file); err != nil || !l.DirFromInit() {
 		t.Errorf("%v", err)
 	}
@@ -111,9 +115,9 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		m, c := DefaultMaster(), DefaultChunkserver()
+		m, c := config.DefaultMaster(), config.DefaultChunkserver()
 		m.Dir, m.Listen, m.Existing = dir, "127.0.0.1:0", true
-		s, err := NewMaster(&Env{}, m, hclog.NewNullLogger())
+		s, err := daemon.NewMaster(&cli.Env{}, m, hclog.NewNullLogger())
 		if err == nil {
 			err = s.Start(t.Context())
 		}
@@ -121,7 +125,7 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Errorf("master: %v", err)
 		}
 		c.Dirs, c.Listen, c.Masters = []string{dir}, "127.0.0.1:0", []string{"127.0.0.1:1"}
-		if _, err := NewChunkserver(&Env{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
+		if _, err := daemon.NewChunkserver(&cli.Env{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "a disk of the chunkserver is not mounted") {
 			t.Errorf("chunkserver: %v", err)
 		}
 	}()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/admin"
 )
 
 func TestDrain(t *testing.T) {
@@ -48,7 +49,7 @@ func TestDrain(t *testing.T) {
 		{0, false, "0 chunks left"},
 		{0, true, "done. Stop it, and 'dfs admin forget' it when it is dead"},
 	} {
-		if got := DrainState(client.ServerReport{ChunksLeft: c.left}, c.scanned); got != c.want {
+		if got := admin.DrainState(client.ServerReport{ChunksLeft: c.left}, c.scanned); got != c.want {
 			t.Errorf("%d left: %q", c.left, got)
 		}
 	}

@@ -17,6 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/local"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
@@ -111,17 +114,17 @@ func (w *world) file(name, content string) string {
 }
 
 // cluster reads cluster.json.
-func (w *world) cluster(dir string) map[string]LocalNode {
+func (w *world) cluster(dir string) map[string]local.Node {
 	w.t.Helper()
-	b, err := os.ReadFile(filepath.Join(dir, ClusterFileName))
+	b, err := os.ReadFile(filepath.Join(dir, local.ClusterFileName))
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	var c LocalCluster
+	var c local.Cluster
 	if err := json.Unmarshal(b, &c); err != nil {
 		w.t.Fatal(err)
 	}
-	nodes := map[string]LocalNode{}
+	nodes := map[string]local.Node{}
 	for _, n := range c.Nodes {
 		nodes[n.Name] = n
 	}
@@ -187,7 +190,7 @@ func TestLocalCluster(t *testing.T) {
 		}
 	}
 
-	large := bytesOf(3*BufferSize + 17)
+	large := bytesOf(3*transfer.BufferSize + 17)
 	w.file("tree/large", large)
 	w.file("tree/sub/small", "small")
 	w.file("tree/sub/a\xff b", "odd")
@@ -285,7 +288,7 @@ func (w *world) localDirectories(dir string) {
 	}
 	disk := must(vfs.OS(dir))
 	defer disk.Close()
-	held := must(disk.Lock(LockName))
+	held := must(disk.Lock(local.LockName))
 	defer held.Close()
 	cmd := w.command(context.Background(), "local", "status", "--dir", dir)
 	specified := must(cmd.StderrPipe())
@@ -299,7 +302,7 @@ func (w *world) localDirectories(dir string) {
 		w.t.Fatal(err)
 	}
 	cmd.Wait() // the test checks the status
-	if code := cmd.ProcessState.ExitCode(); code != ExitInterrupted {
+	if code := cmd.ProcessState.ExitCode(); code != cli.ExitInterrupted {
 		w.t.Errorf("interrupted while waiting: exit %d", code)
 	}
 }
@@ -307,7 +310,7 @@ func (w *world) localDirectories(dir string) {
 // runningMini is `dfs mini` as a process.
 type runningMini struct {
 	cmd    *exec.Cmd
-	banner MiniBanner
+	banner local.MiniBanner
 	errOut bytes.Buffer
 }
 
@@ -352,10 +355,10 @@ func TestMini(t *testing.T) {
 	w := newWorld(t)
 	m := w.startMini()
 	t.Logf("ready in %d ms", m.banner.ReadyMS)
-	if m.banner.DataDir != filepath.Join(w.dir, "dfs-data") || len(m.banner.Chunkservers) != MiniServers {
+	if m.banner.DataDir != filepath.Join(w.dir, "dfs-data") || len(m.banner.Chunkservers) != local.MiniServers {
 		t.Errorf("banner: %+v", m.banner)
 	}
-	large := bytesOf(BufferSize + 5)
+	large := bytesOf(transfer.BufferSize + 5)
 	w.file("README.md", large)
 	w.ok("put", "README.md", "/hello")
 	w.ok("put", "README.md") // into the user's directory, which mini has made
@@ -400,11 +403,11 @@ func (w *world) interruptPut() {
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := io.WriteString(in, bytesOf(3*BufferSize)); err != nil {
+	if _, err := io.WriteString(in, bytesOf(3*transfer.BufferSize)); err != nil {
 		w.t.Fatal(err)
 	}
 	deadline := time.After(30 * time.Second)
-	for !strings.Contains(w.ok("ls", "-C", "/"), TemporaryMark) {
+	for !strings.Contains(w.ok("ls", "-C", "/"), transfer.TemporaryMark) {
 		select {
 		case <-deadline:
 			w.t.Fatal("the temporary name did not appear")
@@ -415,7 +418,7 @@ func (w *world) interruptPut() {
 		w.t.Fatal(err)
 	}
 	cmd.Wait() // the test checks the status
-	if code := cmd.ProcessState.ExitCode(); code != ExitInterrupted {
+	if code := cmd.ProcessState.ExitCode(); code != cli.ExitInterrupted {
 		w.t.Errorf("interrupted put: exit %d", code)
 	}
 	if got := w.ok("ls", "-C", "/"); strings.Contains(got, "interrupted") {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/health"
 )
 
@@ -41,7 +43,7 @@ func checkAdvice(t *testing.T, r *rig) {
 				verbs = verbsOfAdmin()
 			}
 			words := strings.Fields(line)
-			if v := VerbNamed(verbs, words[0]); v == nil {
+			if v := shell.VerbNamed(verbs, words[0]); v == nil {
 				t.Errorf("%s: no such command", step.Command)
 			} else if _, _, err := v.Parse(words[1:]); err != nil {
 				t.Errorf("%s: %v", step.Command, err)
@@ -150,7 +152,7 @@ func TestHealth(t *testing.T) {
 // output and exits with status 3.
 func TestHealthUnknown(t *testing.T) {
 	r := newRig(t)
-	r.env.Dial = func(ctx context.Context, _ Target) (*client.Client, error) {
+	r.env.Dial = func(ctx context.Context, _ cli.Target) (*client.Client, error) {
 		if _, ok := ctx.Deadline(); !ok {
 			t.Error("a master may take for ever")
 		}

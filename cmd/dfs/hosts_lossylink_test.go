@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // lossyLink replaces a host's cable with a link that delays frames and drops some.
@@ -117,7 +119,7 @@ func TestBadLine(t *testing.T) {
 	user.login(first)
 	inside(t, user.ns, func() error {
 		begin := time.Now()
-		conn, err := net.Dial("tcp", net.JoinHostPort(first.addr, DefaultMasterPort))
+		conn, err := net.Dial("tcp", net.JoinHostPort(first.addr, cli.DefaultMasterPort))
 		if err != nil {
 			return err
 		}

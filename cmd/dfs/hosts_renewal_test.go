@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/cmd/dfs/internal/setup"
 )
 
 // shortCertLife is the certificate lifetime in the binary from buildWithShortCerts.
@@ -82,7 +84,7 @@ func TestRenewal(t *testing.T) {
 	l.end()
 	for _, h := range hosts[:3] {
 		inside(t, h.ns, func() error {
-			conn, err := tls.Dial("tcp", net.JoinHostPort(h.addr, ChunkserverPort), &tls.Config{InsecureSkipVerify: true}) // the test only inspects the certificate
+			conn, err := tls.Dial("tcp", net.JoinHostPort(h.addr, setup.ChunkserverPort), &tls.Config{InsecureSkipVerify: true}) // the test only inspects the certificate
 			if err != nil {
 				return err
 			}

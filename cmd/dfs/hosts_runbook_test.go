@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"dfs/cmd/dfs/internal/setup"
 )
 
 var runbookFlag = flag.String("runbook", "", "all: type each procedure of the manual in each position of the first master; share: in one position each")
@@ -147,7 +149,7 @@ func (r *runbook) scrape() {
 	file := r.h3.path("etc/chunkserver.toml")
 	text, err := os.ReadFile(file)
 	if err == nil {
-		err = os.WriteFile(file, SetTOMLKey(text, "http_listen", "0.0.0.0:7490"), 0o644)
+		err = os.WriteFile(file, setup.SetTOMLKey(text, "http_listen", "0.0.0.0:7490"), 0o644)
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -333,7 +335,7 @@ func (r *runbook) clone() {
 		for _, file := range []string{h.path("etc/master.toml"), h.path("etc/chunkserver.toml")} {
 			text, err := os.ReadFile(file)
 			if err == nil {
-				err = os.WriteFile(file, SetTOMLKey(text, "masters", strings.Split(addresses(clones...), ",")), 0o644)
+				err = os.WriteFile(file, setup.SetTOMLKey(text, "masters", strings.Split(addresses(clones...), ",")), 0o644)
 			}
 			if err != nil {
 				r.t.Fatal(err)

@@ -14,23 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/chunkserver/store"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/setup"
 	"dfs/internal/vfs"
 )
 
 // TestInitOutput checks that the output matches the address and the disks.
 func TestInitOutput(t *testing.T) {
 	for _, c := range []struct {
-		made InitResult
+		made setup.InitResult
 		says string
 		not  string
 	}{
-		{InitResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
-		{InitResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
-		{InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
-		{InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
+		{setup.InitResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
+		{setup.InitResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
+		{setup.InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
+		{setup.InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
 	} {
 		var out strings.Builder
-		c.made.Print(&Env{Out: &out})
+		c.made.Print(&cli.Env{Out: &out})
 		if !strings.Contains(out.String(), c.says) || strings.Contains(out.String(), c.not) {
 			t.Errorf("%+v:\n%s", c.made, out.String())
 		}
@@ -41,12 +43,12 @@ func TestInitOutput(t *testing.T) {
 // creates or removes anything.
 func TestInitRefusesExistingData(t *testing.T) {
 	for name, c := range map[string]struct {
-		there func(s InstallDirs) error
+		there func(s setup.InstallDirs) error
 		says  string
 	}{
-		"a master":      {func(s InstallDirs) error { return WriteConfig(s.File("master"), nil) }, "chunkserver.toml, and empty "},
-		"a chunkserver": {func(s InstallDirs) error { return WriteConfig(s.File("chunkserver"), nil) }, "'dfs init' was cut short"},
-		"chunks": {func(s InstallDirs) error {
+		"a master":      {func(s setup.InstallDirs) error { return setup.WriteConfig(s.File("master"), nil) }, "chunkserver.toml, and empty "},
+		"a chunkserver": {func(s setup.InstallDirs) error { return setup.WriteConfig(s.File("chunkserver"), nil) }, "'dfs init' was cut short"},
+		"chunks": {func(s setup.InstallDirs) error {
 			dir := filepath.Join(s.Data, "chunks")
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
@@ -58,11 +60,11 @@ func TestInitRefusesExistingData(t *testing.T) {
 			return errors.Join(store.Format(store.Disk{Name: dir, FS: disk}, store.Identity{Cluster: 0xc, Server: 1, Disk: 1}), disk.Close())
 		}, "has data of cluster 000000000000000c"},
 	} {
-		s := InstallDirs{Config: filepath.Join(t.TempDir(), "etc"), Data: filepath.Join(t.TempDir(), "var")}
+		s := setup.InstallDirs{Config: filepath.Join(t.TempDir(), "etc"), Data: filepath.Join(t.TempDir(), "var")}
 		if err := c.there(s); err != nil {
 			t.Fatal(err)
 		}
-		f := Initializer{InstallDirs: s, Advertise: "127.0.0.1:1"} // init refuses this address next, so it opens no port even if the check is missing
+		f := setup.Initializer{InstallDirs: s, Advertise: "127.0.0.1:1"} // init refuses this address next, so it opens no port even if the check is missing
 		if _, err := f.CreateCluster(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -76,12 +78,12 @@ func TestInitRefusesExistingData(t *testing.T) {
 // read their configuration and certificates.
 func TestStrictUmask(t *testing.T) {
 	dir := t.TempDir()
-	s := InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "lib")}
+	s := setup.InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "lib")}
 	defer syscall.Umask(syscall.Umask(0o027))
 	if err := s.Prepare(); err != nil {
 		t.Fatal(err)
 	}
-	if err := WriteConfig(s.File("master"), [][2]any{{"dir", s.Data}}); err != nil {
+	if err := setup.WriteConfig(s.File("master"), [][2]any{{"dir", s.Data}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{s.Config, s.Data, filepath.Join(s.Data, "tls")} {
@@ -98,7 +100,7 @@ func TestStrictUmask(t *testing.T) {
 // TestRelativeSite: the configuration must hold absolute paths. Otherwise a master that starts in
 // another directory reports an unmounted disk, and a chunkserver finds no certificate.
 func TestRelativeSite(t *testing.T) {
-	var s InstallDirs
+	var s setup.InstallDirs
 	c := &cobra.Command{Run: func(*cobra.Command, []string) {}}
 	s.AddFlags(c)
 	c.SetArgs([]string{"--config-dir", "etc", "--data-dir", "var"})
@@ -117,7 +119,7 @@ func TestSiteOfRoot(t *testing.T) {
 	go func() {
 		runtime.LockOSThread()            // never unlocked: the thread exits with the goroutine
 		_, _ = unix.SetfsuidRetUid(65534) // a user other than root is refused anyway
-		done <- (&InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "var")}).Prepare()
+		done <- (&setup.InstallDirs{Config: filepath.Join(dir, "etc"), Data: filepath.Join(dir, "var")}).Prepare()
 	}()
 	if err := <-done; err == nil || !strings.Contains(err.Error(), "--data-dir") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("it says: %v", err)

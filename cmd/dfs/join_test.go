@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"dfs/chunkserver/store"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/setup"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
@@ -68,14 +70,14 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	chunks, config := filepath.Join(data, "chunks"), filepath.Join(etc, "chunkserver.toml")
 	join := []string{"join", "--config-dir", etc, "--data-dir", data, address, token}
 	hasChunks(t, chunks, 1)
-	if err := WriteConfig(config, nil); err != nil {
+	if err := setup.WriteConfig(config, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, says := range []string{
 		config + " exists: this machine is a chunkserver already, and " + chunks + " has data of cluster 0000000000000001",
 		"dfs: " + chunks + " has data of cluster 0000000000000001, and the master is of cluster 0000000000000002. To give up that data, empty the directory",
 	} {
-		if code, _, errOut := r.run(join...); code != ExitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
+		if code, _, errOut := r.run(join...); code != cli.ExitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)
 		}
 		_ = os.Remove(config) // as the first error advises
@@ -83,7 +85,7 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(chunks), os.Mkdir(chunks, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := r.run(join...); code != ExitFailed || g.asked != 1 {
+	if code, _, errOut := r.run(join...); code != cli.ExitFailed || g.asked != 1 {
 		t.Errorf("with an empty directory: exit %d, %s", code, errOut)
 	}
 }
@@ -100,8 +102,8 @@ func TestInterruptedAtToken(t *testing.T) {
 		defer typed.Close() //nolint:errcheck // nothing is typed
 		r.env.In = in
 		ctx, cancel := context.WithCancelCause(t.Context())
-		time.AfterFunc(50*time.Millisecond, func() { cancel(ErrInterrupted) })
-		if code, _, errOut := r.runContext(ctx, strings.Fields(line)...); code != ExitInterrupted || errOut != "" {
+		time.AfterFunc(50*time.Millisecond, func() { cancel(cli.ErrInterrupted) })
+		if code, _, errOut := r.runContext(ctx, strings.Fields(line)...); code != cli.ExitInterrupted || errOut != "" {
 			t.Errorf("%s: exit %d, %s", line, code, errOut)
 		}
 	}
@@ -117,7 +119,7 @@ func TestNoMasterYet(t *testing.T) {
 	} {
 		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
 		want := "dfs: no cluster runs at 127.0.0.1:1: connection refused: is 'dfs master' running there?\n"
-		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != ExitFailed || errOut != want {
+		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != cli.ExitFailed || errOut != want {
 			t.Errorf("%s: exit %d\n%s", line, code, errOut)
 		}
 	}

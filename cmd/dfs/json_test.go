@@ -10,13 +10,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	type inner struct{ List []int }
 	shared := &inner{}
 	var out strings.Builder
-	EncodeJSON(&out, struct {
+	cli.EncodeJSON(&out, struct {
 		inner
 		Pointer, None *inner
 		Map           map[string]any
@@ -86,7 +90,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 		"admin forget": "-plan " + server.ID, "admin expel": "-f client nobody", "admin revert": "-plan /empty", "key token": key.ID, "key remove": key.ID,
 	}
 	lines := []string{"version", "config show", "local status --dir cluster"}
-	add := func(under string, verbs ...*Verb) {
+	add := func(under string, verbs ...*shell.Verb) {
 		for _, v := range slices.Backward(verbs) { // a key is used before it is removed
 			if line := under + v.Name; v.PrintsJSON {
 				if operands[line] == "" && v.Min > 0 || v.Name == "find" {
@@ -96,9 +100,9 @@ func TestJSONHasNoNullLists(t *testing.T) {
 			}
 		}
 	}
-	add("", append(shellVerbs(), WebVerb())...)
+	add("", append(shellVerbs(), admin.WebVerb())...)
 	add("admin ", verbsOfAdmin()...)
-	add("key ", KeyVerbs()...)
+	add("key ", admin.KeyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {
 		code, out, specified := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)

@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -165,7 +166,7 @@ func TestNamesLeadNowhere(t *testing.T) {
 	if err := os.MkdirAll(into, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := r.run("get", "/d/sub", into); code != ExitFailed || strings.Count(errOut, "\n") != 6 {
+	if code, _, errOut := r.run("get", "/d/sub", into); code != cli.ExitFailed || strings.Count(errOut, "\n") != 6 {
 		t.Errorf("exit %d\n%s", code, errOut)
 	}
 	r.fails([]string{"get: `/d/sub/..': has no name of its own; give the full destination"}, "get", "/d/sub/..", into)
@@ -240,7 +241,7 @@ func TestMoveRemovesItsOwn(t *testing.T) {
 		return errors.Join(os.Rename(sub, sub+"2"), os.Symlink(filepath.Dir(theirs), sub))
 	}
 	code, _, errOut := r.run("moveFromLocal", "-P", "-t", "1", filepath.Join(r.dir, "tree"), "/t")
-	if text, err := os.ReadFile(theirs); err != nil || string(text) != "theirs" || code != ExitFailed {
+	if text, err := os.ReadFile(theirs); err != nil || string(text) != "theirs" || code != cli.ExitFailed {
 		t.Errorf("exit %d, %q, %v\n%s", code, text, err, errOut)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"dfs/cmd/dfs/internal/setup"
 )
 
 // TestFirstDay sets up a cluster of three machines and uses it from a fourth. It runs each printed
@@ -49,7 +51,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		name := fmt.Sprint("/near", i)
 		second.must("dfs put " + second.file("content", string(content)) + " " + name)
 		if out := second.must("dfs fileinfo " +
-			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, ChunkserverPort)) + ` .*primary`).MatchString(out) {
+			name); !regexp.MustCompile(`\s` + regexp.QuoteMeta(net.JoinHostPort(second.addr, setup.ChunkserverPort)) + ` .*primary`).MatchString(out) {
 			t.Errorf("written on %s, and the first replica is elsewhere:\n%s", second.addr, out)
 		}
 	}
@@ -89,7 +91,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		}
 		return nil
 	})
-	if out := first.must("dfs admin report"); strings.Contains(out, net.JoinHostPort(nobody, ChunkserverPort)) {
+	if out := first.must("dfs admin report"); strings.Contains(out, net.JoinHostPort(nobody, setup.ChunkserverPort)) {
 		t.Errorf("a chunkserver that nobody reaches counts:\n%s", out)
 	}
 	first.must("dfs admin expel client ws1")

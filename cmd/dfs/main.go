@@ -2,20 +2,14 @@
 // put, get …), administration, the daemons (master, chunkserver, gateway), the mount,
 // single-machine clusters (mini, local) and the demo.
 //
-// It holds no file-system logic. A command parses flags, loads its configuration, and then
-// constructs, runs and stops what it needs:
-//
-//   - cli.go normalizes the accepted spellings of a command line (dfs ls, dfs -ls, dfs fs -ls, dfs
-//     dfs -ls).
-//   - verb.go has the shell's Hadoop-style option parser. fileverbs.go and adminverbs.go declare
-//     the commands, and each command is implemented in the file of its name.
-//   - config.go layers defaults < TOML < DFS_* < flags, and records the origin of each value.
-//   - man.go generates the manual pages from the help texts.
-//   - local.go and process.go run clusters of real processes; mini.go runs one inside this process.
+// This package is only the command tree. cli.go normalizes the accepted spellings of a command line
+// (dfs ls, dfs -ls, dfs fs -ls, dfs dfs -ls) and builds the tree, and man.go generates the manual
+// pages from it. The commands are in the packages below internal, which docs/architecture.md lists.
+// Their tests are here, because they run whole command lines and each test binary costs link time.
 //
 // Goroutines: a verb joins the goroutines that it starts, except for one that is blocked reading a
-// stream (see InterruptibleReader). The first interrupt cancels the context, and cleanup then runs
-// under its own short timeout. The third interrupt exits immediately.
+// stream (see cli.InterruptibleReader). The first interrupt cancels the context, and cleanup then
+// runs under its own short timeout. The third interrupt exits immediately.
 //
 // Exit status: 0 success; 1 an operand failed; 2 wrong usage of a native command; 255 wrong usage
 // of a shell verb; 130 interrupted. fsck uses the statuses of HDFS.
@@ -26,10 +20,13 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/mount"
 )
 
 func main() {
-	if code, ok := AsMountHelper(processEnviron(), os.Args, interruptible); ok {
+	if code, ok := mount.AsMountHelper(processEnviron(), os.Args, interruptible); ok {
 		os.Exit(code)
 	}
 	ctx, stop := interruptible(context.Background())
@@ -55,9 +52,9 @@ func interruptible(parent context.Context) (context.Context, func()) {
 			select {
 			case <-ch:
 				if n > 1 {
-					os.Exit(ExitInterrupted)
+					os.Exit(cli.ExitInterrupted)
 				}
-				cancel(ErrInterrupted)
+				cancel(cli.ErrInterrupted)
 			case <-done:
 				return
 			}

@@ -11,6 +11,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/mount"
+	"dfs/cmd/dfs/internal/setup"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/master/settings"
 )
@@ -22,7 +27,7 @@ func manPages() map[string]func(p *roff, root *cobra.Command) {
 }
 
 // manCommand prints a manual page, much as the completion command prints its scripts.
-func manCommand(env *Env) *cobra.Command {
+func manCommand(env *cli.Env) *cobra.Command {
 	pages := slices.Sorted(maps.Keys(manPages()))
 	return &cobra.Command{
 		Use: "man " + strings.Join(pages, "|"), Short: "Print a page of the manual", ValidArgs: pages,
@@ -55,7 +60,7 @@ func manOfCommands(p *roff, root *cobra.Command) {
 	p.text(root.Long)
 	p.heading("SH", "GENERIC OPTIONS")
 	p.fill("The commands that have them in their usage line take these, also after their name:")
-	p.text(OptionsText(GlobalFlags(false)))
+	p.text(shell.OptionsText(shell.GlobalFlags(false)))
 	for _, g := range append(root.Groups(), &cobra.Group{Title: "Others:"}) {
 		p.heading("SH", "COMMANDS: "+strings.ToUpper(strings.TrimSuffix(g.Title, ":")))
 		for _, c := range root.Commands() {
@@ -69,11 +74,11 @@ func manOfCommands(p *roff, root *cobra.Command) {
 		code    int
 		meaning string
 	}{
-		{ExitDone, "done"},
-		{ExitFailed, "an operand failed"},
-		{ExitNativeUsage, "wrong usage of a command that HDFS does not have"},
-		{ExitInterrupted, "interrupted"},
-		{ExitVerbUsage, "wrong usage of a command that HDFS has"},
+		{cli.ExitDone, "done"},
+		{cli.ExitFailed, "an operand failed"},
+		{cli.ExitNativeUsage, "wrong usage of a command that HDFS does not have"},
+		{cli.ExitInterrupted, "interrupted"},
+		{cli.ExitVerbUsage, "wrong usage of a command that HDFS has"},
 	} {
 		p.term(fmt.Sprint(s.code), s.meaning)
 	}
@@ -108,7 +113,7 @@ func manOfCommand(p *roff, c *cobra.Command) {
 		p.fill("Also: " + strings.Join(c.Aliases, ", "))
 	}
 	if v != nil {
-		p.text(OptionsText(slices.Concat(v.Flags, GlobalFlags(v.PrintsJSON)[len(GlobalFlags(false)):])))
+		p.text(shell.OptionsText(slices.Concat(v.Flags, shell.GlobalFlags(v.PrintsJSON)[len(shell.GlobalFlags(false)):])))
 	} else {
 		options, section := ownOptions(c)
 		p.text(options.FlagUsages())
@@ -126,7 +131,7 @@ func manOfCommand(p *roff, c *cobra.Command) {
 // whose settings it left out.
 func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	settings := map[string]bool{}
-	for _, l := range DaemonSettings() {
+	for _, l := range config.DaemonSettings() {
 		if !slices.ContainsFunc(l.Settings(), func(s conf.Key) bool { return c.Flags().Lookup(s.Flag()) == nil }) {
 			section = l.Section
 			for _, s := range l.Settings() {
@@ -156,7 +161,7 @@ func manOfMount(p *roff, root *cobra.Command) {
 	p.fill("This is 'dfs mount -d' for mount(8) and fstab(5). In their place for a device, dfs stands for the current cluster.")
 	p.apart = true
 	p.text(c.Long)
-	p.fill("Accepted, and without a meaning here: " + strings.Join(IgnoredMountOptions, ", ") + ", and what begins with x-.")
+	p.fill("Accepted, and without a meaning here: " + strings.Join(mount.IgnoredMountOptions, ", ") + ", and what begins with x-.")
 	p.heading("SH", "EXAMPLES")
 	p.text("A line of /etc/fstab. _netdev has the mount wait for the network, nofail the machine boot without it, and bg the mount wait for the cluster:\n" +
 		"  192.0.2.1:7400 /mnt/dfs dfs _netdev,nofail,bg 0 0")
@@ -169,7 +174,7 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "NAME")
 	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")
 	p.heading("SH", "DESCRIPTION")
-	at := InstallDirs{Config: DefaultConfigDir}
+	at := setup.InstallDirs{Config: config.DefaultConfigDir}
 	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
 		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.",
 		at.File("master"), at.File("chunkserver"), at.File("gateway")))
@@ -181,14 +186,14 @@ func manOfKeys(p *roff, _ *cobra.Command) {
 	}
 	p.fill("These are settings of the whole cluster, which 'dfs admin settings' lists, and changes while it works: " + strings.Join(shared, ", ") +
 		". A start of the master takes over what has changed in its configuration since the one before.")
-	for _, l := range DaemonSettings() {
+	for _, l := range config.DaemonSettings() {
 		p.heading("SH", "KEYS OF THE "+strings.ToUpper(l.Section))
 		for _, s := range l.Settings() {
 			meaning := s.Usage()
 			if allowed := s.Tag.Get("range"); allowed != "" {
 				meaning += "; " + allowed
 			}
-			p.term(s.Name+" = "+TOMLText(s), fmt.Sprintf("%s (%s)", meaning, l.Variable(s.Name)))
+			p.term(s.Name+" = "+config.TOMLText(s), fmt.Sprintf("%s (%s)", meaning, l.Variable(s.Name)))
 		}
 	}
 	p.heading("SH", "SEE ALSO")

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/mount"
 )
 
 // readRoff returns the words of a page as man(1) shows them. It accepts only the markup that our
@@ -79,13 +82,13 @@ func TestManual(t *testing.T) {
 	if lines < 200 {
 		t.Errorf("only %d lines of help were looked for", lines)
 	}
-	for _, l := range DaemonSettings() {
+	for _, l := range config.DaemonSettings() {
 		for _, s := range l.Settings() {
-			has("dfs.toml.5", s.Name+" = "+TOMLText(s)+" "+s.Usage())
+			has("dfs.toml.5", s.Name+" = "+config.TOMLText(s)+" "+s.Usage())
 			has("dfs.toml.5", "("+l.Variable(s.Name)+")")
 		}
 	}
-	for _, o := range MountOptionHelp {
+	for _, o := range mount.MountOptionHelp {
 		has("mount.dfs.8", o.Name+" "+o.Usage)
 	}
 }

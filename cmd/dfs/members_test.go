@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // TestExpelNames: expel lists the members that joined with the expelled member's tokens, and the
@@ -49,7 +50,7 @@ func TestTokenInUse(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"client", "ws1", "--for", "soon"}, {}, {"guest", "ws1"}, {"client"}} {
-		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != ExitVerbUsage ||
+		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != cli.ExitVerbUsage ||
 			!strings.Contains(errOut, "Usage: dfs admin token") {
 			t.Errorf("%q: exit %d, %s", args, code, errOut)
 		}

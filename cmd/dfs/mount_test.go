@@ -13,13 +13,15 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/local"
+	"dfs/cmd/dfs/internal/mount"
 	"dfs/fusefs"
 	"dfs/internal/auth"
 	"dfs/internal/join"
 )
 
 func TestMountOptions(t *testing.T) {
-	m := &MountArgs{Opts: fusefs.Options{AllowOther: true}}
+	m := &mount.Args{Opts: fusefs.Options{AllowOther: true}}
 	if err := m.SetOptions("ro,_netdev,x-systemd.requires=network-online.target,noallow_other,umask=027,uid=12,local_locks,sync,attr_timeout=200ms,max_readahead=1m,nosuid,subdir=/a/b"); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +52,7 @@ func TestMountSource(t *testing.T) {
 		"dfs://m1:7400":        {"m1:7400", ""},
 		"none":                 {"", ""},
 	} {
-		m := &MountArgs{}
+		m := &mount.Args{}
 		if m.SetSource(source); m.Masters != want[0] || m.Subdir != want[1] {
 			t.Errorf("%s: masters %q, directory %q, want %q", source, m.Masters, m.Subdir, want)
 		}
@@ -58,27 +60,27 @@ func TestMountSource(t *testing.T) {
 }
 
 func TestMountHelperArguments(t *testing.T) {
-	m, err := ParseMountHelper([]string{"m1:7400:/sub", "/mnt/x", "-sv", "-t", "fuse.dfs", "-o", "rw,noexec"})
+	m, err := mount.ParseMountHelper([]string{"m1:7400:/sub", "/mnt/x", "-sv", "-t", "fuse.dfs", "-o", "rw,noexec"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if m.Masters != "m1:7400" || m.Subdir != "/sub" || m.Dir != "/mnt/x" || !m.Background || !m.Opts.NoExec {
 		t.Errorf("%+v", m)
 	}
-	if _, err := ParseMountHelper([]string{"only-one"}); err == nil {
+	if _, err := mount.ParseMountHelper([]string{"only-one"}); err == nil {
 		t.Error("a missing directory was accepted")
 	}
-	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system"}); err == nil {
+	if _, err := mount.ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system"}); err == nil {
 		t.Error("an unknown option was accepted")
 	}
-	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system", "-s"}); err != nil {
+	if _, err := mount.ParseMountHelper([]string{"m1", "/mnt/x", "-o", "of_another_system", "-s"}); err != nil {
 		t.Errorf("-s: %v", err)
 	}
-	if m, err := ParseMountHelper([]string{"m1", "/mnt/x", "-fv"}); err != nil || m != nil {
+	if m, err := mount.ParseMountHelper([]string{"m1", "/mnt/x", "-fv"}); err != nil || m != nil {
 		t.Errorf("-f: %+v, %v", m, err)
 	}
 	fstab := "rw,_netdev,nofail,noauto,user,auto,users,noatime,x-systemd.automount,x-systemd.requires=network-online.target,allow_other,exec,suid,dev"
-	if _, err := ParseMountHelper([]string{"m1", "/mnt/x", "-o", fstab}); err != nil {
+	if _, err := mount.ParseMountHelper([]string{"m1", "/mnt/x", "-o", fstab}); err != nil {
 		t.Error(err)
 	}
 }
@@ -167,7 +169,7 @@ func TestLocalMount(t *testing.T) {
 	up := []string{"local", "up", "--dir", dir, "--chunkservers", "3", "--mount", "mnt"}
 	w.ok(up...)
 	n := w.cluster(dir)["mount1"]
-	if !n.Alive() || n.Role != RoleMount || n.DataDir != mnt {
+	if !n.Alive() || n.Role != local.RoleMount || n.DataDir != mnt {
 		t.Fatalf("%+v", n)
 	}
 	if got := w.ok("local", "status", "--dir", dir); !strings.Contains(got, mnt) {
@@ -275,7 +277,7 @@ func TestMountCommand(t *testing.T) {
 }
 
 // Mounting must fail within five seconds, which includes MountDialTimeout and starting a process.
-const _ = uint(5*time.Second - MountDialTimeout - time.Second/2)
+const _ = uint(5*time.Second - mount.MountDialTimeout - time.Second/2)
 
 // TestMountWithoutMaster checks that mounting fails within five seconds, both when connections are
 // refused and when the peer accepts them and stays silent.

@@ -14,11 +14,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/mount"
 	tree "dfs/internal/namespace"
 )
 
 func TestMountLimitOptions(t *testing.T) {
-	m := NewMountArgs()
+	m := mount.NewArgs()
 	if !m.Opts.ACL {
 		t.Error("acl is not the default")
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
 )
@@ -27,7 +29,7 @@ func TestPermissionDenied(t *testing.T) {
 	if err := r.root().Chown(t.Context(), "/g/n.txt", 1001, 2001); err != nil {
 		t.Fatal(err)
 	}
-	r.env.IDs = Identity{UID: 1003, GID: 2002} // carol
+	r.env.IDs = cli.Identity{UID: 1003, GID: 2002} // carol
 	t.Chdir(r.dir)
 	for _, c := range []struct {
 		line, want string
@@ -79,11 +81,11 @@ func TestPermissionDenied(t *testing.T) {
 func TestDeniedToNobody(t *testing.T) {
 	r := newRig(t)
 	r.logIn(auth.Client, "workstation", auth.AllButRoot())
-	r.env.IDs = Identity{UID: 1001, GID: 2001}
+	r.env.IDs = cli.Identity{UID: 1001, GID: 2001}
 	r.ok("mkdir", "/g")
 	r.ok("touchz", "/g/n.txt")
 	r.ok("chmod", "640", "/g/n.txt")
-	r.env.IDs = Identity{}
+	r.env.IDs = cli.Identity{}
 	want := "cat: Permission denied: user=65534 (as root counts here: see 'dfs admin token --help'), access=READ"
 	if code, _, errOut := r.run("cat", "/g/n.txt"); code != 1 || !strings.HasPrefix(errOut, want) {
 		t.Errorf("exit %d: %s", code, errOut)
@@ -114,7 +116,7 @@ func TestLinksKeepTimes(t *testing.T) {
 // and not the permissions, which would allow the access.
 func TestRefusalNamesTheLimit(t *testing.T) {
 	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
-	if got := Describe(new(FS).Explain(t.Context(), err, ToRead, "/etc")); got != "Permission denied: access is limited to /a" {
+	if got := cli.Describe(new(shell.FS).Explain(t.Context(), err, shell.ToRead, "/etc")); got != "Permission denied: access is limited to /a" {
 		t.Error(got)
 	}
 }

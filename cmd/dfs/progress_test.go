@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -27,7 +30,7 @@ func TestWaitsAreExplained(t *testing.T) {
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
 		const why = "put: waiting: new data is refused: 1 chunkserver can take it, and it takes 2\nput: `/f': "
-		if code != ExitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < OpTimeout {
+		if code != cli.ExitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < cli.OpTimeout {
 			t.Errorf("exit %d after %v\n%s", code, time.Since(began), errOut)
 		}
 	})
@@ -38,7 +41,7 @@ func TestStoredText(t *testing.T) {
 		files, perhaps int64
 		want           string
 	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "stored: perhaps 2 files"}, {3, 1, "stored: 3 files, and perhaps 1 more"}} {
-		var p Progress
+		var p transfer.Progress
 		p.Files.Store(c.files)
 		p.Uncertain.Store(c.perhaps)
 		if got := p.Stored(); got != c.want {
@@ -51,7 +54,7 @@ func TestStoredText(t *testing.T) {
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
 	r.staged.noReport = dfserr.ErrUnavailable
-	if why := StallReason(t.Context(), (&Shell{FS: &FS{Admin: r.staged}})); why != "no master answers" {
+	if why := transfer.StallReason(t.Context(), (&shell.Shell{FS: &shell.FS{Admin: r.staged}})); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

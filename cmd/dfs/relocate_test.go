@@ -7,13 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/dfs"
 )
 
 func TestRelocateRewritesTheConfiguration(t *testing.T) {
 	masters := []string{"10.0.0.1:7400", "B:7400", "[fd00::1]:7400"}
 	for name, text := range map[string]string{
-		"as init writes it":  GeneratedMark + "\ndir = \"/data\"\n",
+		"as init writes it":  config.GeneratedMark + "\ndir = \"/data\"\n",
 		"without a last LF":  `dir = "/data"`,
 		"relocated before":   "masters = [\"x:1\"]\ndeployment = \"0123456789ab\"\ndir = \"/data\"\n",
 		"a list on lines":    "masters = [ # old ]\n  \"[fd00::9]:1\",\n  'y:2',\n] # gone\ndir = \"/data\"\n",
@@ -35,7 +36,7 @@ func TestRelocateRewritesTheConfiguration(t *testing.T) {
 					t.Fatalf("exit %d\n%s%s", code, out, errOut)
 				}
 			}
-			got, err := MasterSettingsIn(file)
+			got, err := config.MasterSettingsIn(file)
 			if err != nil || got.Dir != "/data" || got.Deployment != want || !slices.Equal(got.Masters, masters) {
 				t.Errorf("%+v, %v", got, err)
 			}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -42,7 +43,7 @@ func (r *rig) start() *testcluster.Cluster {
 }
 
 // dial is the shell's way to the cluster. The client acts for the user in r.env.ids.
-func (r *rig) dial(ctx context.Context, at Target) (*client.Client, error) {
+func (r *rig) dial(ctx context.Context, at cli.Target) (*client.Client, error) {
 	network := r.start().Net.Host(testcluster.ClientHost(0))
 	if r.hook != nil || r.tamper != nil {
 		network = r.newRelay(network)
@@ -50,9 +51,9 @@ func (r *rig) dial(ctx context.Context, at Target) (*client.Client, error) {
 	return r.dialAs(ctx, network, at, client.Caller{UID: r.env.IDs.UID, GID: r.env.IDs.GID})
 }
 
-func (r *rig) dialAs(ctx context.Context, network rpc.Network, at Target, who client.Caller) (*client.Client, error) {
+func (r *rig) dialAs(ctx context.Context, network rpc.Network, at cli.Target, who client.Caller) (*client.Client, error) {
 	return client.Dial(ctx, client.Config{
-		Masters: r.cluster.Masters(), Network: network, Caller: &who, Umask: uint32(at.Umask), OpTimeout: OpTimeout,
+		Masters: r.cluster.Masters(), Network: network, Caller: &who, Umask: uint32(at.Umask), OpTimeout: cli.OpTimeout,
 		LoginDir: cmp.Or(r.login, filepath.Join(r.config.Dir, "no-logins")), MachineDir: filepath.Join(r.config.Dir, "no-mounts"),
 	})
 }
@@ -69,7 +70,7 @@ func (r *rig) logIn(role auth.Role, name string, users auth.Users) {
 // root returns the test's own client, which acts for root and is not intercepted.
 func (r *rig) root() *client.Client {
 	if r.client == nil {
-		c, err := r.dialAs(r.t.Context(), r.start().Net.Host(testcluster.ClientHost(1)), Target{}, client.Caller{})
+		c, err := r.dialAs(r.t.Context(), r.start().Net.Host(testcluster.ClientHost(1)), cli.Target{}, client.Caller{})
 		if err != nil {
 			r.t.Fatal(err)
 		}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // roff builds a manual page from help texts.
@@ -35,7 +37,7 @@ func (p *roff) heading(kind, title string) {
 // description. An empty line ends a paragraph.
 func (p *roff) text(s string) {
 	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
-		switch m := TermAndMeaning.FindStringSubmatch(line); {
+		switch m := cli.TermAndMeaning.FindStringSubmatch(line); {
 		case m != nil:
 			p.term(m[1], m[2])
 		case line == "":

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/admin"
 )
 
 func TestServers(t *testing.T) {
@@ -50,7 +51,7 @@ func TestServers(t *testing.T) {
 		"10.77.1.11": "a1", "10.77.1.11:7410": "a1", "10.77.1.13:7411": "a4", "A3": "a3", "10.77.1.12": "a2",
 		"10.77.1.13": "name one by its id (00000000000000a3 at 10.77.1.13:7410, 00000000000000a4 at 10.77.1.13:7411)", "10.77.1.1": "no such chunkserver",
 	} {
-		s, err := FindServer(r.staged.report.Servers, arg)
+		s, err := admin.FindServer(r.staged.report.Servers, arg)
 		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.Server.String(), want) {
 			t.Errorf("%s: %v %v", arg, s, err)
 		}

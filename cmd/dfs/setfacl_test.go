@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // Each step starts from the result of the previous one.
@@ -71,8 +72,8 @@ func TestTestHonorsACLs(t *testing.T) {
 	r.ok("touchz", "/f")
 	r.ok("chmod", "604", "/f")
 	r.ok("setfacl", "-m", "u:bob:rw,u:carol:-", "/f")
-	for uid, want := range map[uint32]int{1002: ExitDone, 1003: ExitFailed} {
-		r.env.IDs = Identity{UID: uid, GID: 2002}
+	for uid, want := range map[uint32]int{1002: cli.ExitDone, 1003: cli.ExitFailed} {
+		r.env.IDs = cli.Identity{UID: uid, GID: 2002}
 		for _, flag := range []string{"-r", "-w"} {
 			if code, _, errOut := r.run("test", flag, "/f"); code != want {
 				t.Errorf("test %s as user %d: exit %d, want %d\n%s", flag, uid, code, want, errOut)

@@ -18,6 +18,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/fscmd"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/accounts"
 	"dfs/master"
 	"dfs/testcluster"
@@ -39,7 +42,7 @@ type rig struct {
 	// hook and tamper, if set, intercept the calls of the commands that follow; see relay.
 	hook   func(op, path string) error
 	tamper func(reply proto.Message)
-	env    *Env
+	env    *cli.Env
 	now    time.Time
 	dir    string // of local files; relative local paths of scripts are relative to it
 }
@@ -62,10 +65,10 @@ func newRig(t *testing.T) *rig {
 			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack",
 		})
 	}
-	r.env = &Env{
+	r.env = &cli.Env{
 		In: strings.NewReader(""), Lookup: func(string) (string, bool) { return "", false }, User: "root", Umask: 0o022,
 		Now: now, Zone: time.UTC, Names: fixedNames(), ConfigDir: filepath.Join(r.dir, "config"), DaemonDir: filepath.Join(r.dir, "etc"),
-		Dial: r.dial, WrapAdmin: func(*client.Client) Admin { return r.staged },
+		Dial: r.dial, WrapAdmin: func(*client.Client) cli.Admin { return r.staged },
 	}
 	if err := r.env.SetCurrent([]string{"127.0.0.1:7400"}); err != nil {
 		t.Fatal(err)
@@ -298,12 +301,12 @@ func TestHumanSize(t *testing.T) {
 		3000000: "2.9 M", 9000000: "8.6 M", 9171609: "8.7 M", 64 << 20: "64 M", 1<<20 - 1: "1 M", 811659522048: "755.9 G",
 		230437490688: "214.6 G", 1 << 50: "1 P", 1<<63 - 1: "8.0 E", -2048: "-2 K",
 	} {
-		if got := HumanSize(n); got != want {
+		if got := cli.HumanSize(n); got != want {
 			t.Errorf("humanSize(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[int64]string{207929917440: "193.65 GB", 0: "0 B", 64 << 20: "64 MB", 1234567: "1.18 MB"} {
-		if got := ByteDesc(n); got != want {
+		if got := cli.ByteDesc(n); got != want {
 			t.Errorf("byteDesc(%d) = %q, want %q", n, got, want)
 		}
 	}
@@ -330,7 +333,7 @@ func TestModes(t *testing.T) {
 		{0o755, "o+t", 0o755 | fs.ModeSticky},
 		{0o777, "o=,ug-w+t", 0o550 | fs.ModeSticky},
 	} {
-		change, err := ParseMode(c.text)
+		change, err := fscmd.ParseMode(c.text)
 		if err != nil {
 			t.Errorf("parseMode(%q): %v", c.text, err)
 			continue
@@ -340,11 +343,11 @@ func TestModes(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "u", "9", "u+q", "77777", "z+x", "u+x,", "+-z"} {
-		if _, err := ParseMode(text); err == nil {
+		if _, err := fscmd.ParseMode(text); err == nil {
 			t.Errorf("parseMode(%q) is accepted", text)
 		}
 	}
-	if got := ModeText(fs.ModeDir | fs.ModeSticky | 0o776); got != "drwxrwxrwT" {
+	if got := cli.ModeText(fs.ModeDir | fs.ModeSticky | 0o776); got != "drwxrwxrwT" {
 		t.Errorf("modeText = %s", got)
 	}
 }
@@ -359,13 +362,13 @@ func TestBraces(t *testing.T) {
 		"/{a}":           "/a",
 		"/[{,]x":         "/[{,]x",
 	} {
-		got, err := ExpandBraces(pattern)
+		got, err := shell.ExpandBraces(pattern)
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("expandBraces(%q) = %q, %v; want %q", pattern, got, err, want)
 		}
 	}
 	for _, bad := range []string{"/{a", "/{a,{b}", strings.Repeat("{0,1,2,3,4,5,6,7,8,9}", 6)} {
-		if _, err := ExpandBraces(bad); err == nil {
+		if _, err := shell.ExpandBraces(bad); err == nil {
 			t.Errorf("expandBraces(%.20q) is accepted", bad)
 		}
 	}

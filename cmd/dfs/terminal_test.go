@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
 )
 
@@ -92,7 +93,7 @@ func TestProseOnATerminal(t *testing.T) {
 	p := newTerminal(t)
 	command := "  dfs join 10.77.1.4 " + strings.Repeat("x", 150)
 	text := strings.Repeat("between words ", 20) + "\n\n" + command + "\n" + strings.Repeat("x", 110) + " or 'dfs logout 10.77.1.4' does\n"
-	got := Wrapped(p, text)
+	got := cli.Wrapped(p, text)
 	for line := range strings.Lines(got) {
 		if len(line) > 121 && line != command+"\n" {
 			t.Errorf("%d columns: %s", len(line)-1, line)
@@ -102,7 +103,7 @@ func TestProseOnATerminal(t *testing.T) {
 		!strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
 		t.Errorf("%s", got)
 	}
-	if got := Wrapped(&strings.Builder{}, text); got != text {
+	if got := cli.Wrapped(&strings.Builder{}, text); got != text {
 		t.Errorf("to a program: %s", got)
 	}
 }

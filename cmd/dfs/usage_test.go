@@ -7,6 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 // eachCommand calls do for every command of the table, with the words that call it.
@@ -33,11 +37,11 @@ func TestWrongUsage(t *testing.T) {
 			t.Errorf("%s: dfs %s: exit %d, want %d\nstdout: %s\nstderr: %s", why, strings.Join(words, " "), code, want, out, errOut)
 		}
 	}
-	verbs := map[string]*Verb{}
-	for _, v := range append(shellVerbs(), WebVerb()) {
+	verbs := map[string]*shell.Verb{}
+	for _, v := range append(shellVerbs(), admin.WebVerb()) {
 		verbs[v.Name] = v
 	}
-	for _, v := range KeyVerbs() {
+	for _, v := range admin.KeyVerbs() {
 		verbs["key "+v.Name] = v
 	}
 	for _, v := range verbsOfAdmin() {
@@ -47,10 +51,10 @@ func TestWrongUsage(t *testing.T) {
 	eachCommand(newRoot(r.env), func(c *cobra.Command, words []string) {
 		name := strings.Join(words, " ")
 		v := verbs[name]
-		want := ExitNativeUsage
+		want := cli.ExitNativeUsage
 		switch {
 		case v != nil, name == "admin", name == "help", name == "usage":
-			want = ExitVerbUsage
+			want = cli.ExitVerbUsage
 		}
 		with := func(more ...string) []string { return append(words[:len(words):len(words)], more...) }
 		refused(with("--no-such-option"), want, "an unknown option")
@@ -71,7 +75,7 @@ func TestWrongUsage(t *testing.T) {
 			for n := range v.Min {
 				refused(with(strings.Fields(strings.Repeat("x ", n))...), want, "too few operands")
 			}
-			if v.Max > 0 && v.Max < NoLimit {
+			if v.Max > 0 && v.Max < shell.NoLimit {
 				refused(with(strings.Fields(strings.Repeat("x ", v.Max+1))...), want, "too many operands")
 			}
 			refused(with("--masters", ",", "x"), want, "no masters")
@@ -105,7 +109,7 @@ func TestWrongUsage(t *testing.T) {
 func TestHelpFits(t *testing.T) {
 	r := newRig(t)
 	folded := newRig(t)
-	folded.env.Columns = HelpWidth
+	folded.env.Columns = cli.HelpWidth
 	eachCommand(newRoot(r.env), func(_ *cobra.Command, words []string) {
 		if words[0] == "completion" { // cobra's texts have lines to copy
 			return
@@ -113,7 +117,7 @@ func TestHelpFits(t *testing.T) {
 		line := append([]string{"help"}, words...)
 		whole, fits := r.ok(line...), folded.ok(line...)
 		for l := range strings.Lines(fits) {
-			if len(l) > HelpWidth+1 {
+			if len(l) > cli.HelpWidth+1 {
 				t.Errorf("help %s: %d columns: %s", words, len(l)-1, l)
 			}
 		}
@@ -129,7 +133,7 @@ func TestNearest(t *testing.T) {
 	for word, want := range map[string]string{
 		"sl": "ls", "reprt": "report", "dd": "du df", "chekcsum": "checksum", "xy": "", "": "", "revort": "report revert",
 	} {
-		if got := strings.Join(Nearest(word, known), " "); got != want {
+		if got := strings.Join(cli.Nearest(word, known), " "); got != want {
 			t.Errorf("%q is near %q, want %q", word, got, want)
 		}
 	}

@@ -4,35 +4,44 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/demo"
+	"dfs/cmd/dfs/internal/fscmd"
+	"dfs/cmd/dfs/internal/local"
+	"dfs/cmd/dfs/internal/setup"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 // verbsOfAdmin returns the verbs of `dfs admin`.
-func verbsOfAdmin() []*Verb {
-	return append(AdminVerbs(), VerbNamed(InspectVerbs(), "fsck"))
+func verbsOfAdmin() []*shell.Verb {
+	return append(admin.Verbs(), shell.VerbNamed(admin.InspectVerbs(), "fsck"))
 }
 
 // verbOf returns the verb that a command runs, or nil if the command is not a verb.
-func verbOf(c *cobra.Command) *Verb {
+func verbOf(c *cobra.Command) *shell.Verb {
 	switch c.Parent().CommandPath() {
 	case "dfs":
-		return VerbNamed(append(shellVerbs(), WebVerb()), c.Name())
+		return shell.VerbNamed(append(shellVerbs(), admin.WebVerb()), c.Name())
 	case "dfs key":
-		return VerbNamed(KeyVerbs(), c.Name())
+		return shell.VerbNamed(admin.KeyVerbs(), c.Name())
 	case "dfs admin":
-		return VerbNamed(verbsOfAdmin(), c.Name())
+		return shell.VerbNamed(verbsOfAdmin(), c.Name())
 	}
 	return nil
 }
 
 // daemonCommands returns the commands that set up and run servers.
-func daemonCommands(env *Env) []*cobra.Command {
+func daemonCommands(env *cli.Env) []*cobra.Command {
 	return []*cobra.Command{
-		MiniCommand(env), LocalCommand(env), DemoCommand(env), InitCommand(env), JoinCommand(env), RelocateCommand(env),
-		LoginCommand(env), LogoutCommand(env), MasterCommand(env), ChunkserverCommand(env), GatewayCommand(env),
+		local.MiniCommand(env), local.Command(env), demo.Command(env), setup.InitCommand(env), setup.JoinCommand(env), setup.RelocateCommand(env),
+		setup.LoginCommand(env), cli.LogoutCommand(env), daemon.MasterCommand(env), daemon.ChunkserverCommand(env), daemon.GatewayCommand(env),
 	}
 }
 
 // shellVerbs returns the file verbs, in the order of the help.
-func shellVerbs() []*Verb {
-	return slices.Concat(FileVerbs(), InspectVerbs())
+func shellVerbs() []*shell.Verb {
+	return slices.Concat(fscmd.Verbs(), admin.InspectVerbs())
 }

@@ -34,7 +34,7 @@ func newProgram(t *testing.T) *program {
 	if *dfsProgram == "" {
 		// The go command caches a test's result until a file that the test opened changes. These
 		// directories are not among its imports.
-		for _, dir := range []string{"../../cmd/dfs", "../../fusefs"} {
+		for _, dir := range []string{"../../cmd/dfs", "../../cmd/dfs/internal/*", "../../fusefs"} {
 			files, err := filepath.Glob(dir + "/*.go")
 			if err != nil || len(files) == 0 {
 				t.Fatalf("%s has %d sources, %v", dir, len(files), err)

@@ -91,9 +91,40 @@ func mayImport() map[string][]string {
 
 		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
+
 		// Of the servers' subpackages, only those whose types appear in their Config.
-		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},
-		"bench":   {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
+		"cmd/dfs": {"cmd/dfs/internal/…", "master/settings", "internal/…"},
+		"cmd/dfs/internal/demo": {
+			"cmd/dfs/internal/local", "cmd/dfs/internal/transfer", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
+			"client", "internal/…",
+		},
+		"cmd/dfs/internal/local": {
+			"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "client", "fusefs", "gateway", "internal/…",
+		},
+		"cmd/dfs/internal/setup": {
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "master/backup", "chunkserver/store", "internal/…",
+		},
+		"cmd/dfs/internal/mount": {
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"client", "fusefs", "internal/…",
+		},
+		"cmd/dfs/internal/daemon": {
+			"cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "chunkserver", "chunkserver/store", "client", "gateway", "internal/…",
+		},
+		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "master/backup", "client", "internal/…"},
+		"cmd/dfs/internal/fscmd": {
+			"cmd/dfs/internal/transfer", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
+			"client", "internal/…",
+		},
+		"cmd/dfs/internal/transfer": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "internal/…"},
+		"cmd/dfs/internal/shell":    {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "internal/…"},
+		"cmd/dfs/internal/config":   {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
+		"cmd/dfs/internal/cli":      {"client", "internal/…"},
+
+		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 	}
 }
 

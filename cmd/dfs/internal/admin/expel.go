@@ -1,0 +1,87 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/auth"
+	"dfs/internal/wording"
+)
+
+func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
+	role, name := args[0], args[1]
+	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
+		return cli.Usagef("expel a %q: want client, monitor, admin or chunkserver", role)
+	}
+	if role == "chunkserver" { // a chunkserver's member name is its id
+		r, err := sh.FS.Admin.ClusterReport(ctx)
+		if err != nil {
+			return err
+		}
+		switch found := matchServers(r.Servers, name); len(found) {
+		case 0:
+		case 1:
+			name = found[0].Server.String()
+		default: // do not risk expelling a dead server in place of its successor
+			return severalServers(found)
+		}
+	}
+	members, err := sh.FS.Admin.Members(ctx)
+	if err != nil {
+		return err
+	}
+	if _, force := sh.Opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
+		return fmt.Errorf("no %s is called %s: 'dfs admin members' lists them. With -f whoever has the name is expelled, as is needed after a restore for who joined since the backup", role, name)
+	}
+	if err := sh.FS.Admin.Expel(ctx, role, name); err != nil {
+		return err
+	}
+	if members, err = sh.FS.Admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
+		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
+	}
+	admitted, unknown := admittedBy(role+" "+name, members)
+	if sh.JSON {
+		list := []map[string]string{}
+		for _, m := range admitted {
+			list = append(list, map[string]string{"role": m.Role, "name": m.Name})
+		}
+		sh.PrintJSON(map[string]any{"role": role, "name": name, "expelled": true, "admitted": list, "admitted_by_unknown": unknown})
+		return nil
+	}
+	fmt.Fprintf(sh.Out, "Expelled %s %s\n", role, name)
+	if len(admitted) > 0 {
+		fmt.Fprintln(sh.Out, "Who has joined by its tokens stays. To end that, too:")
+		for _, m := range admitted {
+			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s  # since %s\n", m.Role, m.Name, m.Since.In(sh.Env.Zone).Format(time.DateTime))
+		}
+	}
+	switch {
+	case role == "admin" && unknown > 0:
+		fmt.Fprintf(sh.Out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
+	case role == "chunkserver":
+		fmt.Fprintln(sh.Out,
+			"Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
+		fmt.Fprintln(sh.Out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
+	}
+	return nil
+}
+
+// admittedBy returns the members that joined with one of maker's tokens, administrators first. It
+// also counts the members for which the token's maker is unknown.
+func admittedBy(maker string, members []client.Member) (admitted []client.Member, unknown int) {
+	for _, m := range members {
+		switch {
+		case m.Expelled:
+		case m.AdmittedBy == maker:
+			admitted = append(admitted, m)
+		case m.AdmittedBy == "":
+			unknown++
+		}
+	}
+	return admitted, unknown // members are sorted by role, and "admin" sorts first
+}

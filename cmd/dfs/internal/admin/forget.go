@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+func runForget(ctx context.Context, sh *shell.Shell, args []string) error {
+	r, err := sh.FS.Admin.ClusterReport(ctx)
+	if err != nil {
+		return err
+	}
+	_, plan := sh.Opts["plan"]
+	for _, arg := range args {
+		s, err := FindServer(r.Servers, arg)
+		if err != nil {
+			sh.Fail(cli.WithPath(arg, err))
+			continue
+		}
+		forget := sh.FS.Admin.ForgetServer
+		if plan {
+			forget = sh.FS.Admin.MayForgetServer
+		}
+		refusal, err := forget(ctx, s.Server)
+		if err == nil && refusal != "" {
+			err = fmt.Errorf("chunkserver %s at %s is not forgotten: %s", s.Server, s.Addr, refusal)
+		}
+		switch {
+		case err != nil:
+			sh.Fail(cli.WithPath(arg, err))
+		case sh.JSON:
+			sh.PrintJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
+		case plan:
+			sh.Printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.Server, s.Addr)
+		default:
+			sh.Printf("Forgot chunkserver %s at %s\n", s.Server, s.Addr)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,304 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
+)
+
+// javaFloat prints a float32 as Java does: shortest form, at least one decimal.
+func javaFloat(v float32) string {
+	s := strconv.FormatFloat(float64(v), 'f', -1, 32)
+	if !strings.Contains(s, ".") {
+		s += ".0"
+	}
+	return s
+}
+
+// share formats n and its percentage of all, as HDFS's fsck does.
+func share(n, all int64) string {
+	if all == 0 {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%d (%s %%)", n, javaFloat(float32(n*100)/float32(all)))
+}
+
+// fsckOptions have their own parser, because HDFS accepts them before and after the path.
+type fsckOptions struct{ files, blocks, locations, listCorrupt bool }
+
+func parseFsck(args []string) (fsckOptions, string, error) {
+	var o fsckOptions
+	path := ""
+	for _, a := range args {
+		switch a {
+		case "-files":
+			o.files = true
+		case "-blocks":
+			o.blocks = true
+		case "-locations":
+			o.locations = true
+		case "-list-corruptfileblocks":
+			o.listCorrupt = true
+		default:
+			if strings.HasPrefix(a, "-") {
+				return o, "", cli.Usagef("fsck: Illegal option '%s'", a)
+			}
+			if path != "" {
+				return o, "", cli.Usagef("fsck: can only operate on one path at a time '%s'", a)
+			}
+			path = a
+		}
+	}
+	if path == "" {
+		path = "/"
+	}
+	if o.locations && !o.blocks || o.blocks && !o.files {
+		return o, "", cli.Usagef("fsck: -locations needs -blocks, and -blocks needs -files")
+	}
+	return o, path, nil
+}
+
+func runFsck(ctx context.Context, sh *shell.Shell, args []string) error {
+	opts, path, err := parseFsck(args)
+	if err != nil {
+		return err
+	}
+	items, err := sh.Expand(ctx, path, true)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err != nil || !items[0].Exists() {
+		sh.Notify("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
+		return nil
+	}
+	o := items[0]
+	begin := sh.Env.Now()
+	var found []finding
+	totals, err := sh.FS.Fsck(ctx, o.Path, func(f client.Finding) error {
+		found = append(found, findingOf(f))
+		return nil
+	})
+	if err != nil {
+		return cli.WithPath(o.Shown, err)
+	}
+	unnamed, err := lostAndFound(ctx, sh, o)
+	if err != nil {
+		return cli.WithPath(o.Shown, err)
+	}
+	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
+	verdict := "HEALTHY"
+	if !healthy {
+		verdict = "CORRUPT"
+	}
+	switch {
+	case sh.JSON:
+		for _, f := range found {
+			sh.PrintJSON(f)
+		}
+		end := map[string]any{"path": o.Shown, "status": verdict, "totals": totals}
+		if len(unnamed) > 0 {
+			end["found"] = unnamed
+		}
+		sh.PrintJSON(end)
+	case opts.listCorrupt:
+		listCorrupt(sh, o, found)
+	default:
+		from := "(auth:SIMPLE) from /127.0.0.1" // the text that HDFS prints
+		if member := sh.FS.Member(); member != "" {
+			from = "(auth:CERTIFICATE) from " + member
+		}
+		sh.Printf("FSCK started by %s %s for path %s at %s\n\n", sh.Env.User, from, o.Shown, begin.In(sh.Env.Zone).Format(hadoopDate))
+		if opts.files {
+			if err := fsckFiles(ctx, sh, o, opts); err != nil {
+				return err
+			}
+		}
+		fsckFindings(sh, found)
+		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
+			sh.Printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
+				dir, wording.Count(unnamed[dir], "file"))
+		}
+		sh.Printf("\nStatus: %s\n", verdict)
+		if err := fsckTotals(ctx, sh, totals); err != nil {
+			return err
+		}
+		end := sh.Env.Now()
+		sh.Printf("FSCK ended at %s in %d milliseconds\n\n\nThe filesystem under path '%s' is %s\n",
+			end.In(sh.Env.Zone).Format(hadoopDate), end.Sub(begin).Milliseconds(), o.Shown, verdict)
+	}
+	if !healthy {
+		return &cli.ExitError{Code: cli.ExitFailed}
+	}
+	return nil
+}
+
+// lostAndFound returns the lost+found directories, with the number of files in each. A restored
+// master creates them for data that had no name in its backup. The result is empty unless o is the
+// root.
+func lostAndFound(ctx context.Context, sh *shell.Shell, o shell.Operand) (map[string]int, error) {
+	found := map[string]int{}
+	if o.Path != "/" {
+		return found, nil
+	}
+	err := sh.FS.ReadDir(ctx, "/", func(i shell.FileInfo) error {
+		if i.Mode.IsDir() && strings.HasPrefix(i.Name, "lost+found-") {
+			found["/"+i.Name] = 0
+		}
+		return nil
+	})
+	for dir := range found {
+		if err == nil {
+			err = sh.FS.ReadDir(ctx, dir, func(shell.FileInfo) error { found[dir]++; return nil })
+		}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		err = nil // the directories belong to root
+	}
+	return found, err
+}
+
+func listCorrupt(sh *shell.Shell, o shell.Operand, found []finding) {
+	files := map[string]bool{}
+	for _, f := range found {
+		if f.Problem == "missing" || f.Problem == "corrupt" {
+			sh.Printf("%s\t%s\n", f.Chunk, f.Path)
+			files[f.Path] = true
+		}
+	}
+	sh.Printf("The filesystem under path '%s' has %d CORRUPT files\n", o.Shown, len(files))
+}
+
+// fsckFindings prints a line per problem, in HDFS's words.
+func fsckFindings(sh *shell.Shell, found []finding) {
+	for i, f := range found {
+		switch f.Problem {
+		case "missing":
+			sh.Printf("\n%s: MISSING chunk %d %s of size %d B\n", f.Path, f.Index, f.Chunk, f.Length)
+		case "corrupt":
+			sh.Printf("\n%s: CORRUPT chunk %d %s: %d of %d replicas are good\n", f.Path, f.Index, f.Chunk, f.Live, f.Want)
+		default:
+			sh.Printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
+		}
+		printRemnants(sh, f.Left)
+		if i+1 == len(found) || found[i+1].Path != f.Path {
+			advise(sh, found[:i+1])
+		}
+	}
+}
+
+// fsckTotals prints the block of totals.
+func fsckTotals(ctx context.Context, sh *shell.Shell, t *client.FsckTotals) error {
+	report, err := sh.FS.Admin.ClusterReport(ctx)
+	if err != nil {
+		return err
+	}
+	w := sh.Out
+	sh.Printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n",
+		t.LiveServers, t.Racks, t.Directories, t.Symlinks)
+	sh.Printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
+	if t.Chunks > 0 {
+		sh.Printf(" (avg. block size %d B)", t.Bytes/t.Chunks)
+	}
+	fmt.Fprintln(w)
+	if t.MissingFiles > 0 || t.CorruptChunks > 0 {
+		sh.Printf("  ********************************\n  CORRUPT FILES:\t%d\n", t.MissingFiles)
+		if t.MissingChunks > 0 {
+			sh.Printf("  MISSING BLOCKS:\t%d\n  MISSING SIZE:\t\t%d B\n", t.MissingChunks, t.MissingBytes)
+		}
+		if t.CorruptChunks > 0 {
+			sh.Printf("  CORRUPT BLOCKS: \t%d\n", t.CorruptChunks)
+		}
+		fmt.Fprintln(w, "  ********************************")
+	}
+	average := float32(0)
+	if t.Chunks > 0 {
+		average = float32(t.Replicas) / float32(t.Chunks)
+	}
+	sh.Printf(" Minimally replicated blocks:\t%s\n", share(t.MinimallyReplicated, t.Chunks))
+	sh.Printf(" Over-replicated blocks:\t%s\n", share(t.OverReplicated, t.Chunks))
+	sh.Printf(" Under-replicated blocks:\t%s\n", share(t.UnderReplicated, t.Chunks))
+	sh.Printf(" Default replication factor:\t%d\n", t.DefaultReplication)
+	sh.Printf(" Average block replication:\t%s\n", javaFloat(average))
+	sh.Printf(" Missing blocks:\t\t%d\n Corrupt blocks:\t\t%d\n", t.MissingChunks, t.CorruptChunks)
+	sh.Printf(" Missing replicas:\t\t%s\n", share(t.MissingReplicas, t.Replicas+t.MissingReplicas))
+	sh.Printf(" Blocks queued for replication:\t%d\n", report.RepairsRunning)
+	return nil
+}
+
+// fsckFiles lists what was checked, as -files, -blocks and -locations do.
+func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckOptions) error {
+	return sh.Walk(ctx, o, func(ctx context.Context, item shell.Operand) error {
+		switch {
+		case item.IsDir():
+			sh.Printf("%s <dir>\n", item.Shown)
+			return nil
+		case !item.Info.Mode.IsRegular():
+			return nil
+		}
+		chunks, err := sh.FS.Chunks(ctx, item.Path)
+		if err != nil {
+			return err
+		}
+		state := " OK"
+		for _, c := range chunks {
+			switch live := shell.ValidReplicas(c); {
+			case live == 0:
+				state = "MISSING"
+			case live < c.Replication && state == " OK":
+				state = fmt.Sprintf(" Under replicated %s", c.Chunk)
+			}
+		}
+		sh.Printf("%s %d bytes, replicated: replication=%d, %d block(s): %s\n", item.Shown, item.Info.Size, item.Info.Replication, len(chunks), state)
+		if !opts.blocks {
+			return nil
+		}
+		for _, c := range chunks {
+			sh.Printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.Chunk, c.Version, c.Length, shell.ValidReplicas(c))
+			if opts.locations {
+				var at []string
+				for _, r := range c.Replicas {
+					at = append(at, r.Addr)
+				}
+				sh.Printf("  [%s]", strings.Join(at, ", "))
+			}
+			fmt.Fprintln(sh.Out)
+		}
+		fmt.Fprintln(sh.Out)
+		return nil
+	})
+}
+
+// finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt".
+type finding struct {
+	Path    string `json:"path"`
+	Chunk   string `json:"chunk"`
+	Index   int64  `json:"index"`
+	Problem string `json:"problem"`
+	Live    int    `json:"live"`
+	Want    int    `json:"want"`
+	Length  int64  `json:"length"`
+
+	Left       []remnant `json:"left,omitempty"`       // the surviving replicas of a chunk without a good one
+	Revertible bool      `json:"revertible,omitempty"` // by 'dfs admin revert'
+}
+
+func findingOf(f client.Finding) finding {
+	found := finding{Path: f.Path, Chunk: f.Chunk.String(), Index: f.Index, Problem: f.Problem, Live: f.Live, Want: f.Want, Length: f.Length}
+	if f.Left != nil {
+		found.Revertible = f.Left.Revertible
+		for _, m := range f.Left.Replicas {
+			found.Left = append(found.Left, remnantOf(m))
+		}
+	}
+	return found
+}

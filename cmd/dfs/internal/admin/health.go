@@ -1,0 +1,64 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/health"
+)
+
+// `dfs admin health` prints one line for a monitoring system, derived from the cluster report.
+
+// healthTimeout bounds the whole check. It is shorter than the time that monitoring systems allow a
+// plugin.
+const healthTimeout = 8 * time.Second
+
+func runHealth(ctx context.Context, sh *shell.Shell, args []string) error {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	r, err := sh.FS.Admin.ClusterReport(ctx)
+	if err != nil {
+		return healthUnknown(sh, err)
+	}
+	masters, err := sh.FS.Admin.ListMasters(ctx)
+	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
+		return healthUnknown(sh, err)
+	}
+	v := health.Judge(r, masters, sh.Env.Now())
+	if sh.JSON {
+		line := map[string]any{
+			"status": v.Status, "problems": append([]health.Problem{}, v.Problems...),
+			"chunkservers": v.All, "live": v.Live, "short": v.Short, "missing": v.Missing, "full_percent": v.Full,
+		}
+		if v.Uncounted {
+			line["uncounted"] = true
+		}
+		if v.Note != "" {
+			line["note"] = v.Note
+		}
+		sh.PrintJSON(line)
+	} else {
+		sh.Printf("%s\n", v.String())
+	}
+	if v.Status == health.OK {
+		return nil
+	}
+	return &cli.ExitError{Code: int(v.Status)}
+}
+
+// healthUnknown reports that no master answers.
+func healthUnknown(sh *shell.Shell, err error) error {
+	text := cli.FirstLine(cli.Describe(err))
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"status": health.Unknown, "problems": []health.Problem{{Status: health.Unknown, Text: text}}})
+	} else {
+		sh.Printf("%s: %s\n", health.Unknown, strings.ReplaceAll(text, "|", "/"))
+	}
+	return &cli.ExitError{Code: int(health.Unknown)}
+}

@@ -1,0 +1,328 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/quote"
+)
+
+// `dfs key` and `dfs web` create the credentials of programs and browsers for a gateway.
+
+const day = 24 * time.Hour
+
+// KeyVerbs returns the verbs of `dfs key`.
+func KeyVerbs() []*shell.Verb {
+	return []*shell.Verb{
+		{
+			Name: "new", Parent: "key",
+			Usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]",
+			Short: "Make a key by which a program asks as you, through a gateway",
+			Long:  "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
+			Flags: []shell.Flag{
+				{Name: "name", Value: "text", Help: "what it is for"},
+				{Name: "path", Value: "dir", Help: "it stays below this directory"},
+				{Name: "read-only", Help: "it can change nothing"},
+				{Name: "days", Value: "n", Help: "for how many days it is good, up to 3660 (90)"},
+				{Name: "until", Value: "day", Help: "the last day on which it is good, as in 2027-03-22"},
+				{Name: "uids", Value: "first-last", Help: "for administrators: it asks not as you but for any of these users, as Hue does"},
+			},
+			Max: shell.NoLimit, PrintsJSON: true, Run: runKeyNew,
+		},
+		{
+			Name: "list", Aliases: []string{"ls"}, Parent: "key", Usage: "[--tokens] [--all]", Short: "List your keys and sign-ins",
+			Flags: []shell.Flag{
+				{Name: "tokens", Help: "also the tokens that were made of the keys"},
+				{Name: "all", Help: "those of all users, for administrators"},
+			},
+			Max: shell.NoLimit, PrintsJSON: true, Run: runKeyList,
+		},
+		{
+			Name: "remove", Aliases: []string{"rm"}, Parent: "key", Usage: "<id> ...", Short: "End keys, tokens or sign-ins",
+			Long: "The tokens of a key end with it, and so does what is under way by it, within 30 seconds. An administrator can remove everybody's.",
+			Min:  1, Max: shell.NoLimit, PrintsJSON: true, Run: runKeyRemove,
+		},
+		{
+			Name: "token", Parent: "key", Usage: "[--days <n>] <id>", Short: "Make a token of a key: one word that may stand in an address, and ends",
+			Long:  "WebHDFS takes it as delegation. It is made on the machine that has made the key.",
+			Flags: []shell.Flag{{Name: "days", Value: "n", Help: "for how many days it is good, up to 30 (7)"}},
+			Min:   1, Max: 1, PrintsJSON: true, Run: runKeyToken,
+		},
+	}
+}
+
+// WebVerb returns `dfs web`.
+func WebVerb() *shell.Verb {
+	return &shell.Verb{
+		Name: "web", Short: "Print a link that signs your browser in to the cluster's web page",
+		Long: "The link works once, within a minute, and the sign-in lasts 12 hours. It allows what you may do on this machine.",
+		Max:  shell.NoLimit, PrintsJSON: true, Run: runWeb,
+	}
+}
+
+// keyLife parses the lifetime of a key or token from --days or --until.
+func keyLife(sh *shell.Shell, standard time.Duration) (time.Duration, error) {
+	days, inDays := sh.Opts["days"]
+	until, byDay := sh.Opts["until"]
+	switch {
+	case inDays && byDay:
+		return 0, cli.Usagef("give --days or --until, not both")
+	case inDays:
+		n, err := strconv.ParseUint(strings.TrimSpace(days), 10, 16)
+		if err != nil || n == 0 {
+			return 0, cli.Usagef("--days %s: want a number of days", days)
+		}
+		return time.Duration(n) * day, nil
+	case byDay:
+		last, err := time.ParseInLocation(time.DateOnly, strings.TrimSpace(until), sh.Env.Zone)
+		life := last.AddDate(0, 0, 1).Sub(sh.Env.Now())
+		if err != nil || life <= 0 {
+			return 0, cli.Usagef("--until %s: want today or a later day, as in %s", until, sh.Env.Now().Add(standard).Format(time.DateOnly))
+		}
+		return life, nil
+	}
+	return standard, nil
+}
+
+func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	o := client.KeyOptions{Name: sh.Opts["name"], ReadOnly: sh.Opts.On("read-only")}
+	if o.Life, err = keyLife(sh, 90*day); err != nil {
+		return err
+	}
+	if path, given := sh.Opts["path"]; given {
+		if o.Path, err = keyPath(ctx, sh, path); err != nil {
+			return err
+		}
+	}
+	if ids, given := sh.Opts["uids"]; given {
+		var ok bool
+		if o.FirstUID, o.LastUID, ok = uidRange(ids); !ok {
+			return cli.Usagef("--uids %s: want the ids of users as in 1000-59999, without root", quote.Shell(ids))
+		}
+	}
+	k, secret, err := sh.FS.MakeKey(ctx, o)
+	if err != nil {
+		return err
+	}
+	if len(k.Gateways) == 0 {
+		sh.Notify("The key is of no use yet: %v", noGateway("this key"))
+	}
+	if sh.JSON {
+		line := keyJSON(sh, k)
+		line["secret"], line["gateways"] = secret, append([]string{}, k.Gateways...)
+		sh.PrintJSON(line)
+		return nil
+	}
+	t := cli.Table{}
+	t.Add("Key", k.ID)
+	t.Add("Secret", secret)
+	if len(k.Gateways) > 0 {
+		t.Add("Gateway", k.Gateways[0])
+	}
+	t.Print(sh.Out)
+	sh.Printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", keyUser(sh, k), keyLimits(k), keyEnd(sh, k))
+	return nil
+}
+
+// keyPath validates the directory that --path names. Otherwise a mistake would show only when a
+// program uses the key.
+func keyPath(ctx context.Context, sh *shell.Shell, arg string) (string, error) {
+	if !strings.HasPrefix(arg, "/") {
+		return "", cli.Usagef("--path %s: want a directory, by its path from the root", quote.Shell(arg))
+	}
+	switch info, err := sh.FS.Lstat(ctx, arg); {
+	case err != nil:
+		return "", cli.WithPath(arg, err)
+	case !info.Mode.IsDir():
+		return "", cli.Failuref(arg, "is no directory; a symbolic link does not count as one here")
+	}
+	return arg, nil
+}
+
+func keyUser(sh *shell.Shell, k client.Key) string {
+	if k.Proxy() {
+		return fmt.Sprintf("any of the users %d-%d", k.FirstUID, k.LastUID)
+	}
+	if name := sh.Env.Names.User(k.UID); name != fmt.Sprint(k.UID) {
+		return fmt.Sprintf("%s (%d)", name, k.UID)
+	}
+	return fmt.Sprint("user ", k.UID)
+}
+
+func keyEnd(sh *shell.Shell, k client.Key) string {
+	return k.Ends.In(sh.Env.Zone).Format("2006-01-02 15:04")
+}
+
+func keyLimits(k client.Key) string {
+	text := "reads and writes"
+	if k.ReadOnly {
+		text = "only reads"
+	}
+	if k.Path != "" {
+		text += " below " + cli.Printable(k.Path)
+	}
+	return text
+}
+
+func keyJSON(sh *shell.Shell, k client.Key) map[string]any {
+	kind := "key"
+	if k.Kind != client.KindKey {
+		kind = "token"
+	}
+	uids := ""
+	if k.Proxy() {
+		uids = fmt.Sprintf("%d-%d", k.FirstUID, k.LastUID)
+	}
+	return map[string]any{
+		"id": k.ID, "kind": kind, "name": k.Name, "user": sh.Env.Names.User(k.UID), "uid": k.UID, "path": cmp.Or(k.Path, "/"), "read_only": k.ReadOnly,
+		"made": k.Made.Format(time.RFC3339), "until": k.Ends.Format(time.RFC3339), "made_on": k.MadeOn, "of": k.Of, "uids": uids,
+	}
+}
+
+func runKeyList(ctx context.Context, sh *shell.Shell, args []string) error {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	keys, err := sh.FS.Keys(ctx, sh.Opts.On("all"))
+	if err != nil {
+		return err
+	}
+	t, listed := cli.Table{}, 0
+	t.Add("Key", "Name", "User", "May", "Until", "Made on")
+	for _, k := range keys {
+		if k.Kind == client.KindCode || k.Of != "" && !sh.Opts.On("tokens") {
+			continue
+		}
+		if listed++; sh.JSON {
+			sh.PrintJSON(keyJSON(sh, k))
+		}
+		name := cmp.Or(cli.Printable(k.Name), "-")
+		if k.Of != "" {
+			name = cmp.Or(k.Name, "token") + " of " + k.Of
+		}
+		t.Add(k.ID, name, keyUser(sh, k), keyLimits(k), keyEnd(sh, k), cmp.Or(k.MadeOn, "-"))
+	}
+	switch {
+	case sh.JSON:
+	case listed == 0:
+		sh.Notify("There are no keys: 'dfs key new' makes one.")
+	default:
+		t.Print(sh.Out)
+	}
+	return nil
+}
+
+// noSuchKey adds a hint to the error for a key that the master does not know.
+func noSuchKey(id string, err error) error {
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !strings.HasPrefix(id, "DFS") {
+		return errors.New("a key is named by its id, which begins with DFS: 'dfs key list' shows them")
+	}
+	return fmt.Errorf("you have no key %s: 'dfs key list' shows them", id)
+}
+
+func runKeyRemove(ctx context.Context, sh *shell.Shell, args []string) error {
+	for _, arg := range args {
+		id := client.TokenProof(arg).ID // the argument may be a whole token
+		k, err := sh.FS.RemoveKey(ctx, id)
+		switch {
+		case err != nil:
+			sh.Fail(noSuchKey(id, err))
+		case sh.JSON:
+			sh.PrintJSON(keyJSON(sh, k))
+		default:
+			sh.Printf("Removed %s; gateways end its use within 30 seconds\n", k.ID)
+		}
+	}
+	return nil
+}
+
+func runKeyToken(ctx context.Context, sh *shell.Shell, args []string) error {
+	life, err := keyLife(sh, 7*day)
+	if err != nil {
+		return err
+	}
+	id := client.TokenProof(args[0]).ID
+	k, token, err := sh.FS.MakeKeyToken(ctx, id, life)
+	switch {
+	case err != nil:
+		return noSuchKey(id, err)
+	case sh.JSON:
+		line := keyJSON(sh, k)
+		line["token"] = token
+		sh.PrintJSON(line)
+	default:
+		if k.Proxy() {
+			sh.Notify("The token asks as %s, as its key does.", keyUser(sh, k))
+		}
+		sh.Printf("%s\n", token)
+	}
+	return nil
+}
+
+// gatewayRegisterTimeout is the time within which a running gateway contacts a new leader.
+const gatewayRegisterTimeout = 8 * time.Second
+
+func noGateway(whom string) error {
+	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
+}
+
+// findGateway returns the address of a gateway, and waits for one to register if necessary.
+func findGateway(ctx context.Context, sh *shell.Shell) (string, error) {
+	tick := time.NewTicker(cli.ReadyPoll * 5)
+	defer tick.Stop()
+	for giveUp := time.After(gatewayRegisterTimeout); ; {
+		gateways, err := sh.FS.Gateways(ctx)
+		if err != nil {
+			return "", err
+		}
+		if len(gateways) > 0 {
+			return gateways[0], nil
+		}
+		select {
+		case <-tick.C:
+		case <-giveUp:
+			return "", noGateway(sh.Env.Names.User(sh.FS.IDs.UID))
+		case <-ctx.Done():
+			return "", ctx.Err()
+		}
+	}
+}
+
+func runWeb(ctx context.Context, sh *shell.Shell, args []string) error {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	address, err := findGateway(ctx, sh)
+	if err != nil {
+		return err
+	}
+	code, err := sh.FS.MakeCode(ctx)
+	if err != nil {
+		return err
+	}
+	link := address + "/in#" + code // browsers do not send the fragment to the server
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"url": link, "gateway": address})
+		return nil
+	}
+	if sh.Env.ErrIsTerminal {
+		sh.Notify("Open this link within a minute. It works once.")
+	}
+	sh.Printf("%s\n", link)
+	return nil
+}

@@ -1,0 +1,112 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/health"
+)
+
+// This file implements `dfs admin masters`.
+
+func mastersVerb() *shell.Verb {
+	return &shell.Verb{
+		Name: "masters", Parent: "admin", Usage: "[lead [<master>] | remove <master> | replace <master>]",
+		Short: "List the masters, hand the lead over, remove or replace one",
+		Long: `A cluster has one master, or three of which any one may fail. A master is named by the name or address of its machine, or by its id.
+lead hands the lead to another master, any without a name: before its machine is stopped, say. Calls wait for a moment.
+remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.
+replace removes one of three, and gives its vote to a fourth. It is refused until that one has joined, and is up to date.`,
+		Max: 2, PrintsJSON: true, Run: runMasters,
+	}
+}
+
+func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
+	var do func(ctx context.Context, name string) (refusal string, err error)
+	switch {
+	case len(args) == 0:
+	case args[0] == "lead":
+		do, args = sh.FS.Admin.HandOver, append(args, "")
+	case args[0] != "remove" && args[0] != "replace":
+		return cli.Usagef("%s: want lead, remove or replace", args[0])
+	case len(args) == 1:
+		return cli.Usagef("%s: which master?", args[0])
+	case args[0] == "remove":
+		do = sh.FS.Admin.RemoveMaster
+	default:
+		do = sh.FS.Admin.ReplaceMaster
+	}
+	before, err := sh.FS.Admin.ListMasters(ctx)
+	if err != nil {
+		return err
+	}
+	if do == nil {
+		printMasters(sh, before)
+		return nil
+	}
+	refused, err := do(ctx, args[1])
+	if refused != "" {
+		return &cli.Refusal{Text: refused}
+	}
+	switch {
+	case err != nil:
+	case args[0] == "lead":
+		warnOfOldBuilds(ctx, sh, before)
+	default:
+		printSingleMasterPrograms(sh, before)
+	}
+	return err
+}
+
+// warnOfOldBuilds lists the programs that cannot find the new leader after a leadership transfer,
+// and tells how to undo the transfer.
+func warnOfOldBuilds(ctx context.Context, sh *shell.Shell, before []client.MasterInfo) {
+	now, _ := sh.FS.Admin.ListMasters(ctx) // on failure, warn anyway
+	for _, m := range before {
+		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
+			sh.Notify("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
+				"Upgrade and restart them, or give the lead back at once: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
+		}
+	}
+}
+
+func printMasters(sh *shell.Shell, all []client.MasterInfo) {
+	t := cli.Table{}
+	for _, m := range all {
+		if sh.JSON {
+			sh.PrintJSON(map[string]any{
+				"id": m.ID, "name": m.Name, "address": m.Addr, "software": m.Software, "leads": m.Leads, "votes": m.Votes,
+				"behind": m.Behind, "silent_seconds": m.Silent.Seconds(), "full": m.Full, "differs": m.Differs,
+				"only_known_by": m.Only,
+				"state_index":   m.StateIndex, "state_hash": m.StateHash,
+			})
+			continue
+		}
+		state, _ := health.MasterState(m)
+		if m.Full {
+			state += ", its disk is nearly full"
+		}
+		if m.Differs {
+			state += ", differs"
+		}
+		t.Add(m.Name, m.Addr, m.ID, state)
+	}
+	if !sh.JSON {
+		t.Print(sh.Out)
+		printSingleMasterPrograms(sh, all)
+	}
+}
+
+// printSingleMasterPrograms lists the programs that know only one master.
+func printSingleMasterPrograms(sh *shell.Shell, all []client.MasterInfo) {
+	for _, m := range all {
+		if text := health.OnlyKnown(m); text != "" && !sh.JSON {
+			fmt.Fprintln(sh.Out, text)
+		}
+	}
+}

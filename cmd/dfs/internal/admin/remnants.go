@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/quote"
+)
+
+// This file prints the surviving replicas of unreadable or partly readable chunks, and advice.
+
+// remnant is a surviving replica, or a chunkserver that may have one. Worth is the replica state;
+// see client.Remnant.
+type remnant struct {
+	Server  string    `json:"server"`
+	Addr    string    `json:"address"`
+	State   string    `json:"state"`
+	Worth   string    `json:"worth"`
+	HeardAt time.Time `json:"heard,omitzero"`
+}
+
+func remnantOf(r client.Remnant) remnant {
+	return remnant{Server: r.Server.String(), Addr: r.Addr, State: r.State, Worth: r.Worth, HeardAt: r.HeardAt}
+}
+
+// name returns the chunkserver's address, or its id if the address is unknown.
+func (r remnant) name() string {
+	if r.Addr == "" {
+		return "chunkserver " + r.Server
+	}
+	return r.Addr
+}
+
+// isAwaited reports whether the chunkserver is down and may have data, so that the operator should
+// restart it.
+func (r remnant) isAwaited() bool {
+	return (r.State == "away" || r.State == "dead") && r.Worth != "lost"
+}
+
+// replicaStateTexts describes the replica states. The keys are their names in the SDK: short means
+// unsynced, damaged corrupt, stuck read-only, old stale, and lost missing.
+var replicaStateTexts = map[string]string{
+	"whole": "has everything", "short": "may lack the last writes that were not synced", "damaged": "some bytes cannot be read",
+	"stuck": "on a failed disk", "old": "of an earlier day, or not known of which", "lost": "lost",
+}
+
+// stateText describes the replica's state, as far as the master knows it.
+func (r remnant) stateText() string {
+	switch text, known := replicaStateTexts[r.Worth]; {
+	case !known:
+		return r.Worth
+	case r.Worth == "whole" && r.State != "live":
+		return "may have everything"
+	default:
+		return text
+	}
+}
+
+// printRemnants prints a line for each surviving or awaited replica.
+func printRemnants(sh *shell.Shell, left []remnant) {
+	for _, r := range left {
+		away := ""
+		switch {
+		case r.State == "returning":
+			away = "is back and has not told yet what it has; "
+		case r.State != "live" && r.HeardAt.IsZero():
+			away = r.State + "; "
+		case r.State != "live":
+			away = fmt.Sprintf("%s, not heard since %s; ", r.State, r.HeardAt.In(sh.Env.Zone).Format(time.DateTime))
+		}
+		sh.Printf("  %s: %s%s\n", r.name(), away, r.stateText())
+	}
+}
+
+// advise prints what to do about the last file in found, if it has chunks without a good replica.
+func advise(sh *shell.Shell, found []finding) {
+	var waited []string
+	onFailedDisk := false
+	path, all, rest, unclear, revertible := found[len(found)-1].Path, 0, 0, 0, false
+	for _, f := range slices.Backward(found) {
+		if f.Path != path {
+			break
+		}
+		revertible = revertible || f.Revertible
+		for _, r := range f.Left {
+			all++
+			if r.Worth != "lost" {
+				rest++
+			}
+			if r.State == "returning" || r.Worth == "old" || r.Worth == "short" {
+				unclear++
+			}
+			onFailedDisk = onFailedDisk || r.Worth == "stuck" && r.State == "live"
+			if r.isAwaited() {
+				waited = append(waited, r.name())
+			}
+		}
+	}
+	slices.Sort(waited)
+	waited = slices.Compact(waited)
+	switch {
+	case all == 0:
+		return
+	case rest == 0:
+		fmt.Fprintln(sh.Out, "  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.")
+	case len(waited) > 0:
+		sh.Printf("  To do: start %s again, with the disks.\n", strings.Join(waited, ", "))
+	case onFailedDisk:
+		fmt.Fprintln(sh.Out, "  To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space.")
+	case unclear > 0:
+		fmt.Fprintln(sh.Out, "  To do: look again in a minute. What is there is being compared.")
+	default:
+		fmt.Fprintln(sh.Out,
+			"  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
+	}
+	if revertible {
+		sh.Printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))
+	}
+}

@@ -1,0 +1,145 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+// This file implements `dfs admin servers`, and resolves the chunkserver names that administrators
+// type.
+
+func serversVerb() *shell.Verb {
+	return &shell.Verb{
+		Name: "servers", Parent: "admin", Short: "List the chunkservers, one on a line",
+		Long: `A chunkserver is live, away (the master does not hear it) or dead (its replicas are made anew elsewhere). A live one that takes no new replicas is full, or draining.
+The room is what is free for data. 'dfs admin report' and --json say more of each.`,
+		Max: shell.NoLimit, PrintsJSON: true, Run: runServers,
+	}
+}
+
+func runServers(ctx context.Context, sh *shell.Shell, args []string) error {
+	r, err := reportByAddress(ctx, sh, args)
+	if err != nil {
+		return err
+	}
+	t := cli.Table{Right: []bool{2: true, 3: true, 6: true}}
+	// Add a column of ids if two chunkservers have had the same address.
+	addrs := map[string]bool{}
+	for _, s := range r.Servers {
+		addrs[s.Addr] = true
+	}
+	add := func(id string, cells ...string) {
+		if len(addrs) < len(r.Servers) {
+			cells = append(cells, id)
+		}
+		t.Add(cells...)
+	}
+	add("Id", "Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
+	for _, s := range r.Servers {
+		if sh.JSON {
+			sh.PrintJSON(serverJSON(r, s))
+			continue
+		}
+		state := s.State
+		switch {
+		case s.State != "live":
+		case s.Draining:
+			state = "draining"
+		case s.FailedDisks > 0:
+			state = "failed disk"
+		case s.ReadOnly:
+			state = "full"
+		}
+		add(s.Server.String(), cli.Printable(s.Addr), state, cli.HumanSize(s.Free), fmt.Sprint(s.Chunks), cli.Printable(s.Rack),
+			cli.Printable(s.Software), agoText(s.LastHeartbeat))
+	}
+	if !sh.JSON {
+		t.Print(sh.Out)
+	}
+	return nil
+}
+
+// agoText formats an elapsed time in its largest unit.
+func agoText(d time.Duration) string {
+	for _, unit := range []struct {
+		length time.Duration
+		letter string
+	}{{24 * time.Hour, "d"}, {time.Hour, "h"}, {time.Minute, "m"}} {
+		if d >= unit.length {
+			return fmt.Sprintf("%d%s", d/unit.length, unit.letter)
+		}
+	}
+	return fmt.Sprintf("%ds", max(0, d)/time.Second)
+}
+
+// reportByAddress returns the cluster report with its servers sorted by address. It refuses
+// operands.
+func reportByAddress(ctx context.Context, sh *shell.Shell, args []string) (*client.ClusterReport, error) {
+	if err := noOperands(args); err != nil {
+		return nil, err
+	}
+	r, err := sh.FS.Admin.ClusterReport(ctx)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(r.Servers, func(a, b client.ServerReport) int { return strings.Compare(a.Addr, b.Addr) })
+	return r, nil
+}
+
+// matchServers returns the chunkservers that match an id, with or without leading zeros, or an
+// address, with or without its port.
+func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
+	arg = strings.TrimSpace(arg)
+	id := strings.TrimLeft(strings.TrimPrefix(strings.ToLower(arg), "0x"), "0")
+	var found, onHost []client.ServerReport
+	for _, s := range all {
+		host, _, _ := net.SplitHostPort(s.Addr)
+		switch {
+		case strings.TrimLeft(s.Server.String(), "0") == id:
+			return []client.ServerReport{s}
+		case s.Addr == arg:
+			found = append(found, s)
+		case host != "" && host == strings.Trim(arg, "[]"):
+			onHost = append(onHost, s)
+		}
+	}
+	if len(found) > 0 {
+		return found
+	}
+	return onHost
+}
+
+// FindServer returns the one chunkserver that arg names. If several have had the same address in
+// turn, it picks the dead one.
+func FindServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
+	found := matchServers(all, arg)
+	oneAddress := !slices.ContainsFunc(found, func(s client.ServerReport) bool { return s.Addr != found[0].Addr })
+	if dead := slices.DeleteFunc(slices.Clone(found), func(s client.ServerReport) bool { return s.State != "dead" }); oneAddress && len(dead) > 0 {
+		found = dead
+	}
+	switch len(found) {
+	case 0:
+		return client.ServerReport{}, errors.New("the master knows no such chunkserver: 'dfs admin report' lists them, each with its id (Server) and address (Name)")
+	case 1:
+		return found[0], nil
+	}
+	return client.ServerReport{}, severalServers(found)
+}
+
+// severalServers returns the error for an ambiguous address, which asks the user for an id.
+func severalServers(found []client.ServerReport) error {
+	names := make([]string, len(found))
+	for i, s := range found {
+		names[i] = s.Server.String() + " at " + s.Addr
+	}
+	return fmt.Errorf("%d chunkservers have, or had, this address: name one by its id (%s)", len(found), strings.Join(names, ", "))
+}

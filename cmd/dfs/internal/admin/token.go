@@ -1,0 +1,227 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/accounts"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/quote"
+	"dfs/internal/rpc"
+)
+
+func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
+	if id, ok := sh.Opts["revoke"]; ok {
+		if len(args) > 0 {
+			return cli.Usagef("--revoke ends one token, and makes none")
+		}
+		return revoke(ctx, sh, id)
+	}
+	if len(args) == 0 {
+		return cli.Usagef("Not enough arguments: expected 1 but got 0")
+	}
+	life, joins, name := 24*time.Hour, 1, ""
+	var err error
+	if text, ok := sh.Opts["for"]; ok {
+		if life, err = parseLife(text); err != nil {
+			return err
+		}
+	}
+	if text, ok := sh.Opts["joins"]; ok {
+		if joins, err = strconv.Atoi(text); err != nil {
+			return cli.Usagef("-joins %s: want a number", text)
+		}
+	}
+	role := args[0]
+	switch {
+	case role == "gateway":
+		return cli.Usagef("a gateway is a client: dfs admin token client NAME --gateway")
+	case !slices.Contains(auth.TokenRoles(), auth.Role(role)):
+		return cli.Usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
+	case !auth.Role(role).Numbered() && len(args) < 2:
+		return cli.Usagef("token for a %s: what is it to be called?", role)
+	case len(args) > 1:
+		name = args[1]
+	}
+	users, specified, err := usersFor(sh.Opts)
+	if err != nil {
+		return err
+	}
+	if specified && (role != "client" || joins != 1) {
+		return cli.Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
+	}
+	members, err := sh.FS.Admin.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var token string
+	if specified {
+		token, err = sh.FS.Admin.MakeClientToken(ctx, name, users, life)
+	} else {
+		token, err = sh.FS.Admin.MakeToken(ctx, role, name, life, joins)
+	}
+	if err != nil {
+		return err
+	}
+	verb := "login"
+	if auth.Role(role).Numbered() {
+		verb = "join"
+	}
+	call, until := fmt.Sprintf("dfs %s %s ", verb, joinAddresses(ctx, sh)), sh.Env.Now().Add(life)
+	holder := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name && !m.Expelled })
+	if sh.JSON {
+		sh.PrintJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
+		return nil
+	}
+	if holder >= 0 {
+		sh.Notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+			role, name, members[holder].Since.In(sh.Env.Zone).Format(time.DateTime))
+	}
+	if users.Gateway {
+		sh.Notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+	}
+	if users.Path != "" {
+		if _, err := sh.FS.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
+			sh.Notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+		}
+	}
+	if !sh.Env.OutIsTerminal {
+		fmt.Fprintln(sh.Out, call+token)
+		return nil
+	}
+	fmt.Fprint(sh.Out, cli.Wrapped(sh.Env.Out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
+		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n",
+		until.In(sh.Env.Zone).Format(time.DateTime), call, token)))
+	return nil
+}
+
+// joinAddresses returns the addresses for a join or login command: all masters, the leader first.
+// For a single master it returns the address by which this machine knows it.
+func joinAddresses(ctx context.Context, sh *shell.Shell) string {
+	masters, err := sh.FS.Admin.ListMasters(ctx)
+	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.At.Masters) == 1 && sh.At.LoginDir == "" {
+		return cli.ShortAddress(sh.At.Masters[0])
+	}
+	var addrs []string
+	for _, m := range masters {
+		if m.Leads {
+			addrs = slices.Insert(addrs, 0, cli.ShortAddress(m.Addr))
+		} else {
+			addrs = append(addrs, cli.ShortAddress(m.Addr))
+		}
+	}
+	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
+}
+
+// parseLife parses a token's lifetime: a Go duration, or a number of days such as 7d.
+func parseLife(text string) (time.Duration, error) {
+	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
+		return time.Duration(days) * 24 * time.Hour, nil
+	}
+	life, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, cli.Usagef("-for %s: want a duration such as 24h or 7d, up to 720h (30d)", text)
+	}
+	return life, nil
+}
+
+func revoke(ctx context.Context, sh *shell.Shell, id string) error {
+	t, err := sh.FS.RevokeToken(ctx, id)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("no token has the id %s: 'dfs admin tokens' lists them", id)
+	}
+	if err != nil {
+		return err
+	}
+	if sh.JSON {
+		sh.PrintJSON(tokenJSON(t))
+		return nil
+	}
+	fmt.Fprintf(sh.Out, "Nobody can join by token %s any more\n", t.ID)
+	if len(t.Members) > 0 {
+		fmt.Fprintln(sh.Out, "Who has joined by it stays. To end that, too:")
+		for _, name := range t.Members {
+			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s\n", t.Role, name)
+		}
+	}
+	return nil
+}
+
+// usersFor parses the options that limit the users, groups, path and access of a client. specified
+// is false if there are none, so that the master's default applies.
+func usersFor(opts map[string]string) (users client.Users, specified bool, err error) {
+	users, specified, err = idsFor(opts)
+	groups, some := opts["gids"]
+	_, readOnly := opts["read-only"]
+	path, below := opts["path"]
+	_, gateway := opts["gateway"]
+	if err != nil || !some && !readOnly && !below && !gateway {
+		return users, specified, err
+	}
+	if !specified {
+		users = client.AllButRoot()
+	}
+	if some {
+		if users.Only != nil || users.First == 0 {
+			return users, false, cli.Usagef("--gids is for a client that asks for several users, and not for root")
+		}
+		if _, err := auth.ParseRanges(groups); err != nil {
+			return users, false, cli.Usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
+		}
+	}
+	if users.Path, err = dfs.CleanLimit(path); err != nil || below && path == "" {
+		return users, false, cli.Usagef("--path %.200q: want a directory in dfs by its path from the root, as in /backups, without \"..\"", path)
+	}
+	users.Groups, users.ReadOnly, users.Gateway = groups, readOnly, gateway
+	return users, true, nil
+}
+
+// idsFor parses --root, --user and --uids.
+func idsFor(opts map[string]string) (users client.Users, specified bool, err error) {
+	_, root := opts["root"]
+	name, one := opts["user"]
+	ids, some := opts["uids"]
+	switch {
+	case root && (one || some) || one && some:
+		return users, false, cli.Usagef("only one of --root, --user and --uids can be given")
+	case one:
+		who, err := lookupUser(name)
+		return client.Users{Only: &who}, true, err
+	case some:
+		var ok bool
+		if users.First, users.Last, ok = uidRange(ids); !ok {
+			return users, false, cli.Usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
+		}
+		return users, true, nil
+	}
+	return users, root, nil
+}
+
+// uidRange parses a range of user ids such as "1000-1999". The range must not include root.
+func uidRange(text string) (first, last uint32, ok bool) {
+	low, high, _ := strings.Cut(text, "-")
+	from, err1 := strconv.ParseUint(strings.TrimSpace(low), 10, 32)
+	to, err2 := strconv.ParseUint(strings.TrimSpace(high), 10, 32)
+	return uint32(from), uint32(to), err1 == nil && err2 == nil && from != 0 && from <= to
+}
+
+// lookupUser returns the ids of a local user, given by name or number.
+func lookupUser(name string) (client.Caller, error) {
+	names := accounts.System()
+	if uid, ok := names.UID(name); ok {
+		if groups := names.GroupsOf(uid); len(groups) > 0 {
+			return client.Caller{UID: uid, GID: groups[0], Groups: groups[1:]}, nil
+		}
+	}
+	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
+}

@@ -1,0 +1,51 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+func runTokens(ctx context.Context, sh *shell.Shell, args []string) error {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	tokens, err := sh.FS.Tokens(ctx)
+	if err != nil {
+		return err
+	}
+	t := cli.Table{}
+	for _, k := range tokens {
+		if sh.JSON {
+			sh.PrintJSON(tokenJSON(k))
+			continue
+		}
+		text := fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
+		if k.Role == "client" && k.Users != client.AllButRoot() {
+			text += "; " + k.Users.String()
+		}
+		t.Add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), text)
+	}
+	t.Print(sh.Out)
+	return nil
+}
+
+func tokenJSON(t client.Token) map[string]any {
+	line := map[string]any{
+		"id": t.ID, "role": t.Role, "name": t.Name, "until": t.Ends.Format(time.RFC3339), "uses_left": t.Left,
+		"made_by": t.MadeBy, "members": append([]string{}, t.Members...),
+	}
+	if t.Role == "client" {
+		line["users"], line["path"], line["gateway"] = t.Users.String(), t.Users.Path, t.Users.Gateway
+	}
+	return line
+}
+
+// orUnknown returns the maker of a token, or a placeholder: earlier masters did not record it.
+func orUnknown(maker string) string { return cmp.Or(maker, "(not known)") }

@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"dfs/internal/dfserr"
+)
+
+// Scheme begins a fully qualified path.
+const Scheme = "dfs://"
+
+// SplitURI splits a fully qualified path into its authority (which may be empty) and its path.
+func SplitURI(arg string) (authority, rest string, ok bool) {
+	rest, ok = strings.CutPrefix(arg, Scheme)
+	if !ok {
+		return "", arg, false
+	}
+	i := strings.IndexByte(rest, '/')
+	if i < 0 {
+		return rest, "/", true
+	}
+	return rest[:i], rest[i:], true
+}
+
+// ShortAddress omits the default port.
+func ShortAddress(address string) string {
+	if host, port, err := net.SplitHostPort(address); err == nil && port == DefaultMasterPort && !strings.Contains(host, ":") {
+		return host
+	}
+	return address
+}
+
+// HostOf returns the host of an address that ParseMasters has returned.
+func HostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address) // ParseMasters has validated it
+	return host
+}
+
+// NoMaster shortens the error for a refused connection during a join or login. It returns other
+// errors unchanged.
+func NoMaster(masters []string, err error) error {
+	if !dfserr.IsRefused(err) {
+		return err
+	}
+	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
+}
+
+// IsLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when
+// it cannot tell, as for a host name.
+func IsLocalAddr(advertise string) bool {
+	host, _, err := net.SplitHostPort(advertise)
+	ip := net.ParseIP(host)
+	if err != nil || ip == nil {
+		return true
+	}
+	addresses, err := net.InterfaceAddrs()
+	return err != nil || slices.ContainsFunc(addresses, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && (n.IP.Equal(ip) || n.IP.IsLoopback() && n.Contains(ip))
+	})
+}

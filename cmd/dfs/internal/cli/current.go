@@ -1,0 +1,280 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"dfs/client"
+	"dfs/internal/dfserr"
+	"dfs/internal/join"
+)
+
+// DefaultMasterPort is the port on which a master listens by default.
+const DefaultMasterPort = "7400"
+
+// Target is a cluster to connect to. Its source tells messages where the address came from.
+type Target struct {
+	Masters     []string // host:port
+	Source      string
+	emptySource string // an option or variable that was ignored because it is empty; "" if none
+	logLevel    string
+	RunDir      string      // as in environ
+	LoginDir    string      // "" means the user's login directory
+	Umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
+}
+
+// DialError adds the cluster's address, and the source of that address, to a dial error.
+func (t Target) DialError(err error) error {
+	what := "cannot reach"
+	if errors.Is(err, fs.ErrPermission) {
+		what = "no access to"
+	}
+	return fmt.Errorf("%s the cluster at %s (from %s): %w", what, strings.Join(t.Masters, ","), t.Source, err)
+}
+
+// ErrNoCluster means that neither the command line nor the environment names a cluster.
+var ErrNoCluster = errors.New("no cluster is known: start one with 'dfs mini', get access to one with 'dfs login', or name its masters with --masters host:port or DFS_MASTERS")
+
+// FindCluster selects the cluster of a command line. In order of precedence it uses an address in
+// an operand, -fs, --masters, DFS_MASTERS, the first entry of CurrentFile, and the only mounted
+// cluster.
+func FindCluster(env *Env, opts Options, operands []string) (t Target, err error) {
+	t.RunDir = env.RunDir
+	source := "--log-level"
+	level, given := opts["log-level"]
+	if !given {
+		source = "DFS_LOG_LEVEL"
+		level, given = env.Lookup(source)
+	}
+	if given {
+		if _, err := LogLevel(level); err != nil {
+			return t, UsageIfFlag(source, fmt.Errorf("%s is %q: want %s", source, level, LogLevels))
+		}
+		t.logLevel = strings.ToLower(strings.TrimSpace(level))
+	}
+	named := ""
+	for _, o := range operands {
+		authority, _, ok := SplitURI(o)
+		if !ok || authority == "" {
+			continue
+		}
+		if named != "" && named != authority {
+			return t, Failuref(o, "names another cluster than %s%s; one command works on one cluster", Scheme, named)
+		}
+		named = authority
+	}
+	list, source := named, "the path's address"
+	// An empty option or variable counts as not given. A user who sets it from a shell variable may
+	// intend that.
+	ask := func(from string, value string, given bool) {
+		switch {
+		case list != "" || !given:
+		case value == "":
+			t.emptySource = from
+		default:
+			list, source = value, from
+		}
+	}
+	fs, given := opts["fs"]
+	if authority, _, ok := SplitURI(fs); ok {
+		fs, given = authority, authority != ""
+	}
+	ask("-fs", fs, given)
+	masters, given := opts["masters"]
+	ask("--masters", masters, given)
+	masters, given = env.Lookup("DFS_MASTERS")
+	ask("DFS_MASTERS", masters, given)
+	if list == "" {
+		recorded, err := env.RecordedClusters()
+		if err != nil {
+			return t, fmt.Errorf("reading which cluster is current: %w", err)
+		}
+		source = env.CurrentFile()
+		if len(recorded) > 0 {
+			list = recorded[0]
+		} else if mounted := join.Mounted(env.RunDir); len(mounted) == 1 {
+			list, source = strings.Join(mounted[0], ","), env.RunDir
+		}
+		if list == "" {
+			return t, ErrNoCluster
+		}
+	}
+	if t.Masters, err = ParseMasters(list); err != nil {
+		return t, UsageIfFlag(source, fmt.Errorf("%s: %w", source, err))
+	}
+	t.Source = source
+	return t, nil
+}
+
+// isMasterRunning is the hint after a refused connection to a multi-machine cluster.
+const isMasterRunning = ": is 'dfs master' running there?"
+
+// Unreachable shortens the error for a refused connection, which is the most common reason that a
+// cluster is unreachable. It returns other errors unchanged.
+func (env *Env) Unreachable(where Target, err error) error {
+	if !dfserr.IsRefused(err) {
+		return err
+	}
+	hint := ""
+	if where.Source == env.CurrentFile() {
+		hint = "; 'dfs mini' or 'dfs local up' starts one"
+		if env.loggedIn(strings.Join(where.Masters, ",")) {
+			hint = isMasterRunning
+		}
+	}
+	return fmt.Errorf("no cluster runs at %s (from %s): connection refused%s", strings.Join(where.Masters, ","), where.Source, hint)
+}
+
+// ParseMasters parses host:port,host:port. Ports default to DefaultMasterPort. Spaces and
+// semicolons also separate addresses, and an address may begin with dfs://.
+func ParseMasters(list string) ([]string, error) {
+	var masters []string
+	for _, m := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }) {
+		m = strings.TrimRight(strings.TrimPrefix(m, Scheme), "/")
+		host, port, err := net.SplitHostPort(m)
+		if err != nil {
+			host, port = strings.Trim(m, "[]"), DefaultMasterPort
+		}
+		if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 || strings.Contains(host, "/") {
+			return nil, fmt.Errorf("%q is not a list of host:port", list)
+		}
+		masters = append(masters, net.JoinHostPort(host, port))
+	}
+	if len(masters) == 0 {
+		return nil, errors.New("it is empty: want host:port of every master")
+	}
+	return masters, nil
+}
+
+// CurrentFile returns the path of a file with one line of master addresses for each cluster that
+// the user has started or logged in to. The first line is the current cluster.
+func (env *Env) CurrentFile() string { return filepath.Join(env.ConfigDir, "current") }
+
+// RecordedClusters returns the lines of CurrentFile.
+func (env *Env) RecordedClusters() ([]string, error) {
+	b, err := os.ReadFile(env.CurrentFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return strings.Fields(string(b)), err
+}
+
+// SetCurrent records the cluster that commands use when they name none.
+func (env *Env) SetCurrent(masters []string) error {
+	recorded, err := env.RecordedClusters()
+	if err == nil {
+		err = os.MkdirAll(env.ConfigDir, 0o755)
+	}
+	if err != nil {
+		return fmt.Errorf("noting the current cluster: %w", err)
+	}
+	this := strings.Join(masters, ",")
+	recorded = slices.DeleteFunc(recorded, func(other string) bool { return other == this })
+	if err := WriteFileAtomic(env.CurrentFile(), []byte(strings.Join(append([]string{this}, recorded...), "\n")+"\n")); err != nil {
+		return err
+	}
+	if err := os.Remove(env.endedFile()); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// RecordStarted calls SetCurrent for a cluster that has just started here. A failure is only a
+// warning, because the cluster is still usable by its address.
+func (env *Env) RecordStarted(masters []string) {
+	if err := env.SetCurrent(masters); err != nil {
+		fmt.Fprintf(env.Err, "dfs: commands have to name this cluster, with --masters %s: %v\n", strings.Join(masters, ","), err)
+	}
+}
+
+// endedFile returns the path of a file that names the previous current cluster. It exists from that
+// cluster's end until the user has seen that another cluster is current.
+func (env *Env) endedFile() string { return filepath.Join(env.ConfigDir, "ended") }
+
+// DropCurrent forgets a cluster that is stopping. The most recent earlier cluster that still runs,
+// or for which the user has a login, becomes current.
+func (env *Env) DropCurrent(ctx context.Context, masters []string) {
+	recorded, err := env.RecordedClusters()
+	this := strings.Join(masters, ",")
+	i := slices.Index(recorded, this)
+	if err != nil || i < 0 {
+		return
+	}
+	rest := slices.Delete(recorded, i, i+1)
+	for i == 0 && len(rest) > 0 && !env.loggedIn(rest[0]) && !listening(ctx, rest[0]) {
+		rest = rest[1:]
+	}
+	if env.loggedIn(this) && join.IsMarkedUnencrypted(env.LoginDir(), masters) { // it shared its address with a cluster that has a login
+		rest = append(rest, this)
+	}
+	if i == 0 {
+		err = WriteFileAtomic(env.endedFile(), []byte(this+"\n"))
+	}
+	if len(rest) == 0 {
+		err = errors.Join(err, os.Remove(env.CurrentFile()))
+	} else {
+		err = errors.Join(err, WriteFileAtomic(env.CurrentFile(), []byte(strings.Join(rest, "\n")+"\n")))
+	}
+	if err != nil {
+		env.Debugf("forgetting the current cluster: %v", err)
+	}
+}
+
+// listening reports whether any of the master addresses accepts connections. It works even after
+// ctx has ended.
+func listening(ctx context.Context, masters string) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	for _, address := range strings.Split(masters, ",") {
+		var d net.Dialer
+		if conn, err := d.DialContext(ctx, "tcp", address); err == nil {
+			return conn.Close() == nil
+		}
+	}
+	return false
+}
+
+// MakeHome creates the user's home directory in a newly started cluster, so that relative paths
+// work.
+func (env *Env) MakeHome(ctx context.Context, fsys *client.Client) error {
+	home := "/user/" + env.User
+	if err := fsys.MkdirAll(ctx, home, 0o755); err != nil && !errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("making %s: %w", home, Cause(err))
+	}
+	return nil
+}
+
+// WriteFileAtomic replaces a local file in one step.
+func WriteFileAtomic(name string, data []byte) error {
+	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if err == nil {
+		err = f.Chmod(0o644)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), name)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}

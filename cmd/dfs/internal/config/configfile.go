@@ -1,0 +1,197 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/conf"
+)
+
+// LoadFile reads a TOML file, and reports errors with file, line and column. Keys may be spelled
+// like flags, with "-" for "_", and any value may be a quoted string in the flag's syntax.
+func (l *Layered) LoadFile(path string) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return fmt.Errorf("reading the configuration: %w", err)
+	}
+	text, err := PlainText(data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	if bytes.HasPrefix(text, []byte(GeneratedMark)) {
+		l.generatedFile = path
+	}
+	var given map[string]any
+	var wrong *toml.DecodeError
+	switch err := toml.Unmarshal(text, &given); {
+	case errors.As(err, &wrong):
+		row, column := wrong.Position()
+		what := strings.TrimPrefix(wrong.Error(), "toml: ")
+		if r := runeAt(text, row, column); r > unicode.MaxASCII && unicode.IsSpace(r) {
+			what = fmt.Sprintf("the character %U looks like a blank and is none: type a blank in its place", r)
+		}
+		return fmt.Errorf("%s:%d:%d: %s", path, row, column, what)
+	case err != nil:
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	known := map[string]conf.Key{}
+	for _, s := range l.Settings() {
+		known[s.Name] = s
+	}
+	keys := slices.SortedFunc(maps.Keys(given), func(a, b string) int { return cmp.Compare(keyOffset(text, a), keyOffset(text, b)) })
+	done := map[string]bool{}
+	var all []error
+	for _, key := range keys {
+		name := strings.ToLower(strings.ReplaceAll(key, "-", "_"))
+		s, ok := known[name]
+		switch {
+		case !ok:
+			err = fmt.Errorf("unknown key %q of %s%s", key, l.Section, l.hint(name, given[key]))
+		case done[name]:
+			err = fmt.Errorf("%s is given twice", name)
+		default:
+			err = l.setTOML(s, given[key], path)
+		}
+		done[name] = true
+		if err != nil {
+			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, keyOffset(text, key)), err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// hint suggests a correction for an unknown key.
+func (l *Layered) hint(key string, value any) string {
+	if _, ok := value.(map[string]any); ok {
+		return "; its keys stand alone, in no table"
+	}
+	var known []string
+	for _, s := range l.Settings() {
+		known = append(known, s.Name)
+	}
+	if near := cli.Nearest(key, known); len(near) > 0 {
+		return "; did you mean " + near[0] + "?"
+	}
+	return ""
+}
+
+// setTOML sets a key from a decoded TOML value.
+func (l *Layered) setTOML(s conf.Key, value any, path string) error {
+	text := ""
+	switch v := value.(type) {
+	case string:
+		text = v
+	case int64, float64:
+		text = fmt.Sprint(v)
+	case bool:
+		if !strings.HasPrefix(s.Tag.Get("choice"), "on") {
+			return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+		}
+		text = map[bool]string{true: "on", false: "off"}[v]
+	case []any:
+		list := []string{}
+		for _, item := range v {
+			one, ok := item.(string)
+			if !ok || s.Value.Kind() != reflect.Slice {
+				return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+			}
+			list = append(list, strings.TrimSpace(one))
+		}
+		s.Value.Set(reflect.ValueOf(list))
+		l.Origin[s.Name] = path
+		return nil
+	default:
+		return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+	}
+	if err := l.set(s, text, path); err != nil {
+		return fmt.Errorf("%s: %w", s.Name, err)
+	}
+	return nil
+}
+
+// PlainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
+// add. It recognizes UTF-16 by that mark, or by the zero bytes between ASCII characters.
+func PlainText(data []byte) ([]byte, error) {
+	var order binary.ByteOrder
+	switch {
+	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), len(data) > 1 && data[1] == 0:
+		order = binary.LittleEndian
+	case bytes.HasPrefix(data, []byte{0xfe, 0xff}), len(data) > 1 && data[0] == 0:
+		order = binary.BigEndian
+	}
+	if order != nil {
+		if len(data)%2 != 0 {
+			return nil, errors.New("the text is in UTF-16, and its last character is cut")
+		}
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = order.Uint16(data[2*i:])
+		}
+		data = []byte(string(utf16.Decode(units)))
+	}
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	if !utf8.Valid(data) {
+		i := 0
+		for r, n := utf8.DecodeRune(data); r != utf8.RuneError || n > 1; r, n = utf8.DecodeRune(data[i:]) {
+			i += n
+		}
+		return nil, fmt.Errorf("line %s: the byte 0x%02x is not UTF-8; save the file in that encoding", position(data, i), data[i])
+	}
+	return data, nil
+}
+
+// runeAt returns the character at a line and a byte column, both counted from 1.
+func runeAt(text []byte, row, column int) rune {
+	lines := bytes.SplitN(text, []byte("\n"), row+1)
+	if row > len(lines) || column > len(lines[row-1]) {
+		return 0
+	}
+	r, _ := utf8.DecodeRune(lines[row-1][column-1:])
+	return r
+}
+
+// keyOffset returns the offset of a top-level key, which begins a line.
+func keyOffset(text []byte, key string) int {
+	m := regexp.MustCompile(`(?m)^[ \t\[]*["']?(` + regexp.QuoteMeta(key) + `)["' \t]*[=.\]]`).FindSubmatchIndex(text)
+	if m == nil {
+		return len(text)
+	}
+	return m[2]
+}
+
+// position formats an offset as line:column, both counted from 1.
+func position(text []byte, offset int) string {
+	before := text[:offset]
+	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))
+}
+
+// TOMLText formats a value in TOML syntax.
+func TOMLText(k conf.Key) string {
+	switch v := k.Value.Interface().(type) {
+	case []string:
+		quoted := make([]string, len(v))
+		for i, s := range v {
+			quoted[i] = strconv.Quote(s)
+		}
+		return "[" + strings.Join(quoted, ", ") + "]"
+	case int:
+		return strconv.Itoa(v)
+	}
+	return strconv.Quote(k.Text())
+}

@@ -1,0 +1,493 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"dfs/chunkserver"
+	"dfs/chunkserver/store"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/join"
+	"dfs/internal/rpc"
+	"dfs/internal/vfs"
+	"dfs/master"
+)
+
+// Server is a master, a chunkserver or a gateway of this process.
+type Server interface {
+	Start(ctx context.Context) error
+	Addr() string
+	Close() error
+	// Wait returns nil when ctx ends, or the error that has stopped the server.
+	Wait(ctx context.Context) error
+}
+
+// MasterServer is the Server of a master.
+type MasterServer struct {
+	*master.Master
+	backupDir string // "" disables backups
+}
+
+// Start starts the master and its backups.
+func (m MasterServer) Start(ctx context.Context) error {
+	if err := m.Master.Start(ctx); err != nil {
+		return err
+	}
+	if m.backupDir != "" {
+		m.KeepBackups(m.backupDir)
+	}
+	return nil
+}
+
+// Wait implements Server.
+func (m MasterServer) Wait(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-m.Failed():
+		return m.Err()
+	}
+}
+
+// chunkServer owns its data directories.
+type chunkServer struct {
+	*chunkserver.Server
+	disks  []*vfs.Disk
+	member *join.Membership // nil without a certificate
+	log    hclog.Logger
+
+	cancel  context.CancelFunc // stops certificate renewal
+	renewal sync.WaitGroup
+}
+
+// Start starts the server and a goroutine that renews its certificate.
+func (s *chunkServer) Start(ctx context.Context) error {
+	if err := s.Server.Start(ctx); err != nil || s.member == nil {
+		return err
+	}
+	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	s.member.Through = s.Masters // the addresses in the certificate's file date from the join
+	s.renewal.Go(func() {
+		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("the certificate could not be renewed", "error", err) })
+	})
+	return nil
+}
+
+func (s *chunkServer) Wait(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case err := <-s.Failed():
+		return err
+	}
+}
+
+// Close stops the server and releases its directories.
+func (s *chunkServer) Close() error {
+	if s.cancel != nil {
+		s.cancel()
+		s.renewal.Wait()
+	}
+	errs := []error{s.Server.Close()}
+	for _, d := range s.disks {
+		errs = append(errs, d.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// Logger returns a daemon's logger, which writes to standard error.
+func Logger(env *cli.Env, name string, s config.LogSettings) (hclog.Logger, error) {
+	level, err := cli.LogLevel(s.LogLevel)
+	if err != nil {
+		return nil, err
+	}
+	asJSON := false
+	switch s.LogFormat {
+	case "json":
+		asJSON = true
+	case "text":
+	case "auto":
+		asJSON = !env.ErrIsTerminal
+	default:
+		return nil, fmt.Errorf("log format %q: want text, json or auto", s.LogFormat)
+	}
+	log := hclog.New(&hclog.LoggerOptions{Name: name, Level: level, Output: env.Err, JSONFormat: asJSON})
+	if asJSON {
+		log = hexIDs{log}
+	}
+	return log, nil
+}
+
+// MasterCommand returns `dfs master`.
+func MasterCommand(env *cli.Env) *cobra.Command {
+	settings := config.DefaultMaster()
+	l := config.NewLayered("master", settings)
+	c := &cobra.Command{
+		Use: "master", Short: "Run a master: it keeps the names and decides where data lives", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
+				return err
+			}
+			log, err := Logger(env, "master", settings.LogSettings)
+			if err != nil {
+				return err
+			}
+			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
+				return err
+			}
+			limitMemory(cmd.Context(), env, settings.MemoryLimit)
+			raiseGCPercent(env)
+			raiseMaxProcs(env)
+			settings.Configured, settings.Existing = l.ClusterSettings(), l.DirFromInit()
+			m, err := NewMaster(env, settings, log)
+			if err != nil {
+				return err
+			}
+			return serveWith(cmd.Context(), m, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_master_", env.Version, m.(MasterServer)))
+		},
+	}
+	l.AddFlags(c.Flags())
+	return c
+}
+
+// NewMaster constructs a master, and does not start it.
+func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error) {
+	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
+	if err != nil {
+		return nil, err
+	}
+	cluster := uint64(0)
+	if s.Cluster != "" {
+		if cluster, err = strconv.ParseUint(s.Cluster, 16, 64); err != nil {
+			return nil, fmt.Errorf("cluster is %q: want the id that 'dfs admin report --json' prints", s.Cluster)
+		}
+	}
+	var others []string
+	if len(s.Masters) > 0 {
+		if others, err = cli.ParseMasters(strings.Join(s.Masters, ",")); err != nil {
+			return nil, fmt.Errorf("masters: %w", err)
+		}
+	}
+	deployment, err := config.ParseDeployment(s.Deployment)
+	if err != nil {
+		return nil, err
+	}
+	m, err := master.New(master.Config{
+		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
+		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured,
+		CacheBytes: int64(s.CacheSize), UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return MasterServer{m, s.BackupDir}, nil
+}
+
+// ChunkserverCommand returns `dfs chunkserver`.
+func ChunkserverCommand(env *cli.Env) *cobra.Command {
+	settings := config.DefaultChunkserver()
+	l := config.NewLayered("chunkserver", settings)
+	c := &cobra.Command{
+		Use: "chunkserver", Short: "Run a chunkserver: it keeps the bytes", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
+				return err
+			}
+			log, err := Logger(env, "chunkserver", settings.LogSettings)
+			if err != nil {
+				return err
+			}
+			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
+				return err
+			}
+			raiseGCPercent(env)
+			s, err := NewChunkserver(env, settings, log)
+			if err != nil {
+				return err
+			}
+			return serveWith(cmd.Context(), s, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+		},
+	}
+	l.AddFlags(c.Flags())
+	return c
+}
+
+// NewChunkserver opens the data directories, creating missing ones, and constructs the server.
+func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Server, error) {
+	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
+	if err != nil {
+		return nil, err
+	}
+	masters, err := cli.ParseMasters(strings.Join(s.Masters, ","))
+	if err != nil {
+		return nil, fmt.Errorf("masters: %w", err)
+	}
+	deployment, err := config.ParseDeployment(s.Deployment)
+	if err != nil {
+		return nil, err
+	}
+	var member *join.Membership
+	var identity *auth.Holder
+	if s.TLSDir != "" {
+		if member, err = join.Load(filepath.Join(s.TLSDir, config.ChunkserverFile)); errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise 'dfs join' gets a certificate", err)
+		} else if err != nil {
+			return nil, fmt.Errorf("the chunkserver's certificate: %w; 'dfs join' gets one", err)
+		}
+		identity = member.Holder
+	}
+	socket, err := localSocket(s.LocalReads, s.Dirs)
+	if err != nil {
+		return nil, err
+	}
+	var disks []store.Disk
+	var opened []*vfs.Disk
+	giveUp := func(err error) (Server, error) {
+		errs := []error{err}
+		for _, d := range opened {
+			errs = append(errs, d.Close())
+		}
+		return nil, errors.Join(errs...)
+	}
+	for _, dir := range s.Dirs {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return giveUp(fmt.Errorf("data directory: %w", err))
+		}
+		d, err := vfs.OS(dir)
+		if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
+			return giveUp(fmt.Errorf("a disk of the chunkserver is not mounted, as it seems: %s cannot be read by the chunkserver's user. Mount it, and start again. "+
+				"If it is mounted, give the directory to that user, with chown", dir))
+		}
+		if err != nil {
+			return giveUp(fmt.Errorf("data directory: %w", err))
+		}
+		opened = append(opened, d)
+		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir)})
+	}
+	var spare vfs.FS
+	known := masters
+	if s.TLSDir != "" {
+		d, err := vfs.OS(s.TLSDir)
+		if err != nil {
+			return giveUp(fmt.Errorf("tls_dir: %w", err))
+		}
+		opened, spare = append(opened, d), d
+		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
+	}
+	advertise, err := AdvertisedAddr(s.Advertise, s.Listen, known...)
+	if err != nil {
+		return giveUp(err)
+	}
+	if !cli.IsLocalAddr(advertise) {
+		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
+	}
+	c, err := chunkserver.New(chunkserver.Config{
+		Spare: spare,
+		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
+		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
+		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,
+	})
+	if err != nil {
+		return giveUp(err)
+	}
+	return &chunkServer{Server: c, disks: opened, member: member, log: log}, nil
+}
+
+// networkOf returns the network on which a daemon listens and dials.
+func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
+	if tlsDir == "" {
+		return rpc.TCP(), rpc.CheckListenAddr(listen)
+	}
+	if insecure == "on" {
+		if err := rpc.CheckListenAddr(listen); err != nil {
+			return nil, fmt.Errorf("insecure is on: %w", err)
+		}
+	}
+	return rpc.TCPForTLS(), nil
+}
+
+// localSocket returns the socket on which a chunkserver passes replica log descriptors to local
+// readers, or "" if local reads are off.
+func localSocket(localReads string, dirs []string) (string, error) {
+	if localReads == "off" || len(dirs) == 0 {
+		return "", nil
+	}
+	abs, err := filepath.Abs(dirs[0])
+	if err != nil {
+		return "", fmt.Errorf("data directory: %w", err)
+	}
+	return filepath.Join(abs, "read.sock"), nil
+}
+
+// Serve runs a server until the context is cancelled, or until it fails by itself.
+func Serve(ctx context.Context, s Server, version string, log hclog.Logger) error {
+	if err := s.Start(ctx); err != nil {
+		if closeErr := s.Close(); closeErr != nil {
+			log.Debug("closing after a failed start", "error", closeErr)
+		}
+		if cli.Interrupted(ctx) {
+			return nil
+		}
+		return err
+	}
+	log.Info("serving", "address", s.Addr(), "version", version, "pid", os.Getpid())
+	err := s.Wait(ctx)
+	if err != nil {
+		log.Error("stopping because of a failure", "error", err)
+	} else {
+		log.Info("stopping")
+	}
+	switch closeErr := s.Close(); {
+	case closeErr != nil:
+		log.Error("stopped, and not everything could be closed; the next start recovers", "error", closeErr)
+		if err == nil {
+			err = closeErr
+		}
+	case err == nil:
+		log.Info("stopped")
+	}
+	if err != nil && !cli.Interrupted(ctx) && log.IsError() {
+		return errors.Join(&cli.ExitError{Code: cli.ExitFailed}, err) // the error is already in the log
+	}
+	return err
+}
+
+// portTries is the number of ports that NextFreePort tries.
+const portTries = 200
+
+// choosePort returns address if its port is free. Otherwise, with mayMove, it picks the next free
+// port and logs a warning; without mayMove it returns an error.
+func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
+	if !mayMove {
+		if err := PortFree(ctx, address); err != nil {
+			return "", fmt.Errorf("cannot listen on %s: %w; choose another with --listen", address, err)
+		}
+		return address, nil
+	}
+	chosen, err := NextFreePort(ctx, address, nil)
+	if err == nil && chosen != address {
+		log.Warn("port is taken, using the next free one", "wanted", address, "using", chosen)
+	}
+	return chosen, err
+}
+
+// NextFreePort returns the first free port at or above address. It skips the addresses in avoid,
+// which are reserved for other servers.
+func NextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
+	host, portText, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", fmt.Errorf("listen address %q: want host:port", address)
+	}
+	port, err := strconv.Atoi(portText)
+	if err != nil || port < 0 || port > 65535 {
+		return "", fmt.Errorf("listen address %q: want host:port", address)
+	}
+	if port == 0 {
+		return address, nil
+	}
+	for p := port; p < min(port+portTries, 65536); p++ {
+		candidate := net.JoinHostPort(host, strconv.Itoa(p))
+		if !avoid[candidate] && PortFree(ctx, candidate) == nil {
+			return candidate, nil
+		}
+	}
+	return "", fmt.Errorf("no free port from %s on", address)
+}
+
+// portsSocket is a Linux abstract socket that serves as a lock. Like a port, it exists once per
+// network namespace, and the kernel frees it when its process exits.
+const portsSocket = "@dfs-ports"
+
+// LockPorts waits until no other command on this machine is between choosing ports and listening on
+// them. It calls say if the wait is long.
+func LockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
+	var lc net.ListenConfig
+	var l net.Listener
+	err = RetryWhileBusy(ctx, dfserr.IsAddressInUse, func() (err error) {
+		l, err = lc.Listen(ctx, "unix", portsSocket)
+		return err
+	}, func() { say("waiting for another cluster on this machine to start") })
+	if err != nil {
+		return nil, fmt.Errorf("cannot reserve ports: %w", opCause(err))
+	}
+	return func() { l.Close() }, nil // the socket has no connections
+}
+
+// RetryWhileBusy calls take until it succeeds, or fails with an error for which taken is false. It
+// calls tell once if the wait exceeds a second.
+func RetryWhileBusy(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
+	tick := time.NewTicker(cli.ReadyPoll)
+	defer tick.Stop()
+	for begin, told := time.Now(), false; ; {
+		err := take()
+		if err == nil || !taken(err) {
+			return err
+		}
+		if !told && time.Since(begin) > time.Second {
+			told = true
+			tell()
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// PortFree returns nil if it can listen on address.
+func PortFree(ctx context.Context, address string) error {
+	var lc net.ListenConfig
+	l, err := lc.Listen(ctx, "tcp", address)
+	if err != nil {
+		return cli.Cause(opCause(err))
+	}
+	return l.Close()
+}
+
+// opCause unwraps a net.OpError.
+func opCause(err error) error {
+	var op *net.OpError
+	if errors.As(err, &op) {
+		return op.Err
+	}
+	return err
+}
+
+// EmptyOrMarked reports whether dir is missing, is empty, or has an entry named mark.
+func EmptyOrMarked(dir, mark string) (bool, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	for _, e := range entries {
+		if e.Name() == mark {
+			return true, nil
+		}
+	}
+	return len(entries) == 0, nil
+}

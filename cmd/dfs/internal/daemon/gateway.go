@@ -1,0 +1,148 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/gateway"
+	"dfs/internal/join"
+)
+
+// GatewayCommand returns `dfs gateway`.
+func GatewayCommand(env *cli.Env) *cobra.Command {
+	settings := config.DefaultGateway()
+	l := config.NewLayered("gateway", settings)
+	c := &cobra.Command{
+		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
+		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
+
+  dfs admin token client gw --gateway    as an administrator
+  dfs login ADDRESS -                    on the gateway's machine, with that token
+  dfs gateway
+
+It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := l.Load(cmd.Flags(), installedLookup(l, env, cmd.Flags())); err != nil {
+				return err
+			}
+			log, err := Logger(env, "gateway", settings.LogSettings)
+			if err != nil {
+				return err
+			}
+			limitMemory(cmd.Context(), env, settings.MemoryLimit)
+			g, err := NewGateway(cmd.Context(), env, settings, log)
+			if err != nil {
+				return err
+			}
+			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
+			return serveWith(cmd.Context(), g, env.Version, log,
+				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.Version, g))
+		},
+	}
+	l.AddFlags(c.Flags())
+	return c
+}
+
+// GatewayServer owns its client.
+type GatewayServer struct {
+	*gateway.Gateway
+	cluster     *client.Client
+	userMetrics bool
+}
+
+// NewGateway connects to the cluster, and constructs its gateway.
+func NewGateway(ctx context.Context, env *cli.Env, s *config.Gateway, log hclog.Logger) (*GatewayServer, error) {
+	opts := cli.Options{}
+	if len(s.Masters) > 0 {
+		opts["masters"] = strings.Join(s.Masters, ",")
+	}
+	where, err := cli.FindCluster(env, opts, nil)
+	dir := cmp.Or(s.TLSDir, env.LoginDir())
+	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
+		dir)
+	if errors.Is(err, cli.ErrNoCluster) {
+		return nil, noLogin
+	}
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := client.Dial(ctx, client.Config{
+		Masters: where.Masters, LoginDir: dir, MachineDir: env.RunDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
+	})
+	if kept, _ := join.Kept(dir, where.Masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
+		return nil, noLogin
+	}
+	if err != nil {
+		return nil, env.Unreachable(where, where.DialError(err))
+	}
+	cfg := gateway.Config{
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+config.GatewayPort), URL: s.URL, Names: env.Names,
+		Version: env.Version, Logger: log, AccessLog: s.AccessLog,
+		Self: client.Caller{UID: env.IDs.UID, GID: env.IDs.GID, Groups: env.IDs.Groups},
+	}
+	encrypted := cluster.Member() != ""
+	if s.HTTPS == "on" || s.HTTPS == "auto" && (encrypted || s.Cert != "" || s.Key != "") {
+		cfg.HTTPS = &gateway.HTTPS{CertFile: s.Cert, KeyFile: s.Key, Dir: dir}
+		if encrypted {
+			cfg.Listen = cmp.Or(s.Listen, ":"+config.GatewayHTTPSPort)
+		}
+	}
+	g, err := gateway.New(cfg)
+	if err != nil {
+		return nil, errors.Join(err, cluster.Close())
+	}
+	return &GatewayServer{g, cluster, s.UserMetrics == "on"}, nil
+}
+
+// Addr returns the gateway's URL, for the log.
+func (g *GatewayServer) Addr() string { return g.URL() }
+
+// Wait implements Server.
+func (g *GatewayServer) Wait(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case err := <-g.Failed():
+		return err
+	}
+}
+
+// Close stops serving, and ends the session.
+func (g *GatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
+
+// CollectMetrics sends the gateway's metrics to a sink.
+func (g *GatewayServer) CollectMetrics(s MetricSink) error {
+	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
+	m := g.Metrics()
+	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))
+	s.gauge("requests_waiting", "Requests that wait for a place to transfer a file", float64(m.WaitingRequests))
+	s.counter("failed_sign_ins_total", "Requests with a key or token that is wrong or has ended", m.FailedSignIns)
+	s.counter("sent_bytes_total", "Bodies of responses to known users", m.Total.Sent)
+	s.counter("received_bytes_total", "Bodies of requests of known users", m.Total.Received)
+	for _, r := range m.Requests {
+		s.histogram("request_duration_seconds", "HTTP requests, until their response has ended", r.Times, "op", r.Op, "code", r.Code)
+	}
+	if g.userMetrics { // Only the operator can decide that the scrapers may learn these names.
+		for _, u := range m.Users {
+			s.counter("user_requests_total", "Requests by user and key", u.Requests, "user", u.User, "key", u.Key)
+			s.counter("user_sent_bytes_total", "Bodies of responses by user and key", u.Sent, "user", u.User, "key", u.Key)
+			s.counter("user_received_bytes_total", "Bodies of requests by user and key", u.Received, "user", u.User, "key", u.Key)
+		}
+	}
+	if ends := g.CertificateEnds(); !ends.IsZero() {
+		s.certificate("https", ends)
+	}
+	if !g.Serving() {
+		return errors.New("no master answers this gateway")
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"dfs/chunkserver/store"
+	"dfs/internal/quote"
+	"dfs/internal/vfs"
+)
+
+// HasMaster reports whether a directory has the data of a master.
+func HasMaster(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "identity"))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// CheckNoOrphanedData refuses to start an empty master beside chunkservers that have data. The
+// master would create a new cluster, and the files of the old one would become unreachable.
+func CheckNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
+	if HasMaster(masterDir) {
+		return nil
+	}
+	for _, dir := range chunkDirs {
+		disk, err := vfs.OS(dir)
+		if err != nil {
+			continue // the directory does not exist yet
+		}
+		id, err := store.ReadIdentity(store.Disk{Name: dir, FS: disk})
+		if err = errors.Join(err, disk.Close()); err == nil {
+			return fmt.Errorf("%s has no data of a master, but %s has data of cluster %s. Is a disk not mounted? If the master's data are lost: 'dfs admin restore --dir %s FILE' puts a backup there, as are in %s. "+
+				"To begin anew, without that data, empty %s", masterDir, dir, id.Cluster, quote.Shell(masterDir), backups, filepath.Dir(masterDir))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+package fscmd
+
+import (
+	"context"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
+	t := cli.Table{Right: []bool{false, true, true, true, true}}
+	t.Add("Filesystem", "Size", "Used", "Available", "Use%")
+	human := sh.Opts.On("h")
+	row := func() error {
+		s, err := sh.FS.Admin.StatFS(ctx)
+		if err != nil {
+			return err
+		}
+		if sh.JSON {
+			sh.PrintJSON(map[string]any{
+				"filesystem": sh.FS.URI(), "capacity_bytes": s.Capacity, "used_bytes": s.Used, "free_bytes": s.Free,
+				"inodes": s.Inodes, "chunks": s.Chunks, "data_bytes": s.DataBytes,
+			})
+			return nil
+		}
+		t.Add(sh.FS.URI(), cli.SizeText(s.Capacity, human), cli.SizeText(s.Used, human), cli.SizeText(s.Free, human), cli.Percent(s.Used, s.Capacity, 0)+"%")
+		return nil
+	}
+	var err error
+	if len(args) == 0 {
+		err = row()
+	} else {
+		err = sh.EachOperand(ctx, args, true, nil, func(shell.Operand) error { return row() })
+	}
+	if !sh.JSON && len(t.Rows) > 1 {
+		t.Print(sh.Out)
+	}
+	return err
+}

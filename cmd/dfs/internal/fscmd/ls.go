@@ -1,0 +1,189 @@
+package fscmd
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+func lsVerbs() []*shell.Verb {
+	flags := []shell.Flag{
+		{Name: "C", Help: "print paths only"},
+		{Name: "d", Long: "directory", Help: "list directories themselves, not what is in them"},
+		{Name: "h", Long: "human-readable", Help: "print sizes as 1.5 K, 64 M"},
+		{Name: "q", Long: "hide-control-chars", Help: "print ? for characters that cannot be printed, as always on a terminal"},
+		{Name: "R", Long: "recursive", Help: "list what is below, too"},
+		{Name: "t", Help: "newest first"},
+		{Name: "S", Help: "largest first"},
+		{Name: "r", Long: "reverse", Help: "the other way round"},
+		{Name: "u", Help: "show and sort by time of last access"},
+		{Name: "l", Help: "accepted: listings are always long"},
+		{Name: "a", Long: "all", Help: "accepted: every name is always listed"},
+	}
+	ls := &shell.Verb{
+		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", Short: "List files and directories",
+		Long:  "Columns: permissions, with a + if there is an ACL, replication, owner, group, size in bytes, time of last modification (local), path.",
+		Flags: flags, PrintsJSON: true, Run: runLs,
+	}
+	lsr := *ls
+	lsr.Name, lsr.Replaced, lsr.Short = "lsr", "ls -R", "Old spelling of ls -R"
+	lsr.Run = func(ctx context.Context, sh *shell.Shell, args []string) error {
+		sh.Opts["R"] = ""
+		return runLs(ctx, sh, args)
+	}
+	return []*shell.Verb{ls, &lsr}
+}
+
+// lister prints listings. Column widths only grow during a command, as in HDFS.
+type lister struct {
+	sh                     *shell.Shell
+	replWidth, lenWidth    int
+	ownerWidth, groupWidth int
+	pathsOnly, human, recv bool
+	order                  func(a, b shell.Operand) int
+}
+
+func runLs(ctx context.Context, sh *shell.Shell, args []string) error {
+	if len(args) == 0 {
+		args = []string{"."}
+	}
+	l := &lister{
+		sh: sh, replWidth: 3, lenWidth: 10,
+		pathsOnly: sh.Opts.On("C"), human: sh.Opts.On("h"), recv: sh.Opts.On("R"),
+		order: lsOrder(sh.Opts),
+	}
+	if sh.Opts.On("q") {
+		sh.Plain = true
+	}
+	selfOnly := sh.Opts.On("d")
+	return sh.EachOperand(ctx, args, !selfOnly, nil, func(o shell.Operand) error {
+		if selfOnly || !o.IsDir() {
+			l.print([]shell.Operand{o})
+			return nil
+		}
+		return l.directory(ctx, o)
+	})
+}
+
+// lsOrder returns the sort order that the options select, or nil for byte order.
+func lsOrder(opts cli.Options) func(a, b shell.Operand) int {
+	var order func(a, b shell.Operand) int
+	byName := func(a, b shell.Operand) int { return strings.Compare(a.Path, b.Path) }
+	when := func(o shell.Operand) time.Time { return o.Info.Mtime }
+	if opts.On("u") {
+		when = func(o shell.Operand) time.Time { return o.Info.Atime }
+	}
+	switch {
+	case opts.On("t"):
+		order = func(a, b shell.Operand) int { return cmp.Or(when(b).Compare(when(a)), byName(a, b)) }
+	case opts.On("S"):
+		order = func(a, b shell.Operand) int { return cmp.Or(cmp.Compare(b.Info.Size, a.Info.Size), byName(a, b)) }
+	case opts.On("r"):
+		order = byName
+	default:
+		return nil
+	}
+	if opts.On("r") {
+		forward := order
+		order = func(a, b shell.Operand) int { return forward(b, a) }
+	}
+	return order
+}
+
+// directory lists the entries of dir, recursively with -R.
+func (l *lister) directory(ctx context.Context, dir shell.Operand) error {
+	items, err := l.sh.List(ctx, dir)
+	if err != nil {
+		return err
+	}
+	if l.order != nil {
+		slices.SortFunc(items, l.order)
+	}
+	if !l.recv {
+		if len(items) > 0 && !l.pathsOnly && !l.sh.JSON {
+			l.sh.Printf("Found %d items\n", len(items))
+		}
+		l.print(items)
+		return nil
+	}
+	l.measure(items)
+	for _, item := range items {
+		l.row(item)
+		if !item.IsDir() {
+			continue
+		}
+		if err := l.directory(ctx, item); err != nil {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			l.sh.Fail(cli.WithPath(item.Shown, err))
+		}
+	}
+	return nil
+}
+
+func (l *lister) print(items []shell.Operand) {
+	l.measure(items)
+	for _, item := range items {
+		l.row(item)
+	}
+}
+
+func (l *lister) measure(items []shell.Operand) {
+	names := l.sh.Env.Names
+	for _, item := range items {
+		l.replWidth = max(l.replWidth, len(strconv.Itoa(item.Info.Replication)))
+		l.lenWidth = max(l.lenWidth, len(strconv.FormatInt(item.Info.Size, 10)))
+		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.User(item.Info.UID)))
+		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.Group(item.Info.GID)))
+	}
+}
+
+func (l *lister) row(item shell.Operand) {
+	info := item.Info
+	if l.sh.JSON {
+		l.sh.PrintJSON(l.sh.InfoJSON(item))
+		return
+	}
+	shown := item.Shown
+	if l.pathsOnly {
+		l.sh.Printf("%s\n", shown)
+		return
+	}
+	size := info.Size
+	repl := strconv.Itoa(info.Replication)
+	if !info.Mode.IsRegular() {
+		repl = "-"
+	}
+	if info.Mode.IsDir() {
+		size = 0
+	}
+	when := info.Mtime
+	if l.sh.Opts.On("u") {
+		when = info.Atime
+	}
+	if info.Mode&fs.ModeSymlink != 0 && info.Target != "" {
+		shown += " -> " + info.Target
+	}
+	names := l.sh.Env.Names
+	more := " "
+	if info.HasACL() {
+		more = "+"
+	}
+	l.sh.Printf("%s%s%s %s %s %s %s %s\n",
+		cli.ModeText(info.Mode), more,
+		cli.Pad(repl, l.replWidth, true),
+		cli.Pad(names.User(info.UID), l.ownerWidth, false),
+		cli.Pad(names.Group(info.GID), l.groupWidth, false),
+		cli.Pad(cli.SizeText(size, l.human), l.lenWidth, true),
+		when.In(l.sh.Env.Zone).Format("2006-01-02 15:04"),
+		shown)
+}

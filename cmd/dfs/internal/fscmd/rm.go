@@ -1,0 +1,95 @@
+package fscmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
+)
+
+// safelyLimit is how many files `rm -safely` removes without asking.
+const safelyLimit = 100
+
+func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
+	recursive := sh.Opts.On("r") || sh.Opts.On("R")
+	force := sh.Opts.On("f")
+	if force {
+		args = dropUnmatched(ctx, sh, args)
+	}
+	missing := func(o shell.Operand) error {
+		if force {
+			return nil
+		}
+		return cli.Failure(o.Shown, fs.ErrNotExist)
+	}
+	return sh.EachOperand(ctx, args, false, missing, func(o shell.Operand) error {
+		if o.Path == "/" {
+			return cli.Failuref(o.Shown, "Operation not permitted: the root directory is never removed")
+		}
+		if last := path.Base(o.Shown); last == "." || last == ".." {
+			return cli.Failuref(o.Shown, "Invalid argument: %s is never removed; name the directory", last)
+		}
+		if !o.IsDir() {
+			if err := sh.FS.Remove(ctx, o.Path); err != nil {
+				return err
+			}
+			deleted(sh, o)
+			return nil
+		}
+		if !recursive {
+			return cli.Failure(o.Shown, dfserr.ErrIsDir)
+		}
+		if sh.Opts.On("safely") {
+			s, err := summarize(ctx, sh, o)
+			if err != nil {
+				return err
+			}
+			if s.files > safelyLimit && !confirm(ctx, sh, fmt.Sprintf("Proceed deleting %d files?", s.files)) {
+				sh.Notify("Delete aborted at user request.\n")
+				return nil
+			}
+		}
+		if err := sh.FS.RemoveAll(ctx, o.Path); err != nil {
+			return err
+		}
+		deleted(sh, o)
+		return nil
+	})
+}
+
+// dropUnmatched leaves out patterns that match nothing.
+func dropUnmatched(ctx context.Context, sh *shell.Shell, args []string) []string {
+	var kept []string
+	for _, arg := range args {
+		if shell.HasMeta(arg) {
+			if _, err := sh.Expand(ctx, arg, false); errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+		}
+		kept = append(kept, arg)
+	}
+	return kept
+}
+
+func deleted(sh *shell.Shell, o shell.Operand) {
+	if sh.JSON {
+		sh.PrintJSON(map[string]string{"deleted": o.Shown})
+		return
+	}
+	sh.Printf("Deleted %s\n", o.Shown)
+}
+
+// confirm asks a question on standard error and reads the answer from standard input.
+func confirm(ctx context.Context, sh *shell.Shell, question string) bool {
+	fmt.Fprintf(sh.Env.Err, "%s (Y or N) ", question)
+	line, _ := bufio.NewReader(cli.InterruptibleReader{Ctx: ctx, R: sh.Env.In}).ReadString('\n')
+	answer := strings.ToLower(strings.TrimSpace(line))
+	return answer == "y" || answer == "yes"
+}

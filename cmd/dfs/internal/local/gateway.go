@@ -1,0 +1,83 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/gateway"
+	"dfs/internal/auth"
+	"dfs/internal/join"
+)
+
+// This file runs the gateway of a local cluster. In an encrypted cluster the gateway may act for
+// every user, as may the user who started the cluster.
+
+// gatewayURL returns the URL of a gateway node.
+func (c *Cluster) gatewayURL(n *Node) string {
+	if c.Encrypted {
+		return "https://" + n.Address
+	}
+	return "http://" + n.Address
+}
+
+// describeGateway adds the gateway's URL and certificate to the --json fields, and returns the same
+// information as text.
+func (c *Cluster) describeGateway(fields map[string]any) (text string) {
+	for _, n := range c.nodesOf(roleGateway) {
+		if !n.Alive() {
+			continue
+		}
+		fields["gateway"] = c.gatewayURL(n)
+		text = fmt.Sprintf("\nWeb page and WebHDFS: %s\n", c.gatewayURL(n))
+		if c.Encrypted {
+			certificate := gateway.OwnCertificate(n.DataDir)
+			fields["gateway_certificate"] = certificate
+			text += fmt.Sprintf("'dfs web' signs a browser in, and 'dfs key new' a program, which is to trust %s\n", certificate)
+		}
+	}
+	return text
+}
+
+// admitGateway gives a gateway node its login, unless it has one.
+func (c *Cluster) admitGateway(ctx context.Context, n *Node) error {
+	if err := os.MkdirAll(n.DataDir, 0o700); err != nil {
+		return err
+	}
+	kept, err := join.Kept(n.DataDir, c.Masters)
+	if !c.Encrypted || err != nil || slices.ContainsFunc(kept, func(m *join.Membership) bool { return m.Deployment == c.Deployment }) {
+		return err
+	}
+	fsys, err := c.env.Dial(ctx, cli.Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
+	if err != nil {
+		return err
+	}
+	defer fsys.Close() //nolint:errcheck // only made a token
+	text, err := fsys.MakeClientToken(ctx, n.Name, client.Users{Gateway: true}, time.Hour)
+	if err != nil {
+		return err
+	}
+	token, err := auth.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	member, err := join.Join(ctx, nil, c.Masters, token, "")
+	if err != nil {
+		return err
+	}
+	return member.Save(join.FileIn(n.DataDir, member))
+}
+
+// waitListening waits until every gateway accepts connections, and fails if one exits.
+func (c *Cluster) waitListening(ctx context.Context) error {
+	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *Node) bool {
+		var d net.Dialer
+		conn, err := d.DialContext(ctx, "tcp", n.Address)
+		return err == nil && conn.Close() == nil
+	})
+}

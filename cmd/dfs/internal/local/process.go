@@ -1,0 +1,168 @@
+package local
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// processID identifies a process uniquely. The kernel reuses pids, but never with the same start
+// time in the same boot.
+type processID struct {
+	Pid   int    `json:"pid"`
+	Start uint64 `json:"start_ticks"` // since boot
+	Boot  string `json:"boot_id"`
+}
+
+// Identify looks a running process up.
+func Identify(pid int) (processID, error) {
+	start, _, err := processStart(pid)
+	if err != nil {
+		return processID{}, err
+	}
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return processID{}, err
+	}
+	return processID{Pid: pid, Start: start, Boot: strings.TrimSpace(string(boot))}, nil
+}
+
+// processStart reads from /proc/PID/stat when a process was started, and whether it has ended.
+func processStart(pid int) (start uint64, ended bool, err error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return 0, false, err
+	}
+	return ParseStat(b)
+}
+
+// ParseStat extracts fields 3 (state), 20 (threads) and 22 (start time) from a stat line. The
+// second field, the command in parentheses, may itself contain spaces and parentheses. A zombie
+// counts as ended only after its other threads have exited, because it holds its ports until then.
+func ParseStat(b []byte) (start uint64, ended bool, err error) {
+	end := bytes.LastIndexByte(b, ')')
+	if end < 0 {
+		return 0, false, fmt.Errorf("stat line %.40q has no command", b)
+	}
+	fields := strings.Fields(string(b[end+1:]))
+	const stateField, threadsField, startField = 0, 17, 19 // counted from 0, without the first two fields
+	if len(fields) <= startField {
+		return 0, false, fmt.Errorf("stat line %.40q is too short", b)
+	}
+	threads, err := strconv.Atoi(fields[threadsField])
+	if err != nil {
+		return 0, false, err
+	}
+	start, err = strconv.ParseUint(fields[startField], 10, 64)
+	return start, strings.Contains("ZX", fields[stateField]) && threads <= 1, err
+}
+
+// Alive reports whether the process is still this one and running; a zombie is not.
+func (p processID) Alive() bool {
+	if p.Pid <= 0 {
+		return false
+	}
+	now, err := Identify(p.Pid)
+	if err != nil || now != p {
+		return false
+	}
+	_, ended, err := processStart(p.Pid)
+	return err == nil && !ended
+}
+
+// ErrNoProcess means that the process is gone. A process that has reused its pid gets no signal.
+var ErrNoProcess = errors.New("the process is not running")
+
+// Signal sends a signal to exactly this process. It takes the handle first and checks the identity
+// afterwards, so that a reused pid cannot receive the signal.
+func (p processID) Signal(sig syscall.Signal) error {
+	if p.Pid <= 0 {
+		return ErrNoProcess
+	}
+	handle, err := os.FindProcess(p.Pid)
+	if err != nil {
+		return ErrNoProcess
+	}
+	defer handle.Release() // only releases the handle
+	if !p.Alive() {
+		return ErrNoProcess
+	}
+	err = handle.Signal(sig)
+	if errors.Is(err, os.ErrProcessDone) {
+		return ErrNoProcess
+	}
+	return err
+}
+
+// exitPoll is waitGone's polling interval. The process is usually not a child of this one, so
+// wait(2) cannot be used.
+const exitPoll = 10 * time.Millisecond
+
+// waitGone waits until the process has exited, and returns an error if ctx ends first.
+func (p processID) waitGone(ctx context.Context) error {
+	tick := time.NewTicker(exitPoll)
+	defer tick.Stop()
+	for p.Alive() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+	}
+	return nil
+}
+
+// stop sends SIGTERM, and SIGKILL if the process still runs after the timeout. forced reports that
+// SIGKILL was needed.
+func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool, err error) {
+	err = p.Signal(syscall.SIGTERM)
+	if errors.Is(err, ErrNoProcess) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	gentle, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if p.waitGone(gentle) == nil {
+		return false, nil
+	}
+	if err := p.Kill(context.WithoutCancel(ctx)); err != nil {
+		return true, err
+	}
+	return true, ctx.Err()
+}
+
+// Kill ends the process with SIGKILL and waits until it is gone.
+func (p processID) Kill(ctx context.Context) error {
+	err := p.Signal(syscall.SIGKILL)
+	if errors.Is(err, ErrNoProcess) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return p.waitGone(ctx)
+}
+
+// tailOf returns the last lines of a file, for messages.
+func tailOf(path string, lines int) string {
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "(no log)"
+	}
+	if err != nil {
+		return "(" + err.Error() + ")"
+	}
+	all := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
+	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}

@@ -1,0 +1,263 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/internal/auth"
+	"dfs/internal/join"
+	"dfs/internal/rpc"
+	"dfs/internal/vfs"
+	"dfs/master"
+)
+
+const (
+	// ChunkserverPort is the port that init and join configure for a chunkserver.
+	ChunkserverPort = "7410"
+	// firstTokenLife and firstTokenJoins bound the token that init prints.
+	firstTokenLife  = 24 * time.Hour
+	firstTokenJoins = 100
+	// mastersTokenLife bounds the token for the second and third master. It is short because the
+	// token grants the CA's private key.
+	mastersTokenLife = time.Hour
+)
+
+// InitCommand returns `dfs init`.
+func InitCommand(env *cli.Env) *cobra.Command {
+	s, f := InstallDirs{}, Initializer{env: env}
+	var asJSON bool
+	c := &cobra.Command{
+		Use: "init", Short: "Make a cluster for several machines, with this one as its master", Args: cobra.NoArgs,
+		Long: `Make a cluster for several machines, with this one as its master and, unless told otherwise, a chunkserver. Every connection is encrypted, and who has no certificate gets in nowhere.
+
+It writes the configuration of both, makes the cluster's own certificate authority, and logs you in as administrator. It starts nothing: the command that it ends with does.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			f.InstallDirs = s
+			made, err := f.CreateCluster(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if asJSON {
+				cli.EncodeJSON(env.Out, made, "")
+				return nil
+			}
+			made.Print(env)
+			return nil
+		},
+	}
+	s.AddFlags(c)
+	c.Flags().StringVar(&f.Advertise, "advertise", "", "the address, or name, by which the other machines reach this one")
+	c.Flags().BoolVar(&f.masterOnly, "no-chunkserver", false, "keep no files' bytes here")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}
+
+// Initializer creates a cluster for `dfs init`.
+type Initializer struct {
+	InstallDirs
+	env        *cli.Env
+	Advertise  string
+	masterOnly bool
+}
+
+// InitResult describes the new cluster.
+type InitResult struct {
+	Cluster     string   `json:"cluster_id"`
+	Address     string   `json:"address"`
+	Commands    []string `json:"commands"`    // start this machine's daemons
+	Join        string   `json:"join"`        // the command for other machines
+	Masters     string   `json:"join_master"` // the command for the second and third master
+	Backups     string   `json:"backup_dir"`  // of the master
+	OneDisk     bool     `json:"-"`           // the backups share a disk with the master's data
+	ExistingDir string   `json:"-"`           // the directory of the master's existing data; "" for a new cluster
+}
+
+// CreateCluster creates the master's data and writes the daemons' configuration.
+func (f *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
+	if err := f.checkNoCluster(); err != nil {
+		return nil, err
+	}
+	host, err := f.host()
+	if err == nil {
+		err = f.Prepare()
+	}
+	if err != nil {
+		return nil, err
+	}
+	address := net.JoinHostPort(host, cli.DefaultMasterPort)
+	settings := config.DefaultMaster()
+	settings.Dir, settings.Listen, settings.TLSDir = filepath.Join(f.Data, "master"), anyAddress(host, cli.DefaultMasterPort), f.tlsDir("master")
+	settings.BackupDir = filepath.Join(f.Data, "backups")
+	if err := daemon.PortFree(ctx, settings.Listen); err != nil {
+		return nil, fmt.Errorf("cannot listen on %s: %w", settings.Listen, err)
+	}
+	made := &InitResult{Address: address, Commands: []string{f.command("master")}, Backups: settings.BackupDir}
+	if daemon.HasMaster(settings.Dir) {
+		made.ExistingDir = settings.Dir
+	}
+	m, err := daemon.NewMaster(f.env, settings, hclog.NewNullLogger())
+	if err != nil {
+		return nil, err
+	}
+	err = errors.Join(os.MkdirAll(settings.BackupDir, 0o700), m.Start(ctx))
+	made.OneDisk = vfs.Device(settings.Dir) == vfs.Device(settings.BackupDir)
+	if err == nil {
+		err = f.admit(ctx, m.(daemon.MasterServer), made)
+	}
+	if err = errors.Join(err, m.Close()); err != nil {
+		return nil, err
+	}
+	err = f.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
+		err = WriteConfig(f.File("master"), [][2]any{
+			{"dir", settings.Dir},
+			{"cluster", made.Cluster},
+			{"listen", settings.Listen},
+			{"tls_dir", settings.TLSDir},
+			{"backup_dir", settings.BackupDir},
+			{"http_listen", "127.0.0.1:7480"},
+		})
+	}
+	return made, err
+}
+
+// checkNoCluster returns an error if this machine already has a cluster or a part of one. It runs
+// before anything is created.
+func (f *Initializer) checkNoCluster() error {
+	if _, err := os.Stat(f.File("master")); !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s exists: this machine is a master already, or was to be one. To begin anew, without any data that is there, remove %s and %s, and empty %s",
+			f.File("master"), f.File("master"), f.File("chunkserver"), f.Data)
+	}
+	if f.masterOnly {
+		return nil
+	}
+	if _, err := os.Stat(f.File("chunkserver")); !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s exists: this machine is a chunkserver already, or 'dfs init' was cut short here. In the second case remove the file, and repeat the command", f.File("chunkserver"))
+	}
+	return daemon.CheckNoOrphanedData(filepath.Join(f.Data, "master"), filepath.Join(f.Data, "backups"), []string{filepath.Join(f.Data, "chunks")})
+}
+
+// admit makes this machine's administrator and chunkserver members of the cluster, and creates the
+// tokens for other machines.
+func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *InitResult) error {
+	masters := []string{made.Address}
+	token, err := m.MakeToken(ctx, master.TokenOptions{Role: auth.Admin, Name: "init", Life: time.Hour, Joins: 1})
+	if err != nil {
+		return err
+	}
+	admin, err := join.Join(ctx, nil, masters, token, "")
+	if err != nil {
+		return fmt.Errorf("this machine does not reach itself at %s (another address: --advertise): %w", made.Address, err)
+	}
+	made.Cluster = admin.Holder.Identity().Cluster.String()
+	if err := f.env.SaveLogin(admin); err != nil {
+		return err
+	}
+	fsys, err := f.env.Dial(ctx, cli.Target{Masters: masters, Source: "dfs init"})
+	if err != nil {
+		return err
+	}
+	err = fsys.Chmod(ctx, "/", fs.ModeSticky|0o777) // like /tmp, so that every user can create files
+	if err = errors.Join(err, fsys.Close()); err != nil {
+		return err
+	}
+	if !f.masterOnly {
+		if token, err = m.MakeToken(ctx, master.TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1}); err != nil {
+			return err
+		}
+		j := joiner{InstallDirs: f.InstallDirs, env: f.env, advertise: f.Advertise}
+		command, err := j.chunkserver(ctx, masters, token)
+		if err != nil {
+			return err
+		}
+		made.Commands = append(made.Commands, command)
+	}
+	if token, err = m.MakeToken(ctx, master.TokenOptions{Role: auth.Chunkserver, Life: firstTokenLife, Joins: firstTokenJoins}); err != nil {
+		return err
+	}
+	made.Join = fmt.Sprintf("dfs join %s %s", cli.ShortAddress(made.Address), token)
+	if token, err = m.MakeToken(ctx, master.TokenOptions{Role: auth.Master, Life: mastersTokenLife, Joins: 2}); err != nil {
+		return err
+	}
+	made.Masters = fmt.Sprintf("dfs join %s %s", cli.ShortAddress(made.Address), token)
+	return nil
+}
+
+// Print reports the result and the next steps.
+func (m *InitResult) Print(env *cli.Env) {
+	made := "Made cluster " + m.Cluster
+	if m.ExistingDir != "" {
+		made = fmt.Sprintf("Found cluster %s again, with its data in %s", m.Cluster, m.ExistingDir)
+	}
+	cli.PrintWrapped(env.Out, "%s. Its master is this machine, reached at %s. Start it:\n\n", made, cli.ShortAddress(m.Address))
+	for _, c := range m.Commands {
+		cli.PrintWrapped(env.Out, "  %s\n", c)
+	}
+	if rpc.IsLoopback(m.Address) {
+		cli.PrintWrapped(env.Out,
+			"\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n",
+			cli.ShortAddress(m.Address))
+	} else {
+		cli.PrintWrapped(env.Out, "\nFiles over 4 KiB take two chunkservers, and are safest with three; and with three masters, any one machine may fail. On two other machines, within an hour:\n\n  %s\n\n"+
+			"On all further ones, or on each if one master is enough, within a day:\n\n  %s\n\n"+
+			"With - in place of the token it is asked for, and gets into neither 'ps' nor the shell's history.\n"+
+			"For machines that only use files, 'dfs admin token client NAME' prints what to type there.\n", m.Masters, m.Join)
+	}
+	if m.OneDisk {
+		cli.PrintWrapped(env.Out,
+			"\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n",
+			m.Backups)
+	}
+}
+
+// host returns the host name or address by which other machines reach this one.
+func (f *Initializer) host() (string, error) {
+	if f.Advertise != "" {
+		if _, _, err := net.SplitHostPort(f.Advertise); err == nil {
+			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: want a host without a port", f.Advertise)}
+		}
+		return strings.Trim(f.Advertise, "[]"), nil
+	}
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return "", fmt.Errorf("addresses of this machine: %w", err)
+	}
+	var found []string
+	for _, a := range addresses {
+		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+			found = append(found, n.IP.String())
+		}
+	}
+	switch len(found) {
+	case 0:
+		return "", errors.New("this machine has no address that others could reach; for one machine alone there is 'dfs mini', or 'dfs local up'")
+	case 1:
+		return found[0], nil
+	}
+	return "", fmt.Errorf("this machine has several addresses: choose that by which the others reach it with --advertise (%s)", strings.Join(found, ", "))
+}
+
+// anyAddress returns the wildcard listen address for peers that dial host. It covers host's address
+// family, or all families if host is a name.
+func anyAddress(host, port string) string {
+	switch ip := net.ParseIP(host); {
+	case ip == nil:
+		return net.JoinHostPort("", port)
+	case ip.To4() != nil:
+		return net.JoinHostPort("0.0.0.0", port)
+	}
+	return net.JoinHostPort("::", port)
+}

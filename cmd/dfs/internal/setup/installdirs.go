@@ -1,0 +1,124 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"reflect"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/conf"
+	"dfs/internal/join"
+	"dfs/internal/quote"
+)
+
+// InstallDirs are the directories of dfs on a machine.
+type InstallDirs struct {
+	Config string // the daemons' TOML files
+	Data   string // everything else
+}
+
+// AddFlags adds the options that set the directories.
+func (s *InstallDirs) AddFlags(c *cobra.Command) {
+	c.Flags().StringVar(&s.Config, "config-dir", config.DefaultConfigDir, "where the configuration files go")
+	c.Flags().StringVar(&s.Data, "data-dir", "/var/lib/dfs", "where data and certificates go")
+	c.PreRunE = func(*cobra.Command, []string) (err error) { // absolute, because a daemon may start in any directory
+		if s.Config, err = filepath.Abs(s.Config); err == nil {
+			s.Data, err = filepath.Abs(s.Data)
+		}
+		return err
+	}
+}
+
+// File returns the path of a daemon's configuration file.
+func (s *InstallDirs) File(section string) string   { return filepath.Join(s.Config, section+".toml") }
+func (s *InstallDirs) tlsDir(section string) string { return filepath.Join(s.Data, "tls", section) }
+
+// Prepare creates the directories that every daemon's user must traverse, and checks that the
+// configuration is writable. Callers run it before they create a cluster or consume a token.
+func (s *InstallDirs) Prepare() error {
+	err := join.MakePublicDir(s.Config)
+	if err == nil {
+		err = checkWritableDir(s.Config)
+	}
+	if err == nil {
+		err = join.MakePublicDir(filepath.Join(s.Data, "tls"))
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w: type this as root, or name directories of your own with --config-dir and --data-dir", err)
+	}
+	return err
+}
+
+// command returns the command that starts a daemon. It uses the systemd unit if the package has
+// installed one.
+func (s *InstallDirs) command(section string) string {
+	unit := "dfs-" + section
+	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.Config == config.DefaultConfigDir {
+		return "systemctl enable --now " + unit
+	}
+	return "dfs " + section + " --config " + quote.Shell(s.File(section))
+}
+
+// chownTo recursively gives directories to the user that a systemd unit runs as. It does nothing
+// unless that user exists and the caller is root.
+func (s *InstallDirs) chownTo(name string, dirs ...string) error {
+	u, err := user.Lookup(name)
+	if err != nil || os.Geteuid() != 0 {
+		return nil
+	}
+	uid, err := strconv.Atoi(u.Uid)
+	if err != nil {
+		return err
+	}
+	gid, err := strconv.Atoi(u.Gid)
+	if err != nil {
+		return err
+	}
+	for _, dir := range dirs {
+		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			return os.Lchown(path, uid, gid)
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("giving %s to user %s: %w", dir, name, err)
+		}
+	}
+	return nil
+}
+
+// checkWritableDir creates dir if necessary, and returns an error unless it can create files there.
+func checkWritableDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	name := filepath.Join(dir, ".try")
+	if err := cli.WriteFileAtomic(name, nil); err != nil {
+		return err
+	}
+	return os.Remove(name)
+}
+
+// WriteConfig writes a TOML file with the given keys.
+func WriteConfig(name string, keys [][2]any) error {
+	text := config.GeneratedMark + " 'dfs config show' prints every key.\n"
+	for _, k := range keys {
+		text += fmt.Sprintf("%s = %s\n", k[0], config.TOMLText(conf.Key{Value: reflect.ValueOf(k[1])}))
+	}
+	if err := join.MakePublicDir(filepath.Dir(name)); err != nil {
+		return fmt.Errorf("configuration: %w", err)
+	}
+	if err := cli.WriteFileAtomic(name, []byte(text)); err != nil {
+		return fmt.Errorf("configuration: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,343 @@
+package setup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dfs/chunkserver/store"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/join"
+	"dfs/internal/vfs"
+)
+
+// JoinCommand returns `dfs join`.
+func JoinCommand(env *cli.Env) *cobra.Command {
+	j := joiner{env: env}
+	var asJSON bool
+	c := &cobra.Command{
+		Use: "join ADDRESS TOKEN", Short: "Make this machine a chunkserver, or a master, of a cluster", Args: cobra.ExactArgs(2),
+		Long: `Make this machine a chunkserver of the cluster whose master has the address. The token is from 'dfs init' or 'dfs admin token chunkserver'; - reads it from standard input, where others on this
+machine do not see it.
+
+With a token from 'dfs admin token master' this machine becomes a master as well: a cluster works on when any one of three fails. It copies the names first. A machine that is a chunkserver already stays one.
+
+With --replace it takes the place of a chunkserver that is dead: it gets its id and rack, and then copies of what that one had. The old machine gets in no more. It is refused while the old one is alive,
+which 'dfs admin drain' empties first, and while it has data that no other chunkserver has. After a failure the same command goes on.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			masters, token, err := tokenArgs(cmd.Context(), env, args, auth.Chunkserver, auth.Master)
+			if err != nil {
+				return err
+			}
+			if token.Role == auth.Master {
+				return j.asMaster(cmd.Context(), masters, token, asJSON)
+			}
+			command, err := j.chunkserver(cmd.Context(), masters, token)
+			if err != nil {
+				return err
+			}
+			if asJSON {
+				cli.EncodeJSON(env.Out, map[string]any{"server": j.id.String(), "command": command}, "")
+				return nil
+			}
+			cli.PrintWrapped(env.Out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
+			return nil
+		},
+	}
+	j.AddFlags(c)
+	c.Flags().StringVar(&j.advertise, "advertise", "", "the address, or name, by which the other machines reach this one")
+	c.Flags().BoolVar(&j.masterOnly, "no-chunkserver", false, "with a master's token: keep no files' bytes here")
+	c.Flags().StringVar(&j.replace, "replace", "", "id or address of a dead chunkserver whose place this machine takes")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}
+
+// joiner makes this machine a chunkserver.
+type joiner struct {
+	InstallDirs
+	env       *cli.Env
+	advertise string
+	replace   string // the chunkserver that this machine replaces; "" if none
+	id        dfs.ServerID
+
+	masterID   string // the id of the new master
+	masterOnly bool   // join as a master without a chunkserver
+}
+
+// chunkserver gets a certificate, writes the configuration, and returns the command that starts the
+// chunkserver.
+func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
+	name := j.File("chunkserver")
+	data := filepath.Join(j.Data, "chunks")
+	known, err := IdentityIn(data)
+	if err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(name); err == nil {
+		if known.Server == 0 {
+			return "", fmt.Errorf("%s exists: this machine is a chunkserver already. To have it join anew, remove that file", name)
+		}
+		return "", fmt.Errorf("%s exists: this machine is a chunkserver already, and %s has data of cluster %s. To have it join that cluster anew, with the data, remove that file. "+
+			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
+	}
+	listen := anyAddress(cli.HostOf(masters[0]), ChunkserverPort)
+	advertise, err := daemon.AdvertisedAddr(j.advertise, listen, masters...)
+	if err != nil {
+		return "", err
+	}
+	if err := j.Prepare(); err != nil {
+		return "", err
+	}
+	member, rack, err := j.member(ctx, masters, token, data, known)
+	if err != nil {
+		return "", err
+	}
+	warnOfClockSkew(j.env, member)
+	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), config.ChunkserverFile)); err != nil {
+		return "", fmt.Errorf("certificate: %w", err)
+	}
+	keys := [][2]any{
+		{"dirs", []string{data}},
+		{"listen", listen},
+		{"masters", member.Masters},
+		{"tls_dir", j.tlsDir("chunkserver")},
+		{"http_listen", "127.0.0.1:7490"},
+	}
+	keys = append(keys, deploymentKey(member)...)
+	if j.advertise != "" { // otherwise each start detects the address, which may change
+		keys = append(keys, [2]any{"advertise", advertise})
+	}
+	if rack != "" {
+		keys = append(keys, [2]any{"rack", rack})
+	}
+	err = j.chownTo("dfs", data, j.tlsDir("chunkserver"))
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
+		err = WriteConfig(name, keys)
+	}
+	if err == nil {
+		err = os.Remove(j.keyFile())
+	}
+	return j.InstallDirs.command("chunkserver"), err
+}
+
+// keyFile returns the file that holds this machine's private key until the join completes.
+func (j *joiner) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
+
+// member gets a certificate for the chunkserver whose data is in the data directory, or for a new
+// one. With --replace, rack is the rack of the replaced chunkserver.
+func (j *joiner) member(
+	ctx context.Context, masters []string, token auth.Token, data string, known store.Identity,
+) (m *join.Membership, rack string, err error) {
+	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user must be able to traverse it
+	if err == nil {
+		err = os.MkdirAll(data, 0o700)
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	if known.Server != 0 && j.replace != "" {
+		return nil, "", fmt.Errorf("%s has the data of chunkserver %s, which can be used: leave --replace out. To have this machine take another's place, empty that directory", data, known.Server)
+	}
+	key, err := join.KeptKey(j.keyFile())
+	if err != nil {
+		return nil, "", fmt.Errorf("certificates cannot be kept: %w", err)
+	}
+	if j.replace == "" {
+		if known.Server != 0 {
+			key.Meets = func(master auth.Identity) error { return checkSameCluster(data, known.Cluster, master.Cluster) }
+		}
+		j.id = cmp.Or(known.Server, dfs.ServerID(key.Server()))
+		m, err = key.Join(ctx, nil, masters, token, j.id.String())
+		return m, "", cli.NoMaster(masters, err)
+	}
+	if m, rack, err = key.Replace(ctx, nil, masters, token, j.replace); err == nil {
+		j.id, err = dfs.ParseServerID(m.Holder.Identity().ID)
+	}
+	return m, rack, cli.NoMaster(masters, err)
+}
+
+// checkSameCluster refuses a chunkserver whose data belongs to a cluster other than the master's,
+// because it could not start there.
+func checkSameCluster(data string, had, answers dfs.ClusterID) error {
+	if had == answers {
+		return nil
+	}
+	return dfserr.Errorf(dfserr.ErrNoAccess,
+		"%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
+		data, had, answers)
+}
+
+// IdentityIn returns the identity of the chunkserver whose data is in dir, or zero if dir has none.
+func IdentityIn(dir string) (store.Identity, error) {
+	disk, err := vfs.OS(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return store.Identity{}, nil
+	}
+	if err != nil {
+		return store.Identity{}, fmt.Errorf("data directory: %w", err)
+	}
+	id, err := store.ReadIdentity(store.Disk{Name: dir, FS: disk})
+	err = errors.Join(err, disk.Close())
+	if errors.Is(err, fs.ErrNotExist) {
+		return store.Identity{}, nil
+	}
+	return id, err
+}
+
+// LoginCommand returns `dfs login`.
+func LoginCommand(env *cli.Env) *cobra.Command {
+	var asJSON bool
+	var keyFile string
+	c := &cobra.Command{
+		Use: "login ADDRESS TOKEN", Short: "Get access to a cluster from this machine", Args: cobra.ExactArgs(2),
+		Long: `Get access to the cluster whose master has the address, for all commands, mounts and programs of yours on this machine. The token is from 'dfs admin token client NAME', or
+'dfs admin token admin NAME' for who may also change the cluster, who is root over all files then; - reads it from standard input, where others on this machine do not see it.
+
+When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' makes one, with the master's tls/master/ca.pem or a copy of it.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			member, err := Login(cmd.Context(), env, args, keyFile)
+			if err != nil {
+				return err
+			}
+			warnOfClockSkew(env, member)
+			if err := env.SaveLogin(member); err != nil {
+				return err
+			}
+			who := member.Holder.Identity()
+			_, until := member.Holder.Validity()
+			if asJSON {
+				cli.EncodeJSON(env.Out, map[string]any{
+					"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339),
+				}, "")
+				return nil
+			}
+			next := "dfs ls /, or dfs mount -d DIRECTORY"
+			if who.Role == auth.Monitor {
+				next = "dfs admin health"
+			}
+			if member.Holder.Users().Gateway {
+				next = "dfs gateway, or systemctl enable --now dfs-gateway"
+			}
+			cli.PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
+			return nil
+		},
+	}
+	c.Flags().StringVar(&keyFile, "ca-key", "", "file with the key of the cluster's authority; a name for the new administrator takes the place of the token")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}
+
+// Login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
+func Login(ctx context.Context, env *cli.Env, args []string, keyFile string) (*join.Membership, error) {
+	if keyFile == "" {
+		masters, token, err := tokenArgs(ctx, env, args, auth.Client, auth.Admin, auth.Monitor)
+		if err != nil {
+			return nil, err
+		}
+		if err := checkWritableDir(env.ConfigDir); err != nil {
+			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
+		}
+		key, err := join.KeptKey(env.PendingKeyFile())
+		if err != nil {
+			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
+		}
+		m, err := key.Join(ctx, nil, masters, token, "")
+		return m, cli.NoMaster(masters, err)
+	}
+	masters, err := cli.ParseMasters(args[0])
+	if err != nil {
+		return nil, &cli.UsageError{Text: fmt.Sprintf("address: %v", err)}
+	}
+	text, err := os.ReadFile(keyFile)
+	if err != nil {
+		return nil, err
+	}
+	ca, err := auth.ParseCA(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", keyFile, err)
+	}
+	m, err := join.JoinByKey(ctx, nil, masters, ca, args[1])
+	return m, cli.NoMaster(masters, err)
+}
+
+// tokenArgs parses the master addresses and a token, which must be for one of the roles.
+func tokenArgs(ctx context.Context, env *cli.Env, args []string, roles ...auth.Role) ([]string, auth.Token, error) {
+	masters, err := cli.ParseMasters(args[0])
+	if err != nil {
+		return nil, auth.Token{}, &cli.UsageError{Text: fmt.Sprintf("address: %v", err)}
+	}
+	text := args[1]
+	if text == "-" {
+		if text, err = readToken(ctx, env); err != nil {
+			return nil, auth.Token{}, err
+		}
+	}
+	token, err := auth.ParseToken(text)
+	if err != nil {
+		return nil, token, err
+	}
+	for _, r := range roles {
+		if r == token.Role {
+			return masters, token, nil
+		}
+	}
+	if token.Role == auth.Chunkserver {
+		return nil, token, errors.New("this token makes chunkservers: use it with 'dfs join'")
+	}
+	return nil, token, errors.New("this token is for who uses files: use it with 'dfs login'")
+}
+
+// maxClockSkew is the largest offset from the master's clock that causes no warning.
+const maxClockSkew = time.Minute
+
+func warnOfClockSkew(env *cli.Env, m *join.Membership) {
+	if d := m.ClockBehind.Round(time.Second); d.Abs() > maxClockSkew {
+		word := "behind"
+		if d < 0 {
+			word = "ahead of"
+		}
+		cli.PrintWrapped(env.Err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+	}
+}
+
+// readToken reads a token from standard input. A pasted token may span several lines, so it reads
+// until the token parses, the input ends, or the user enters an empty line.
+func readToken(ctx context.Context, env *cli.Env) (string, error) {
+	f, ok := env.In.(*os.File)
+	asks := ok && cli.IsTerminal(f)
+	text, lines := "", bufio.NewReader(io.LimitReader(cli.InterruptibleReader{Ctx: ctx, R: env.In}, 4096))
+	for {
+		if asks {
+			fmt.Fprint(env.Err, "Token: ")
+		}
+		line, err := lines.ReadString('\n')
+		if asks && ctx.Err() != nil {
+			fmt.Fprintln(env.Err) // start the shell's prompt on a new line
+		}
+		text += line
+		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {
+			return text, nil
+		}
+		if err != nil {
+			return "", fmt.Errorf("reading the token: %w", err)
+		}
+		if _, err := auth.ParseToken(text); err == nil {
+			return text, nil
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/join"
+	"dfs/master"
+)
+
+// This file adds the second and third master of a multi-machine cluster.
+
+// asMaster makes this machine a master. It also makes it a chunkserver, unless it already is one or
+// masterOnly is set.
+func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
+	if _, err := os.Stat(j.File("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
+		return &cli.UsageError{
+			Text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
+		}
+	}
+	ca, command, err := j.master(ctx, masters, token)
+	if err != nil {
+		return err
+	}
+	commands := []string{command}
+	if _, err := os.Stat(j.File("chunkserver")); errors.Is(err, fs.ErrNotExist) && !j.masterOnly {
+		token, err := join.TokenByKey(ctx, nil, masters, ca)
+		if err == nil {
+			command, err = j.chunkserver(ctx, masters, token)
+		}
+		if err != nil {
+			return fmt.Errorf("this machine is a master now, and no chunkserver yet ('dfs admin token chunkserver' prints how it becomes one): %w", err)
+		}
+		commands = append(commands, command)
+	}
+	if asJSON {
+		cli.EncodeJSON(j.env.Out, map[string]any{"master": j.masterID, "commands": commands}, "")
+		return nil
+	}
+	cli.PrintWrapped(j.env.Out,
+		"Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n",
+		j.masterID, strings.Join(commands, "\n  "))
+	return nil
+}
+
+// master fetches the CA's key, initializes the data directory, writes the configuration, and
+// returns the command that starts the master.
+func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
+	name, data, tls := j.File("master"), filepath.Join(j.Data, "master"), j.tlsDir("master")
+	if _, err := os.Stat(name); err == nil {
+		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
+	}
+	kept := filepath.Join(tls, "joining.key") // exists until the join completes
+	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
+		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
+			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory",
+				data, cluster), err)
+		}
+	}
+	if err := j.Prepare(); err != nil {
+		return nil, "", err
+	}
+	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
+		return nil, "", fmt.Errorf("configuration: %w", err)
+	}
+	key, err := join.KeptKey(kept)
+	if err != nil {
+		return nil, "", fmt.Errorf("certificates cannot be kept: %w", err)
+	}
+	j.masterID = dfs.ServerID(key.Server()).String()
+	member, err := key.Join(ctx, nil, masters, token, j.masterID)
+	if err != nil {
+		return nil, "", cli.NoMaster(masters, err)
+	}
+	warnOfClockSkew(j.env, member)
+	if ca, err = auth.ParseCA(member.Authority); err != nil {
+		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
+	}
+	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.Data, "backups")
+	err = errors.Join(os.WriteFile(filepath.Join(tls, config.AuthorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),
+		master.Join(data, cluster, key.Server()))
+	if err == nil {
+		err = j.chownTo("dfs-master", data, tls, backups)
+	}
+	if err == nil { // last, because this file makes a rerun after a failure refuse to start
+		err = WriteConfig(name, append([][2]any{
+			{"dir", data},
+			{"cluster", cluster.String()},
+			{"listen", anyAddress(cli.HostOf(masters[0]), cli.DefaultMasterPort)},
+			{"masters", member.Masters},
+			{"tls_dir", tls},
+			{"backup_dir", backups},
+			{"http_listen", "127.0.0.1:7480"},
+		}, deploymentKey(member)...))
+	}
+	if err == nil {
+		err = os.Remove(kept)
+	}
+	return ca, j.command("master"), err
+}

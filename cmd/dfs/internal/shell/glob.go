@@ -1,0 +1,118 @@
+package shell
+
+import (
+	"path"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/dfserr"
+)
+
+// maxPatterns bounds what one argument's braces may expand to.
+const maxPatterns = 10_000
+
+// HasMeta reports whether s has an unescaped pattern character.
+func HasMeta(s string) bool {
+	for i := 0; i < len(s); i++ {
+		switch s[i] {
+		case '\\':
+			i++
+		case '*', '?', '[', '{':
+			return true
+		}
+	}
+	return false
+}
+
+// unescape removes the backslashes that escape characters.
+func unescape(s string) string {
+	if !strings.Contains(s, `\`) {
+		return s
+	}
+	var b strings.Builder
+	for i := 0; i < len(s); i++ {
+		if s[i] == '\\' && i+1 < len(s) {
+			i++
+		}
+		b.WriteByte(s[i])
+	}
+	return b.String()
+}
+
+// ExpandBraces expands {a,b} into separate patterns. Braces may nest and may contain slashes. It
+// returns ErrInvalid for an unclosed brace or for more than maxPatterns patterns.
+func ExpandBraces(pattern string) ([]string, error) {
+	open := -1
+	depth := 0
+	var parts []string
+	begin := 0
+	inClass := false
+	for i := 0; i < len(pattern); i++ {
+		switch c := pattern[i]; {
+		case c == '\\':
+			i++
+		case inClass:
+			inClass = c != ']'
+		case c == '[' && open < 0:
+			inClass = strings.IndexByte(pattern[i:], ']') > 0
+		case c == '{':
+			if depth == 0 {
+				open, begin = i, i+1
+			}
+			depth++
+		case c == ',' && depth == 1:
+			parts = append(parts, pattern[begin:i])
+			begin = i + 1
+		case c == '}' && depth > 0:
+			depth--
+			if depth > 0 {
+				continue
+			}
+			parts = append(parts, pattern[begin:i])
+			var all []string
+			for _, p := range parts {
+				more, err := ExpandBraces(pattern[:open] + p + pattern[i+1:])
+				if err != nil {
+					return nil, err
+				}
+				all = append(all, more...)
+				if len(all) > maxPatterns {
+					return nil, dfserr.Errorf(dfserr.ErrInvalid, "pattern %.60q stands for more than %d paths", pattern, maxPatterns)
+				}
+			}
+			return all, nil
+		}
+	}
+	if open >= 0 {
+		return nil, &cli.OperandError{Path: pattern, Text: "Unclosed group in pattern", Err: dfserr.ErrInvalid}
+	}
+	return []string{pattern}, nil
+}
+
+// MatchName reports whether a name matches one component of a pattern. It supports * ? [abc] [a-z]
+// [^a] [!a] and \ as HDFS does; unlike in a shell, * also matches a leading dot. Names are bytes: ?
+// matches one character, or one byte of invalid UTF-8.
+func MatchName(pattern, name string) (bool, error) {
+	ok, err := path.Match(shellClass(pattern), name)
+	if err != nil {
+		return false, dfserr.Errorf(dfserr.ErrInvalid, "pattern %q", pattern)
+	}
+	return ok, nil
+}
+
+// shellClass rewrites [!…] as [^…].
+func shellClass(pattern string) string {
+	if !strings.Contains(pattern, "[!") {
+		return pattern
+	}
+	b := []byte(pattern)
+	for i := 0; i < len(b); i++ {
+		switch {
+		case b[i] == '\\':
+			i++
+		case b[i] == '[' && i+1 < len(b) && b[i+1] == '!':
+			b[i+1] = '^'
+		}
+	}
+	return string(b)
+}

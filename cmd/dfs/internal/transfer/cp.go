@@ -1,0 +1,55 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
+)
+
+func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
+	keep := preserved{}
+	if letters, ok := sh.Opts["p"]; ok {
+		keep = preserved{
+			times: letters == "" || strings.Contains(letters, "t"),
+			owner: letters == "" || strings.Contains(letters, "o"),
+			mode:  letters == "" || strings.Contains(letters, "p"),
+		}
+	}
+	last := len(args) - 1
+	sources := sh.ExpandAll(ctx, args[:last], true)
+	dst, err := Destination(ctx, sh, args[last], len(sources), sh.Opts.On("f"))
+	if err != nil {
+		return err
+	}
+	c, work, err := startCopying(ctx, sh, keep, true)
+	if err != nil {
+		return err
+	}
+	defer c.showProgress(work, c.remoteSources(sources))()
+	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
+		target, err := TargetIn(work, sh, dst, src.Base())
+		if err != nil {
+			return err
+		}
+		switch {
+		case target.Path == src.Path:
+			return &cli.OperandError{Path: src.Shown, To: target.Shown, Text: "are identical", Err: dfserr.ErrInvalid}
+		case strings.HasPrefix(target.Path, strings.TrimRight(src.Path, "/")+"/"):
+			return IntoItselfError(src.Shown, target.Shown)
+		case target.Exists() && !src.IsDir() && !c.force:
+			return cli.Failure(target.Shown, fs.ErrExist)
+		}
+		if src.IsDir() {
+			if nested, err := c.isInside(work, uint64(src.Info.Inode), target); err != nil || nested {
+				return cmp.Or(err, IntoItselfError(src.Shown, target.Shown))
+			}
+		}
+		return c.upload(work, remoteSource{sh: sh, o: src}, target, false)
+	})
+	return cmp.Or(c.wait(ctx), err)
+}

@@ -1,0 +1,370 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
+)
+
+func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
+	dst, from := ".", args
+	if last := len(args) - 1; last > 0 {
+		dst, from = args[last], args[:last]
+	}
+	if dst == "-" {
+		return RunCat(ctx, sh, from)
+	}
+	asDir := len(dst) > 1 && dst[len(dst)-1] == '/'
+	dst = cli.LocalPath(dst)
+	sources := sh.ExpandAll(ctx, from, true)
+	into, err := localDestination(dst, len(sources), sh.Opts.On("f"), asDir)
+	if err != nil {
+		return err
+	}
+	var inside *localDir
+	if into {
+		if inside, err = entryForPath(dst).openDir(); err != nil {
+			return cli.WithPath(dst, err)
+		}
+		defer inside.done() // without an end function, done cannot fail
+	}
+	keep := sh.Opts.On("p")
+	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, false)
+	if err != nil {
+		return err
+	}
+	defer c.showProgress(work, c.remoteSources(sources))()
+	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
+		to, base := entryForPath(dst), src.Base()
+		switch {
+		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
+		case base == "" || base == "..":
+			return cli.Failuref(src.Shown, "has no name of its own; give the full destination")
+		default:
+			to = inside.within(base)
+		}
+		if src.IsDir() && c.mounts.ancestors(to.shown)[uint64(src.Info.Inode)] { // the target is on a mount
+			return IntoItselfError(src.Shown, to.shown)
+		}
+		return c.download(work, remoteSource{sh: sh, o: src}, to)
+	})
+	err = cmp.Or(c.wait(ctx), err)
+	if c.tree {
+		err = cmp.Or(err, cli.WithPath(dst, syncFileSystem(dst)))
+	}
+	return err
+}
+
+// localDestination applies the rules of shell.destination to a local path. into reports that the
+// path is a directory.
+func localDestination(dst string, sources int, overwrite, asDir bool) (into bool, err error) {
+	info, err := os.Stat(dst)
+	switch {
+	case err == nil && info.IsDir():
+		return true, nil
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return false, cli.WithPath(dst, err)
+	case sources > 1 && err != nil:
+		return false, cli.Failure(dst, fs.ErrNotExist)
+	case sources > 1 || err == nil && asDir:
+		return false, cli.Failure(dst, dfserr.ErrNotDir)
+	case err == nil && !overwrite && info.Mode().IsRegular():
+		return false, cli.Failure(dst, fs.ErrExist)
+	case err != nil:
+		if _, parentErr := os.Stat(filepath.Dir(dst)); parentErr != nil || asDir {
+			full, absErr := filepath.Abs(dst)
+			if absErr != nil {
+				full = dst
+			}
+			return false, &cli.OperandError{Path: dst, Text: cli.Describe(fs.ErrNotExist), Full: "file://" + full, Err: fs.ErrNotExist}
+		}
+	}
+	return false, nil
+}
+
+// download copies src recursively to a local entry.
+func (c *copyJob) download(ctx context.Context, src source, to localEntry) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	info := src.Info()
+	switch {
+	case info.mode.IsDir():
+		return c.downloadDir(ctx, src, to)
+	case info.mode&fs.ModeSymlink != 0:
+		c.spawnInto(to.dir, func() error { return c.downloadLink(src, to) })
+	case info.mode.IsRegular():
+		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.force, syncsLater: c.tree}
+		c.spawnInto(to.dir, func() error { return c.downloadFile(ctx, src, to, t) })
+	default:
+		return kindError(src)
+	}
+	return nil
+}
+
+// spawnInto is like spawn, and keeps dir open until the copy into it has finished.
+func (c *copyJob) spawnInto(dir *localDir, one func() error) {
+	dir.use()
+	c.spawn(func() error {
+		err := one()
+		c.sh.Fail(dir.done())
+		return err
+	})
+}
+
+func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) error {
+	if err := c.checkNotTargetDir(src); err != nil {
+		return err
+	}
+	c.tree = true
+	dir, err := to.makeDir(0o777&^c.sh.Env.Umask|0o700, c.force)
+	if err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	defer func() { c.sh.Fail(dir.done()) }()
+	if info, err := dir.file.Stat(); err == nil {
+		c.recordTargetDir(c.mounts.inode(info))
+	}
+	items, err := src.List(ctx, c.sh.Fail)
+	if err != nil {
+		return cli.WithPath(src.Shown(), err)
+	}
+	for _, item := range items {
+		err := c.download(ctx, item, dir.within(item.Base()))
+		if err != nil && (fatal(err) || ctx.Err() != nil) {
+			return err
+		}
+		c.sh.Fail(err)
+	}
+	dir.end = func() error {
+		if ctx.Err() != nil {
+			return nil // the directory is incomplete
+		}
+		return cli.WithPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
+	}
+	return nil
+}
+
+func (c *copyJob) downloadLink(src source, to localEntry) error {
+	target, err := src.Target()
+	if err != nil {
+		return cli.WithPath(src.Shown(), err)
+	}
+	if err = to.symlink(target); errors.Is(err, fs.ErrExist) {
+		err = c.replaceByLink(target, to)
+	}
+	if err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	c.progress.finished()
+	return cli.WithPath(to.shown, c.preserveLocal(src, to, nil))
+}
+
+// replaceByLink creates a symbolic link under a temporary name and renames it over to.
+func (c *copyJob) replaceByLink(target string, to localEntry) error {
+	info, err := to.lstat()
+	if err == nil {
+		err = to.mayReplace(info.Mode(), c.force)
+	}
+	if err != nil {
+		return err
+	}
+	temp := to.tempSibling()
+	if err := temp.symlink(target); err != nil {
+		return err
+	}
+	if err := temp.rename(to, true); err != nil {
+		return errors.Join(err, temp.remove())
+	}
+	return nil
+}
+
+func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t localTarget) error {
+	if c.keep != (preserved{}) {
+		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(src, temp, f.Chmod) }
+	}
+	err := storeLocal(ctx, c.sh, to, t, func(w io.Writer) error {
+		f, err := src.Open(ctx)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = transfer(ctx, progressWriter{ctx, w, &c.progress}, f, src.Shown())
+		return err
+	})
+	if err == nil {
+		c.progress.finished()
+	}
+	return cli.WithPath(to.shown, err)
+}
+
+// namedReader adds the file's name to read errors.
+type namedReader struct {
+	r     io.Reader
+	shown string
+	at    int64 // file offset of the next byte
+}
+
+func (n *namedReader) Read(p []byte) (int, error) {
+	m, err := n.r.Read(p)
+	n.at += int64(m)
+	return m, unreadable(n.shown, n.at, err)
+}
+
+// preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
+// the entry's mode; it is nil for a symbolic link, which has none.
+func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMode) error) error {
+	info := src.Info()
+	if c.keep.owner {
+		now, err := at.lstat()
+		if err != nil {
+			return err
+		}
+		if was := (localSource{info: now}).Info(); was.uid != info.uid || was.gid != info.gid {
+			if err := at.chown(info.uid, info.gid); err != nil {
+				return fmt.Errorf("cannot keep the owner %d:%d: %w", info.uid, info.gid, err)
+			}
+		}
+	}
+	if c.keep.times {
+		if err := at.setTimes(info.atime, info.mtime); err != nil {
+			return err
+		}
+	}
+	if c.keep.mode && chmod != nil { // last, because the mode may lock this user out of a directory
+		return chmod(cli.BitsMode(cli.ModeBits(info.mode)))
+	}
+	return nil
+}
+
+// localWriter writes a new local file, which may be sparse.
+type localWriter struct {
+	*os.File
+	hole bool // the file ends in a hole that its length does not cover yet
+}
+
+func (w *localWriter) Write(p []byte) (int, error) {
+	w.hole = w.hole && len(p) == 0
+	return w.File.Write(p)
+}
+
+func (w *localWriter) Skip(n int64) error {
+	w.hole = true
+	_, err := w.Seek(n, io.SeekCurrent)
+	return err
+}
+
+// end extends the file over a trailing hole.
+func (w *localWriter) end() error {
+	if !w.hole {
+		return nil
+	}
+	length, err := w.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return err
+	}
+	return w.Truncate(length)
+}
+
+// localTarget holds the options of storeLocal.
+type localTarget struct {
+	perm    fs.FileMode
+	replace bool
+	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
+	// syncsLater means that the caller syncs many files at once afterwards. A file that replaces
+	// another is still synced immediately.
+	syncsLater bool
+}
+
+// storeLocal writes a local file atomically: fill writes to a temporary name in the same directory,
+// which storeLocal syncs (but see syncsLater) and renames. It writes directly to a device or pipe
+// that the command line names.
+func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
+	info, err := to.stat()
+	if err == nil {
+		if mode := info.Mode(); to.dir == nil && !mode.IsDir() && !mode.IsRegular() {
+			return fillDevice(to.name, fill)
+		}
+		if err := to.mayReplace(info.Mode(), t.replace); err != nil {
+			return err
+		}
+	}
+	temp := to.tempSibling()
+	f, err := temp.open(os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	defer func() {
+		if err == nil {
+			return
+		}
+		f.Close() //nolint:errcheck // already failed, or closed
+		if removeErr := temp.remove(); removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
+			sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.As, temp.shown, cli.Describe(removeErr))
+		}
+	}()
+	w := &localWriter{File: f}
+	if err := fill(w); err != nil {
+		return err
+	}
+	if err := w.end(); err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	if err := f.Chmod(t.perm); err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	if t.finish != nil {
+		if err := t.finish(temp, f); err != nil {
+			return cli.WithPath(to.shown, err)
+		}
+	}
+	if info != nil || !t.syncsLater {
+		if err := f.Sync(); err != nil {
+			return cli.WithPath(to.shown, err)
+		}
+	}
+	if err := f.Close(); err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return cli.WithPath(to.shown, temp.rename(to, t.replace))
+}
+
+func fillDevice(path string, fill func(io.Writer) error) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return cli.WithPath(path, err)
+	}
+	err = fill(f)
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	return cli.WithPath(path, err)
+}
+
+// syncFileSystem syncs the whole file system that contains path. For thousands of files this is
+// much faster than one fsync per file.
+func syncFileSystem(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	err = unix.Syncfs(int(f.Fd()))
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	return err
+}

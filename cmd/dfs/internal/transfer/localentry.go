@@ -1,0 +1,213 @@
+package transfer
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
+)
+
+// localEntry is a local destination of a copy. One from the command line is an ordinary path. Below
+// that, it is a name in an open directory, so that no symbolic link can redirect the copy, even if
+// names change concurrently. (An os.Root follows links that stay inside it, and cannot open a
+// directory that is writable but not readable.)
+type localEntry struct {
+	dir   *localDir // nil: name is a path
+	name  string
+	shown string
+}
+
+func entryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
+
+// localDir is a directory that is held open while a copy fills it.
+type localDir struct {
+	file  *os.File // with O_PATH
+	shown string
+	users atomic.Int64
+	end   func() error // runs when the directory is complete; may be nil
+}
+
+// within returns the entry for a name in the directory.
+func (d *localDir) within(name string) localEntry {
+	return localEntry{dir: d, name: name, shown: filepath.Join(d.shown, name)}
+}
+
+// use takes a reference to the directory. It closes after one call of done for each use, plus one
+// for the initial reference.
+func (d *localDir) use() {
+	if d != nil {
+		d.users.Add(1)
+	}
+}
+
+func (d *localDir) done() (err error) {
+	if d == nil || d.users.Add(-1) >= 0 {
+		return nil
+	}
+	if d.end != nil {
+		err = d.end()
+	}
+	d.file.Close() //nolint:errcheck // nothing was written through it
+	return err
+}
+
+// chmod changes the mode of the directory itself.
+func (d *localDir) chmod(mode fs.FileMode) error {
+	return unix.Fchmodat(int(d.file.Fd()), ".", cli.ModeBits(mode), 0)
+}
+
+// at returns the directory descriptor for the *at system calls.
+func (p localEntry) at() int {
+	if p.dir == nil {
+		return unix.AT_FDCWD
+	}
+	return int(p.dir.file.Fd())
+}
+
+func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
+	var fd int
+	err := vfs.RetryInterrupted(func() (err error) {
+		fd, err = unix.Openat(p.at(), p.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), p.shown), nil
+}
+
+// stat describes the entry. It follows a symbolic link only for a path from the command line.
+func (p localEntry) stat() (fs.FileInfo, error) {
+	if p.dir == nil {
+		return os.Stat(p.name)
+	}
+	return p.lstat()
+}
+
+func (p localEntry) lstat() (fs.FileInfo, error) {
+	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Stat()
+}
+
+// openDir opens an existing directory.
+func (p localEntry) openDir() (*localDir, error) {
+	flags := unix.O_PATH | unix.O_DIRECTORY
+	if p.dir != nil {
+		flags |= unix.O_NOFOLLOW
+	}
+	f, err := p.open(flags, 0)
+	if err != nil {
+		if info, statErr := p.stat(); statErr == nil && !info.IsDir() {
+			err = dfserr.ErrNotDir
+		}
+		return nil, err
+	}
+	return &localDir{file: f, shown: p.shown}, nil
+}
+
+// makeDir creates a directory or opens the existing one. A symbolic link in its place, below the
+// path from the command line, is removed if replace is set and is an error otherwise.
+func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
+	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
+	err := vfs.RetryInterrupted(mkdir)
+	if errors.Is(err, fs.ErrExist) {
+		info, statErr := p.stat()
+		switch {
+		case statErr != nil:
+			return nil, statErr
+		case info.Mode()&fs.ModeSymlink == 0:
+		case !replace:
+			return nil, linkInTheWay(p.shown)
+		default:
+			if err := p.remove(); err != nil {
+				return nil, err
+			}
+			if err := vfs.RetryInterrupted(mkdir); err != nil {
+				return nil, err
+			}
+		}
+		err = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.openDir()
+}
+
+// mayReplace returns an error if a file or link must not replace an existing entry of the given
+// mode. A device is never replaced: a user who has one there means the device, not its name.
+func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
+	switch {
+	case there.IsDir():
+		return cli.Failure(p.shown, dfserr.ErrIsDir)
+	case there&fs.ModeSymlink == 0 && !there.IsRegular():
+		return cli.Failuref(p.shown, "is a %s, which is written to only where it is the destination itself", cli.TypeText(there))
+	case there&fs.ModeSymlink != 0 && !replace:
+		return linkInTheWay(p.shown)
+	case !replace:
+		return cli.Failure(p.shown, fs.ErrExist)
+	}
+	return nil
+}
+
+// remove unlinks an entry that is not a directory.
+func (p localEntry) remove() error {
+	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
+}
+
+func (p localEntry) symlink(target string) error {
+	return vfs.RetryInterrupted(func() error { return unix.Symlinkat(target, p.at(), p.name) })
+}
+
+// tempSibling returns an entry with a temporary name in the same directory.
+func (p localEntry) tempSibling() localEntry {
+	name := TemporaryName(filepath.Base(p.name))
+	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
+}
+
+// rename moves the temporary entry p to to. Without replace it fails if to has appeared in the
+// meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
+func (p localEntry) rename(to localEntry, replace bool) error {
+	move := func(flags uint) error {
+		return vfs.RetryInterrupted(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
+	}
+	if !replace {
+		err := move(unix.RENAME_NOREPLACE)
+		if err == nil || errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		if _, statErr := to.lstat(); statErr == nil {
+			return fs.ErrExist
+		}
+	}
+	return move(0)
+}
+
+// chown changes the owner without following a symbolic link.
+func (p localEntry) chown(uid, gid int) error {
+	return vfs.RetryInterrupted(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
+}
+
+// setTimes sets the times without following a symbolic link.
+func (p localEntry) setTimes(atime, mtime time.Time) error {
+	times := make([]unix.Timespec, 2)
+	for i, t := range []time.Time{atime, mtime} {
+		var err error
+		if times[i], err = unix.TimeToTimespec(t); err != nil {
+			return err
+		}
+	}
+	return vfs.RetryInterrupted(func() error { return unix.UtimesNanoAt(p.at(), p.name, times, unix.AT_SYMLINK_NOFOLLOW) })
+}

@@ -1,0 +1,194 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
+
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
+	"dfs/internal/health"
+	"dfs/internal/wording"
+)
+
+// Progress tracks a copy, and holds its progress bar if standard error is a terminal. It is safe
+// for concurrent use.
+type Progress struct {
+	bars      *mpb.Progress
+	bar       *mpb.Bar // nil without a terminal
+	Files     atomic.Int64
+	Uncertain atomic.Int64 // files that may or may not have been stored
+	steps     atomic.Int64 // grows with every file and every write
+}
+
+// showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
+// above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
+// total is known, so that it never moves backwards.
+func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
+	sh, p := c.sh, &c.progress
+	if !sh.Env.ErrIsTerminal {
+		return func() {}
+	}
+	p.bars = mpb.New(mpb.WithOutput(sh.Env.Err), mpb.WithWidth(80))
+	p.bar = p.bars.AddBar(0,
+		// Fixed widths, since the bar gets what is left.
+		mpb.PrependDecorators(decor.Any(func(s decor.Statistics) string { return p.text(sh.As, s.Current, s.Total) }, decor.WC{W: 38, C: decor.DindentRight})),
+		mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f", decor.WC{W: 12}), decor.AverageETA(decor.ET_STYLE_GO, decor.WC{W: 7})),
+	)
+	sh.SetMessages(p.bars)
+	ctx, cancel := context.WithCancel(ctx)
+	var survey sync.WaitGroup
+	survey.Go(func() {
+		if total := sizeOf(ctx, sources); ctx.Err() == nil {
+			p.bar.SetTotal(total, false)
+		}
+	})
+	return func() {
+		cancel()
+		survey.Wait()
+		p.bar.Abort(true) // completing the bar would fill it, however little was copied
+		p.bars.Wait()
+		sh.SetMessages(sh.Env.Err)
+	}
+}
+
+// text describes the progress of a copy. total is 0 until it is known.
+func (p *Progress) text(verb string, current, total int64) string {
+	done := verb
+	if n := p.Files.Load(); n > 0 {
+		done += " " + wording.Count(n, "file")
+	}
+	done += fmt.Sprintf(" % .1f ", decor.SizeB1024(current))
+	if total <= 0 {
+		return done
+	}
+	return done + fmt.Sprintf("/ % .1f ", decor.SizeB1024(max(total, current)))
+}
+
+// Stored describes what an interrupted copy has stored.
+func (p *Progress) Stored() string {
+	files, perhaps := p.Files.Load(), p.Uncertain.Load()
+	switch {
+	case files+perhaps == 0:
+		return "nothing was stored"
+	case perhaps == 0:
+		return "stored: " + wording.Count(files, "file")
+	case files == 0:
+		return "stored: perhaps " + wording.Count(perhaps, "file")
+	}
+	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
+}
+
+// stallTimeout is how long a copy may make no progress before the user gets an explanation.
+const stallTimeout = 3 * time.Second
+
+// reportStalls prints why an upload is stalled, until ctx ends.
+func (c *copyJob) reportStalls(ctx context.Context) {
+	specified := ""
+	for pause := stallTimeout; ; {
+		before := c.progress.steps.Load()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		if c.progress.steps.Load() != before {
+			pause = stallTimeout
+			continue
+		}
+		pause = min(2*pause, time.Minute) // back off, since the source may be the slow part
+		if why := StallReason(ctx, c.sh); why != "" && why != specified && ctx.Err() == nil {
+			specified = why
+			c.sh.Notify("%s: waiting: %s", c.sh.As, why)
+		}
+	}
+}
+
+// StallReason returns why the cluster accepts no new data, or "" if no reason is known.
+func StallReason(ctx context.Context, sh *shell.Shell) string {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
+	defer cancel()
+	r, err := sh.FS.Admin.ClusterReport(ctx)
+	switch {
+	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
+		return "no master answers"
+	case err != nil:
+		return ""
+	case r.Refuses != "":
+		return "the master takes no changes: " + r.Refuses
+	case r.SafeMode:
+		return "the master has started, and waits for chunkservers"
+	}
+	return health.RefusesData(r)
+}
+
+// sizeOf sums the sizes of the files at and below sources. It ignores errors, which the copy itself
+// reports.
+func sizeOf(ctx context.Context, sources []source) int64 {
+	total := int64(0)
+	for _, src := range sources {
+		switch info := src.Info(); {
+		case info.mode.IsRegular():
+			total += info.size
+		case info.mode.IsDir() && ctx.Err() == nil:
+			if items, err := src.List(ctx, func(error) {}); err == nil {
+				total += sizeOf(ctx, items)
+			}
+		}
+	}
+	return total
+}
+
+// remoteSources returns a source for each operand that exists.
+func (c *copyJob) remoteSources(items []shell.Operand) []source {
+	var sources []source
+	for _, o := range items {
+		if o.Exists() {
+			sources = append(sources, remoteSource{sh: c.sh, o: o})
+		}
+	}
+	return sources
+}
+
+// moved counts bytes that were copied.
+func (p *Progress) moved(n int64) {
+	p.steps.Add(1)
+	if p.bar != nil {
+		p.bar.IncrInt64(n)
+	}
+}
+
+// finished counts a file.
+func (p *Progress) finished() {
+	p.Files.Add(1)
+	p.steps.Add(1)
+}
+
+// progressWriter counts written bytes as progress.
+type progressWriter struct {
+	ctx context.Context
+	w   io.Writer
+	p   *Progress
+}
+
+func (w progressWriter) Write(b []byte) (int, error) {
+	n, err := w.w.Write(b)
+	w.p.moved(int64(n))
+	return n, err
+}
+
+// Skip leaves a hole, or writes zeros if the writer cannot make holes.
+func (w progressWriter) Skip(n int64) error {
+	err := skip(w.ctx, w.w, n)
+	if err == nil {
+		w.p.moved(n)
+	}
+	return err
+}

@@ -1,0 +1,113 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
+)
+
+func runPut(ctx context.Context, sh *shell.Shell, args []string) error {
+	_, err := put(ctx, sh, args, false)
+	return err
+}
+
+// put copies local arguments into the cluster. With moves it returns the stored sources, for the
+// caller to remove.
+func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]localSource, error) {
+	last := len(args) - 1
+	dstArg := "."
+	locals := args
+	if last > 0 {
+		dstArg, locals = args[last], args[:last]
+	}
+	var paths []string
+	for _, arg := range locals {
+		if arg == "-" {
+			if len(locals) > 1 {
+				return nil, cli.Failuref(arg, "standard input cannot be mixed with files")
+			}
+			return nil, putStream(ctx, sh, dstArg)
+		}
+		for _, path := range localArgs(arg) {
+			if sh.Opts.On("P") && strings.HasSuffix(arg, "/") && path != "/" {
+				path += "/." // with a trailing slash, a link means the directory that it points to
+			}
+			paths = append(paths, path)
+		}
+	}
+	dst, err := Destination(ctx, sh, dstArg, len(paths), sh.Opts.On("f"))
+	if err != nil {
+		return nil, err
+	}
+	keep := sh.Opts.On("p")
+	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, true)
+	if err != nil {
+		return nil, err
+	}
+	c.moves = moves
+	var sources []source
+	for _, path := range paths {
+		src, err := openLocal(path, !sh.Opts.On("P"))
+		src.keepLinks = sh.Opts.On("P")
+		if err != nil {
+			sh.Fail(err)
+			continue
+		}
+		sources = append(sources, src)
+	}
+	defer c.showProgress(work, sources)()
+	var walkErr error
+	for _, src := range sources {
+		err := c.putOne(work, src, dst)
+		if err != nil && (fatal(err) || work.Err() != nil) {
+			walkErr = err
+			break
+		}
+		sh.Fail(err)
+	}
+	err = cmp.Or(c.wait(ctx), walkErr)
+	return c.stored, err
+}
+
+func (c *copyJob) putOne(ctx context.Context, src source, dst shell.Operand) error {
+	target, err := TargetIn(ctx, c.sh, dst, src.Base())
+	if err != nil {
+		return err
+	}
+	mode := src.Info().mode
+	if mode&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0 {
+		c.spawn(func() error { return c.uploadFile(ctx, src, target, false) })
+		return nil
+	}
+	if target.Exists() && !mode.IsDir() && !c.force {
+		return cli.Failure(target.Shown, fs.ErrExist)
+	}
+	if inode := c.inodeOf(src); inode != 0 && mode.IsDir() { // on a mount
+		if nested, err := c.isInside(ctx, inode, target); err != nil || nested {
+			return cmp.Or(err, IntoItselfError(src.Shown(), target.Shown))
+		}
+	}
+	return c.upload(ctx, src, target, false)
+}
+
+// putStream stores standard input.
+func putStream(ctx context.Context, sh *shell.Shell, dstArg string) error {
+	dst, err := Destination(ctx, sh, dstArg, 1, sh.Opts.On("f"))
+	if err != nil {
+		return err
+	}
+	if dst.IsDir() {
+		return cli.Failure(dst.Shown, dfserr.ErrIsDir)
+	}
+	c, work, err := startCopying(ctx, sh, preserved{}, true)
+	if err != nil {
+		return err
+	}
+	c.spawn(func() error { return c.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
+	return c.wait(ctx)
+}

@@ -1,0 +1,531 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// FilesInFlight is the number of files that a copy handles concurrently, unless -t overrides it. An
+// upload allows smallFactor times as many while most of them are small: a small file takes one
+// request, and the master batches many such requests.
+const (
+	FilesInFlight = 16
+	smallFactor   = 4
+)
+
+// cleanupTimeout bounds the removal of a temporary file after an interrupt.
+const cleanupTimeout = 5 * time.Second
+
+// copyJob is one put, get or cp. The goroutines of group copy the files, and the goroutine that
+// walks the source creates the directories.
+type copyJob struct {
+	sh            *shell.Shell
+	group         *errgroup.Group
+	progress      Progress
+	stallReporter sync.WaitGroup // the goroutine of reportStalls
+	force         bool
+	keep          preserved
+	tree          bool          // a directory is being downloaded
+	large         chan struct{} // semaphore that limits concurrent uploads of large files
+	mounts        *mounts
+	lastAncestors struct { // caches the last lookup of isInside
+		path   string
+		inodes map[uint64]bool
+	}
+	// targetDirs holds the inodes of destination directories, other than the subdirectories that an
+	// upload creates. The walk may meet them as sources.
+	targetDirs map[uint64]bool
+	moves      bool       // the local sources are removed after they are stored
+	mu         sync.Mutex // guards finalizers, targetDirs and stored
+	finalizers []func(context.Context) error
+	stored     []localSource // if moves
+}
+
+// preserved selects the source attributes that a copy preserves.
+type preserved struct{ times, owner, mode bool }
+
+// startCopying prepares a copy with the verb's options. The copy must run under the returned
+// context, which ends on a fatal error or in wait. upload means that the destination is the
+// cluster.
+func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload bool) (*copyJob, context.Context, error) {
+	workers := FilesInFlight
+	if text, ok := sh.Opts["t"]; ok {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 1 || n > 256 {
+			return nil, nil, cli.Usagef("Option -t needs a number from 1 to 256, not %q", text)
+		}
+		workers = n
+	}
+	g, work := errgroup.WithContext(ctx)
+	g.SetLimit(workers)
+	if upload {
+		g.SetLimit(smallFactor * workers)
+	}
+	c := &copyJob{
+		sh: sh, group: g, force: sh.Opts.On("f"), keep: keep, large: make(chan struct{}, workers),
+		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.FS.URI(), cli.Scheme), own: map[uint64]bool{}},
+	}
+	sh.Stored = c.progress.Stored
+	if upload {
+		c.stallReporter.Go(func() { c.reportStalls(work) })
+	}
+	return c, work, nil
+}
+
+// spawn copies one file in the group. It reports a failure of that file and lets the others
+// continue. A fatal error ends the whole copy.
+func (c *copyJob) spawn(one func() error) {
+	c.group.Go(func() error {
+		err := one()
+		if err != nil && fatal(err) {
+			return err
+		}
+		c.sh.Fail(err)
+		return nil
+	})
+}
+
+// fatal reports whether err makes it pointless to continue with other files.
+func fatal(err error) bool {
+	for _, s := range []error{dfserr.ErrUnavailable, dfserr.ErrTooFewReplicas, dfserr.ErrUnknownSession, dfserr.ErrNoSpace, dfserr.ErrReadOnly} {
+		if errors.Is(err, s) {
+			return true
+		}
+	}
+	return errors.Is(err, context.Canceled)
+}
+
+// wait joins the file copies, and then runs the finalizers, which set the attributes of
+// directories, in reverse order.
+func (c *copyJob) wait(ctx context.Context) error {
+	err := c.group.Wait() // this also cancels the copy's context
+	c.stallReporter.Wait()
+	if err != nil {
+		return err
+	}
+	for _, finish := range slices.Backward(c.finalizers) {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		c.sh.Fail(finish(ctx))
+	}
+	return nil
+}
+
+// addFinalizer registers a function that wait runs after all files are copied.
+func (c *copyJob) addFinalizer(f func(context.Context) error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.finalizers = append(c.finalizers, f)
+}
+
+// inodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
+func (c *copyJob) inodeOf(src source) uint64 {
+	switch s := src.(type) {
+	case remoteSource:
+		return uint64(s.o.Info.Inode)
+	case localSource:
+		return c.mounts.inode(s.info)
+	}
+	return 0
+}
+
+// recordTargetDir records a destination directory. Inode 0 means that it is not in the cluster.
+func (c *copyJob) recordTargetDir(inode uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if inode != 0 {
+		c.targetDirs[inode] = true
+	}
+}
+
+// checkNotTargetDir returns an error for a source directory that is also a destination, because
+// copying it would never end.
+func (c *copyJob) checkNotTargetDir(src source) error {
+	inode := c.inodeOf(src)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.targetDirs[inode] {
+		return cli.Failuref(src.Shown(), "is where the copies go; it was skipped")
+	}
+	return nil
+}
+
+// recordStored records a local source that is now in the cluster, so that a move can remove it.
+func (c *copyJob) recordStored(src source) {
+	s, ok := src.(localSource)
+	if !ok || !c.moves || s.throughLink() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stored = append(c.stored, s)
+}
+
+// TemporaryMark is part of the name of a file that is being written, as in HDFS.
+const TemporaryMark = "._COPYING_"
+
+// TemporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
+func TemporaryName(base string) string {
+	var random [6]byte
+	rand.Read(random[:]) //nolint:errcheck // crypto/rand never fails
+	suffix := TemporaryMark + hex.EncodeToString(random[:])
+	if len(base)+len(suffix) > dfs.NameMax {
+		base = base[:dfs.NameMax-len(suffix)]
+	}
+	return base + suffix
+}
+
+// upload copies src recursively to target in the cluster. fresh means that this copy created the
+// parent directory, so target cannot exist yet.
+func (c *copyJob) upload(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	info := src.Info()
+	switch {
+	case info.mode.IsDir():
+		return c.uploadDir(ctx, src, target, fresh)
+	case info.mode&fs.ModeSymlink != 0:
+		c.spawn(func() error { return c.uploadLink(ctx, src, target) })
+	case info.mode.IsRegular():
+		c.spawn(func() error { return c.uploadFile(ctx, src, target, fresh) })
+	default:
+		return kindError(src)
+	}
+	return nil
+}
+
+// uploadDir copies a directory.
+func (c *copyJob) uploadDir(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+	d := c.makeDir(ctx, target, fresh)
+	if d.err != nil {
+		return d.err
+	}
+	c.recordTargetDir(uint64(d.Info.Inode))
+	return c.fillDir(ctx, src, d)
+}
+
+// madeDir is a directory of the cluster that a copy fills.
+type madeDir struct {
+	shell.Operand
+	made bool // the copy created it
+	err  error
+}
+
+// makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
+// that name.
+func (c *copyJob) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
+	ctx = c.sh.PinnedContext(ctx, target)
+	// The owner must be able to write into the directory until the copy is complete, whatever its
+	// final mode.
+	const perm = 0o777
+	info, err := c.sh.FS.Mkdir(ctx, target.Path, perm)
+	made := err == nil
+	if errors.Is(err, fs.ErrExist) && !fresh {
+		info, err = c.sh.FS.Lstat(ctx, target.Path)
+		switch {
+		case err != nil:
+		case info.Mode.IsDir():
+			c.recordTargetDir(uint64(info.Inode))
+		case info.Mode&fs.ModeSymlink == 0:
+			err = dfserr.ErrNotDir
+		case !c.force:
+			err = linkInTheWay(target.Shown)
+		default:
+			if err = c.sh.FS.Remove(ctx, target.Path); err == nil {
+				info, err = c.sh.FS.Mkdir(ctx, target.Path, perm)
+				made = err == nil
+			}
+		}
+	}
+	target.Info = &info
+	return madeDir{target, made, cli.WithPath(target.Shown, err)}
+}
+
+// linkInTheWay returns the error for a symbolic link at a destination below the path from the
+// command line.
+func linkInTheWay(shown string) error {
+	return cli.Failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
+}
+
+// makeDirs concurrently creates a directory in target for each directory among items.
+func (c *copyJob) makeDirs(ctx context.Context, items []source, target shell.Operand, fresh bool) []madeDir {
+	out := make([]madeDir, len(items))
+	var g errgroup.Group
+	g.SetLimit(cap(c.large))
+	for i, item := range items {
+		if item.Info().mode.IsDir() {
+			if out[i].err = c.checkNotTargetDir(item); out[i].err != nil {
+				continue
+			}
+			g.Go(func() error {
+				out[i] = c.makeDir(ctx, target.Within(item.Base()), fresh)
+				return nil
+			})
+		}
+	}
+	_ = g.Wait() // its functions return no errors
+	return out
+}
+
+// fillDir copies the entries of a directory into target.
+func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error {
+	if err := c.checkNotTargetDir(src); err != nil {
+		return err
+	}
+	items, err := src.List(ctx, c.sh.Fail)
+	if err != nil {
+		return cli.WithPath(src.Shown(), err)
+	}
+	dirs := c.makeDirs(ctx, items, target.Operand, target.made)
+	for i, item := range items {
+		var err error
+		switch {
+		case !item.Info().mode.IsDir():
+			err = c.upload(ctx, item, target.Within(item.Base()), target.made)
+		case ctx.Err() != nil:
+			err = ctx.Err()
+		case dirs[i].err != nil:
+			err = dirs[i].err
+		default:
+			err = c.fillDir(ctx, item, dirs[i])
+		}
+		if err != nil && (fatal(err) || ctx.Err() != nil) {
+			return err
+		}
+		c.sh.Fail(err)
+	}
+	c.recordStored(src)
+	if c.keep != (preserved{}) {
+		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.Operand, target.Path) })
+	}
+	return nil
+}
+
+func (c *copyJob) uploadLink(ctx context.Context, src source, target shell.Operand) error {
+	to, err := src.Target()
+	if err != nil {
+		return cli.WithPath(src.Shown(), err)
+	}
+	into := c.sh.PinnedContext(ctx, target)
+	err = c.sh.FS.Symlink(into, to, target.Path)
+	if errors.Is(err, fs.ErrExist) && c.force {
+		// Create the link under a temporary name and rename it, so that the name always exists.
+		temp := tempSibling(target)
+		if err = c.sh.FS.Symlink(into, to, temp); err == nil {
+			if err = c.sh.FS.Rename(into, temp, target.Path, true); err != nil {
+				c.discard(into, temp)
+			}
+		}
+	}
+	if err != nil {
+		return cli.WithPath(target.Shown, err)
+	}
+	c.progress.finished()
+	c.recordStored(src)
+	return c.preserveAttributes(ctx, src, target, target.Path)
+}
+
+// uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
+// any other is written under a temporary name and renamed when it is complete and the source is
+// known not to have changed.
+func (c *copyJob) uploadFile(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+	f, err := src.Open(ctx)
+	if err != nil {
+		return cli.WithPath(src.Shown(), err)
+	}
+	defer f.Close()
+	var begin []byte
+	ended := false
+	if src.Info().size <= dfs.InlineMax {
+		// A file that was small may have grown, and a stream's size is unknown until its end.
+		begin = make([]byte, dfs.InlineMax+1)
+		n, err := io.ReadFull(f, begin)
+		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !ended {
+			return cli.WithPath(src.Shown(), err)
+		}
+	}
+	if ended {
+		err = c.uploadSmall(ctx, src, f, begin, target)
+	}
+	if !ended || c.force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
+		err = c.uploadLarge(ctx, src, f, begin, target, fresh)
+	}
+	if err != nil {
+		return err
+	}
+	c.progress.finished()
+	if opened, ok := f.(*localFile); ok {
+		s := src.(localSource)
+		s.info = opened.was
+		c.recordStored(s)
+	}
+	return nil
+}
+
+// filePerm returns the mode for a new file.
+func (c *copyJob) filePerm(src source) fs.FileMode {
+	if c.keep.mode {
+		return src.Info().mode.Perm()
+	}
+	return c.sh.NewPerm(0o666)
+}
+
+func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target shell.Operand) error {
+	if err := f.Unchanged(int64(len(data))); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := c.sh.FS.WriteSmall(c.sh.PinnedContext(ctx, target), target.Path, data, c.filePerm(src)); err != nil {
+		if ctx.Err() != nil {
+			c.progress.Uncertain.Add(1) // the master may have received the request
+		}
+		return cli.WithPath(target.Shown, err)
+	}
+	c.progress.moved(int64(len(data)))
+	return c.preserveAttributes(ctx, src, target, target.Path)
+}
+
+// uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
+// caller has already read from f.
+func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target shell.Operand, fresh bool) (err error) {
+	select {
+	case c.large <- struct{}{}:
+		defer func() { <-c.large }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	into := c.sh.PinnedContext(ctx, target)
+	if !fresh { // fail before the transfer if possible; the final rename is the real check
+		now := shell.Operand{Shown: target.Shown, Path: target.Path, In: target.In}
+		if err := c.sh.Fill(ctx, &now, false); err != nil {
+			return err
+		}
+		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
+			return cli.Failuref(target.Shown, "is a fifo, a socket or a device, which a copy does not replace")
+		}
+		if now.IsDir() && c.force {
+			return cli.Failure(target.Shown, dfserr.ErrIsDir)
+		}
+		if now.Exists() && !c.force {
+			return cli.Failure(target.Shown, fs.ErrExist)
+		}
+	}
+	temp := tempSibling(target)
+	w, err := c.sh.FS.Create(into, temp, c.filePerm(src), !src.Info().sparse)
+	if err != nil {
+		c.discard(into, temp)
+		return cli.WithPath(target.Shown, err)
+	}
+	renaming := false // the final rename has started
+	defer func() {
+		if err != nil {
+			w.Abandon()
+			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
+				c.progress.finished() // the rename succeeded, and only its reply was missed
+			}
+		}
+	}()
+	out := progressWriter{ctx, w, &c.progress}
+	var total int64
+	if len(begin) > 0 {
+		total, err = CopyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
+	} else {
+		total, err = transfer(ctx, out, f, src.Shown())
+	}
+	if err != nil {
+		return cli.WithPath(target.Shown, err)
+	}
+	if err := f.Unchanged(total); err != nil {
+		return err
+	}
+	if c.moves {
+		// The local source is about to be removed, which leaves this as the only copy.
+		if err := w.Sync(); err != nil {
+			return cli.WithPath(target.Shown, err)
+		}
+	}
+	if c.keep == (preserved{}) {
+		renaming = true
+		return cli.WithPath(target.Shown, w.CloseAs(target.Path, c.force))
+	}
+	if err := w.Close(); err != nil {
+		return cli.WithPath(target.Shown, err)
+	}
+	if err := c.preserveAttributes(ctx, src, target, temp); err != nil {
+		return err
+	}
+	renaming = true
+	return cli.WithPath(target.Shown, c.sh.FS.Rename(into, temp, target.Path, c.force))
+}
+
+// discard removes a temporary file, even after an interrupt. It returns false if the file was
+// already gone.
+func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	err := c.sh.FS.Remove(ctx, temp)
+	if err != nil && !cli.IsGone(err) {
+		c.sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.As, temp, cli.Describe(err))
+	}
+	return !cli.IsGone(err)
+}
+
+// preserveAttributes copies the attributes that the options select from src to the path at, which
+// is target or will be renamed to it.
+func (c *copyJob) preserveAttributes(ctx context.Context, src source, target shell.Operand, at string) error {
+	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
+	if c.keep.owner {
+		now, err := c.sh.FS.Lstat(ctx, at)
+		if err != nil {
+			return cli.WithPath(target.Shown, err)
+		}
+		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
+			if err := c.sh.FS.Chown(ctx, at, info.uid, info.gid); err != nil {
+				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot keep the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
+			}
+		}
+	}
+	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
+		if c.keep.times {
+			return cli.WithPath(target.Shown, c.sh.FS.Lchtimes(ctx, at, info.atime, info.mtime))
+		}
+		return nil
+	}
+	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
+		if err := c.sh.FS.Chmod(ctx, at, cli.BitsMode(cli.ModeBits(info.mode))); err != nil {
+			return cli.WithPath(target.Shown, err)
+		}
+	}
+	if c.keep.times {
+		return cli.WithPath(target.Shown, c.sh.FS.Chtimes(ctx, at, info.atime, info.mtime))
+	}
+	return nil
+}
+
+// tempSibling returns a temporary path in o's directory.
+func tempSibling(o shell.Operand) string {
+	return strings.TrimRight(shell.ParentOf(o.Path), "/") + "/" + TemporaryName(o.Base())
+}
