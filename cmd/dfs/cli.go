@@ -34,7 +34,7 @@ var (
 	date    = "unknown" // of the commit
 )
 
-// processEnviron returns the environ of this process.
+// processEnviron returns the Env of this process.
 func processEnviron() *cli.Env {
 	env := &cli.Env{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: cli.IsTerminal(os.Stderr), OutIsTerminal: cli.IsTerminal(os.Stdout), Columns: cli.HelpWidth,

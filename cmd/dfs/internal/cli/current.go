@@ -28,7 +28,7 @@ type Target struct {
 	Source      string
 	emptySource string // an option or variable that was ignored because it is empty; "" if none
 	logLevel    string
-	RunDir      string      // as in environ
+	RunDir      string      // as in Env
 	LoginDir    string      // "" means the user's login directory
 	Umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
 }

@@ -21,7 +21,7 @@ func (sh *Shell) Text(s string) string {
 	return s
 }
 
-// Printf prints on standard output, and passes each string argument through sh.text.
+// Printf prints on standard output, and passes each string argument through Text.
 func (sh *Shell) Printf(format string, args ...any) {
 	fmt.Fprintf(sh.Out, format, cli.Shown(args, sh.Text)...)
 }

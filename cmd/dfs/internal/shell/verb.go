@@ -41,7 +41,7 @@ type Verb struct {
 	// Report means that the verb escapes names even when the output is not a terminal, so that each
 	// name stays on one line.
 	Report bool
-	// NoSession means that the verb contacts the masters by itself, and shell.fs stays nil.
+	// NoSession means that the verb contacts the masters by itself, and Shell.FS stays nil.
 	NoSession bool
 	// Timeout bounds the whole verb. Zero means no limit.
 	Timeout time.Duration

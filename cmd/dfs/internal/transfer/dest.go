@@ -136,7 +136,7 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 	return st.Ino
 }
 
-// ancestors is shell.ancestors for a local path.
+// ancestors is Ancestors for a local path.
 func (m *mounts) ancestors(path string) map[uint64]bool {
 	inodes := map[uint64]bool{}
 	real, err := filepath.EvalSymlinks(path)

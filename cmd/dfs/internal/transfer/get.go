@@ -66,7 +66,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	return err
 }
 
-// localDestination applies the rules of shell.destination to a local path. into reports that the
+// localDestination applies the rules of Destination to a local path. into reports that the
 // path is a directory.
 func localDestination(dst string, sources int, overwrite, asDir bool) (into bool, err error) {
 	info, err := os.Stat(dst)
