@@ -35,10 +35,15 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 
 // TestOnlyOneJSONEncoder checks that every command, including new ones, prints through EncodeJSON.
 func TestOnlyOneJSONEncoder(t *testing.T) {
-	allowed := map[string]int{"json.go": 1, "local.go": 1 /* cluster.json */, "mount.go": 1 /* a message to the parent process */}
-	files, err := filepath.Glob("*.go")
-	if err != nil || !slices.Contains(files, "json.go") {
-		t.Fatal(files, err)
+	allowed := map[string]int{
+		"internal/cli/json.go":    1,
+		"internal/local/local.go": 1, // cluster.json
+		"internal/mount/mount.go": 1, // a message to the parent process
+	}
+	files, err := filepath.Glob("internal/*/*.go")
+	top, topErr := filepath.Glob("*.go")
+	if files = append(files, top...); err != nil || topErr != nil || !slices.Contains(files, "internal/cli/json.go") {
+		t.Fatal(files, err, topErr)
 	}
 	encoder := regexp.MustCompile(`\bjson\.(NewEncoder|Marshal|MarshalIndent)\(`)
 	for _, file := range files {

@@ -120,6 +120,7 @@ type relay struct {
 	hook     func(op, path string) error
 	tamper   func(reply proto.Message)
 	moved    atomic.Int64 // bytes to and from chunkservers
+	mu       sync.Mutex
 }
 
 func (r *rig) newRelay(network rpc.Network) *relay {
@@ -163,6 +164,13 @@ func messagesOf(method string) (name string, request, reply proto.Message) {
 func (y *relay) call(ctx context.Context, method string, decode func(any) error) (any, error) {
 	name, request, reply := messagesOf(method)
 	if err := decode(request); err != nil {
+		return nil, err
+	}
+	// Pass on one call at a time, and none that the client has given up. Otherwise the cleanup after
+	// a cancelled call could overtake that call.
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	if y.hook != nil && !strings.HasSuffix(method, "Session") && method != "StatFs" { // Dial and Close make these
