@@ -2,22 +2,14 @@
 // put, get …), administration, the daemons (master, chunkserver, gateway), the mount,
 // single-machine clusters (mini, local) and the demo.
 //
-// It holds no file-system logic. A command parses flags, loads its configuration, and then
-// constructs, runs and stops what it needs:
-//
-//   - cli.go normalizes the accepted spellings of a command line (dfs ls, dfs -ls, dfs fs -ls, dfs
-//     dfs -ls).
-//   - verb.go has the shell's Hadoop-style option parser. fileverbs.go and adminverbs.go declare
-//     the commands, and each command is implemented in the file of its name.
-//   - remote.go declares the small interfaces through which the shell uses a cluster. sdk.go
-//     implements them with package client, and the tests with an in-memory file system.
-//   - config.go layers defaults < TOML < DFS_* < flags, and records the origin of each value.
-//   - man.go generates the manual pages from the help texts.
-//   - local.go and process.go run clusters of real processes; mini.go runs one inside this process.
+// This package is only the command tree. cli.go normalizes the accepted spellings of a command line
+// (dfs ls, dfs -ls, dfs fs -ls, dfs dfs -ls) and builds the tree, and man.go generates the manual
+// pages from it. The commands are in the packages below internal, which docs/architecture.md lists.
+// Their tests are here, because they run whole command lines and each test binary costs link time.
 //
 // Goroutines: a verb joins the goroutines that it starts, except for one that is blocked reading a
-// stream (see interruptibleReader). The first interrupt cancels the context, and cleanup then runs
-// under its own short timeout. The third interrupt exits immediately.
+// stream (see cli.InterruptibleReader). The first interrupt cancels the context, and cleanup then
+// runs under its own short timeout. The third interrupt exits immediately.
 //
 // Exit status: 0 success; 1 an operand failed; 2 wrong usage of a native command; 255 wrong usage
 // of a shell verb; 130 interrupted. fsck uses the statuses of HDFS.
@@ -25,26 +17,16 @@ package main
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/signal"
 	"syscall"
-)
 
-// errInterrupted is the cause of a context that a signal has cancelled.
-var errInterrupted = errors.New("interrupted")
-
-// Exit statuses; see the package comment.
-const (
-	exitDone        = 0
-	exitFailed      = 1
-	exitNativeUsage = 2
-	exitInterrupted = 130
-	exitVerbUsage   = 255
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/mount"
 )
 
 func main() {
-	if code, ok := asMountHelper(processEnviron(), os.Args); ok {
+	if code, ok := mount.AsMountHelper(processEnviron(), os.Args, interruptible); ok {
 		os.Exit(code)
 	}
 	ctx, stop := interruptible(context.Background())
@@ -54,7 +36,7 @@ func main() {
 }
 
 // interruptible returns a context that the first SIGINT, SIGTERM or SIGHUP cancels with
-// errInterrupted. The third signal exits immediately with status 130. The second does not, because
+// ErrInterrupted. The third signal exits immediately with status 130. The second does not, because
 // timeout(1) sends two in a row, and a mount must still be able to unmount.
 func interruptible(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
@@ -70,9 +52,9 @@ func interruptible(parent context.Context) (context.Context, func()) {
 			select {
 			case <-ch:
 				if n > 1 {
-					os.Exit(exitInterrupted)
+					os.Exit(cli.ExitInterrupted)
 				}
-				cancel(errInterrupted)
+				cancel(cli.ErrInterrupted)
 			case <-done:
 				return
 			}
@@ -83,9 +65,4 @@ func interruptible(parent context.Context) (context.Context, func()) {
 		close(done)
 		cancel(nil)
 	}
-}
-
-// interrupted reports whether a signal has ended ctx.
-func interrupted(ctx context.Context) bool {
-	return errors.Is(context.Cause(ctx), errInterrupted)
 }

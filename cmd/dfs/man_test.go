@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/mount"
 )
 
 // readRoff returns the words of a page as man(1) shows them. It accepts only the markup that our
@@ -79,14 +82,14 @@ func TestManual(t *testing.T) {
 	if lines < 200 {
 		t.Errorf("only %d lines of help were looked for", lines)
 	}
-	for _, l := range daemonSettings() {
-		for _, s := range l.settings() {
-			has("dfs.toml.5", s.Name+" = "+tomlText(s)+" "+s.Usage())
-			has("dfs.toml.5", "("+l.variable(s.Name)+")")
+	for _, l := range config.DaemonSettings() {
+		for _, s := range l.Settings() {
+			has("dfs.toml.5", s.Name+" = "+config.TOMLText(s)+" "+s.Usage())
+			has("dfs.toml.5", "("+l.Variable(s.Name)+")")
 		}
 	}
-	for _, o := range mountOptionHelp {
-		has("mount.dfs.8", o.name+" "+o.usage)
+	for _, o := range mount.MountOptionHelp {
+		has("mount.dfs.8", o.Name+" "+o.Usage)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // TestExpelNames: expel lists the members that joined with the expelled member's tokens, and the
@@ -13,7 +14,7 @@ import (
 func TestExpelNames(t *testing.T) {
 	r := newRig(t)
 	since := r.now.Add(-time.Hour)
-	r.fs.members = []client.Member{
+	r.staged.members = []client.Member{
 		{Role: "admin", Name: "backdoor", Since: since, AdmittedBy: "admin eve"},
 		{Role: "admin", Name: "eve", Since: since, AdmittedBy: "master"},
 		{Role: "admin", Name: "old", Since: since},
@@ -22,7 +23,7 @@ func TestExpelNames(t *testing.T) {
 		{Role: "client", Name: "ws2", Since: since, AdmittedBy: "admin ann"},
 	}
 	code, out, errOut := r.run("admin", "expel", "admin", "eve")
-	at := since.In(r.env.zone).Format(time.DateTime)
+	at := since.In(r.env.Zone).Format(time.DateTime)
 	want := `Expelled admin eve
 Who has joined by its tokens stays. To end that, too:
   dfs admin expel admin backdoor  # since ` + at + `
@@ -38,7 +39,7 @@ Of 1 other member it is not known whose token let them in: 'dfs admin members' l
 // ends that member's access.
 func TestTokenInUse(t *testing.T) {
 	r := newRig(t)
-	r.fs.members = []client.Member{{Role: "client", Name: "ws1"}, {Role: "client", Name: "ws2", Expelled: true}, {Role: "admin", Name: "ws3"}}
+	r.staged.members = []client.Member{{Role: "client", Name: "ws1"}, {Role: "client", Name: "ws2", Expelled: true}, {Role: "admin", Name: "ws3"}}
 	for name, warns := range map[string]bool{"ws1": true, "ws2": false, "ws3": false} {
 		code, out, errOut := r.run("admin", "token", "client", name, "--for", "7d")
 		if want := "dfs1-client-" + name + "-168h0m0s-1\n"; code != 0 || !strings.HasPrefix(out, "dfs login ") || !strings.HasSuffix(out, want) {
@@ -49,7 +50,7 @@ func TestTokenInUse(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"client", "ws1", "--for", "soon"}, {}, {"guest", "ws1"}, {"client"}} {
-		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != exitVerbUsage ||
+		if code, _, errOut := r.run(append([]string{"admin", "token"}, args...)...); code != cli.ExitVerbUsage ||
 			!strings.Contains(errOut, "Usage: dfs admin token") {
 			t.Errorf("%q: exit %d, %s", args, code, errOut)
 		}
@@ -60,14 +61,14 @@ func TestTokenInUse(t *testing.T) {
 // an operator.
 func TestMembersNamesServers(t *testing.T) {
 	r := newRig(t)
-	r.fs.report = healthy(r.now, 1)
-	r.fs.report.Servers[0].LastHeartbeat = time.Minute
-	r.fs.members = []client.Member{
-		{Role: "chunkserver", Name: r.fs.report.Servers[0].Server.String(), Since: r.now},
+	r.staged.report = healthy(r.now, 1)
+	r.staged.report.Servers[0].LastHeartbeat = time.Minute
+	r.staged.members = []client.Member{
+		{Role: "chunkserver", Name: r.staged.report.Servers[0].Server.String(), Since: r.now},
 		{Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"},
 	}
 	_, out, _ := r.run("admin", "members")
-	if contact := r.now.Add(-time.Minute).In(r.env.zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
+	if contact := r.now.Add(-time.Minute).In(r.env.Zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
 		!strings.Contains(out, "let in by admin ann\n") {
 		t.Error(out)
 	}

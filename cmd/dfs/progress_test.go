@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -15,19 +18,19 @@ import (
 func TestWaitsAreExplained(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.fs.report.MinReplicas = 2
-		r.fs.report.Servers = r.fs.report.Servers[:1]
+		r.staged.report.MinReplicas = 2
+		r.staged.report.Servers = r.staged.report.Servers[:1]
+		r.start()
 		began := time.Now()
-		r.fs.hook = func(op, _ string) error {
-			if op != "create" {
+		r.hook = func(op, _ string) error {
+			if op != "Create" {
 				return nil
 			}
-			time.Sleep(opTimeout)
 			return dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk")
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
 		const why = "put: waiting: new data is refused: 1 chunkserver can take it, and it takes 2\nput: `/f': "
-		if code != exitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < opTimeout {
+		if code != cli.ExitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < cli.OpTimeout {
 			t.Errorf("exit %d after %v\n%s", code, time.Since(began), errOut)
 		}
 	})
@@ -38,10 +41,10 @@ func TestStoredText(t *testing.T) {
 		files, perhaps int64
 		want           string
 	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "stored: perhaps 2 files"}, {3, 1, "stored: 3 files, and perhaps 1 more"}} {
-		var p progress
-		p.files.Store(c.files)
-		p.uncertain.Store(c.perhaps)
-		if got := p.stored(); got != c.want {
+		var p transfer.Progress
+		p.Files.Store(c.files)
+		p.Uncertain.Store(c.perhaps)
+		if got := p.Stored(); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
@@ -50,8 +53,8 @@ func TestStoredText(t *testing.T) {
 // TestWaitWithoutReport: a stalled upload used to panic when no master answered.
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
-	r.fs.noReport = dfserr.ErrUnavailable
-	if why := (&shell{fs: r.fs}).stallReason(t.Context()); why != "no master answers" {
+	r.staged.noReport = dfserr.ErrUnavailable
+	if why := transfer.StallReason(t.Context(), (&shell.Shell{FS: &shell.FS{Admin: r.staged}})); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

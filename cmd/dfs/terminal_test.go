@@ -4,6 +4,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/auth"
 )
 
 // TestNamesOnATerminal: control sequences in file names must not reach an administrator's terminal.
@@ -11,11 +15,11 @@ import (
 func TestNamesOnATerminal(t *testing.T) {
 	for _, screen := range []bool{true, false} {
 		r := newRig(t)
-		r.env.outIsTerminal = screen
+		r.env.OutIsTerminal = screen
 		const name = "report\x1b]0;title\x07\x1b[8m\n\xc2\x9b2J\xff"
 		r.place("/d/", "", time.Time{})
 		r.place("/d/"+name, "x", time.Time{})
-		if err := r.fs.Symlink(t.Context(), name, "/d/link"); err != nil {
+		if err := r.root().Symlink(t.Context(), name, "/d/link"); err != nil {
 			t.Fatal(err)
 		}
 		for _, args := range [][]string{
@@ -61,14 +65,14 @@ func TestJSONOnATerminal(t *testing.T) {
 // findings.
 func TestNamesInFsck(t *testing.T) {
 	r := newRig(t)
-	r.fs.found = []finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: "00000000000000aa", Problem: "missing", Want: 3, Length: 12}}
-	r.fs.fsck.MissingChunks, r.fs.fsck.Chunks, r.fs.fsck.Files = 1, 1, 1
+	r.staged.found = []client.Finding{{Path: "/d/x\nStatus: HEALTHY\n", Chunk: 0xaa, Problem: "missing", Want: 3, Length: 12}}
+	r.staged.fsck.MissingChunks, r.staged.fsck.Chunks, r.staged.fsck.Files = 1, 1, 1
 	_, out, _ := r.run("admin", "fsck", "/")
 	if !strings.Contains(out, "\nStatus: CORRUPT") || strings.Contains(out, "\nStatus: HEALTHY") ||
 		!strings.Contains(out, "\n/d/x%0AStatus: HEALTHY%0A: MISSING") {
 		t.Errorf("a file's name says that all is well:\n%s", out)
 	}
-	r.fs.report.Servers[0].Rack = "r1\nMissing blocks: 0"
+	r.staged.report.Servers[0].Rack = "r1\nMissing blocks: 0"
 	if out = r.ok("admin", "report"); !strings.Contains(out, "\nRack: r1%0AMissing blocks: 0\n") {
 		t.Errorf("a rack says how the cluster is:\n%s", out)
 	}
@@ -78,7 +82,7 @@ func TestNamesInFsck(t *testing.T) {
 // certificate.
 func TestFsckNamesCertificate(t *testing.T) {
 	r := newRig(t)
-	r.fs.member = "admin/ann"
+	r.logIn(auth.Admin, "ann", auth.Users{})
 	if out := r.ok("fsck", "/"); !strings.HasPrefix(out, "FSCK started by root (auth:CERTIFICATE) from admin/ann for path / at ") {
 		t.Error(out)
 	}
@@ -89,7 +93,7 @@ func TestProseOnATerminal(t *testing.T) {
 	p := newTerminal(t)
 	command := "  dfs join 10.77.1.4 " + strings.Repeat("x", 150)
 	text := strings.Repeat("between words ", 20) + "\n\n" + command + "\n" + strings.Repeat("x", 110) + " or 'dfs logout 10.77.1.4' does\n"
-	got := wrapped(p, text)
+	got := cli.Wrapped(p, text)
 	for line := range strings.Lines(got) {
 		if len(line) > 121 && line != command+"\n" {
 			t.Errorf("%d columns: %s", len(line)-1, line)
@@ -99,7 +103,7 @@ func TestProseOnATerminal(t *testing.T) {
 		!strings.Contains(got, command) || !strings.Contains(got, "'dfs logout 10.77.1.4'") {
 		t.Errorf("%s", got)
 	}
-	if got := wrapped(&strings.Builder{}, text); got != text {
+	if got := cli.Wrapped(&strings.Builder{}, text); got != text {
 		t.Errorf("to a program: %s", got)
 	}
 }
