@@ -85,7 +85,7 @@ func declaredDifferences() []declaredDifference {
 			removes := e.is("removexattr") && e.text == capabilityAttribute ||
 				e.is("truncate", "ftruncate", "open", "lchown", "fchown", "fallocate", "pwritev2") && e.hasCapabilities()
 			return removes && e.involves(appendOnly) && e.local.hasOpen(e.target(), func(f *openFile) bool {
-				return f.mount == e.mount && f.flags&unix.O_ACCMODE != unix.O_RDONLY
+				return f.mount == e.mount && (f.flags&unix.O_ACCMODE != unix.O_RDONLY || f.flags&unix.O_CREAT != 0)
 			})
 		}},
 		{"A store through a mapping drops capabilities", beforeCall, func(e *event) bool {
