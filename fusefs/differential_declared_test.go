@@ -50,7 +50,7 @@ func declaredDifferences() []declaredDifference {
 			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && earlier
 		}},
 		{"by the sticky bit and the owner that the kernel saw last", beforeCall, func(e *event) bool {
-			if !e.is("setxattr", "removexattr") || !strings.HasPrefix(e.text, "user.") || e.stat().Mode&unix.S_IFMT != unix.S_IFDIR {
+			if !e.is("chmod", "lchown", "utimensat", "setxattr", "removexattr") || e.stat().Mode&unix.S_IFMT != unix.S_IFDIR {
 				return false
 			}
 			_, _ = os.Stat(e.mounted.path(e.mount, e.path)) // shows the kernel the present ones
