@@ -108,7 +108,7 @@ func (l *leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 		return nil
 	}
 	for _, m := range l.node.Members() {
-		if m.ID == id && time.Since(m.Heard) < upToDateWithin {
+		if m.ID == id && time.Since(m.LastContact) < upToDateWithin {
 			return dfserr.Errorf(dfserr.ErrServerConflict,
 				"master %s runs at %s (was its directory copied? To have this machine join, empty it. To make a separate cluster of clones, see 'dfs relocate')",
 				id, known.GetAddr())

@@ -154,7 +154,7 @@ func TestDelegationOfARemovedFile(t *testing.T) {
 		if w.exists(w.ino) {
 			t.Fatal("the file is still there")
 		}
-		if n := w.l.rights.Counts().Rights; n != 0 {
+		if n := w.l.rights.Counts().Delegations; n != 0 {
 			t.Fatalf("%d rights are left to write behind, and no file", n)
 		}
 	})
@@ -242,7 +242,7 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		ends := w.l.rights.TakeNotifications(w.holder, 1).Ends
+		ends := w.l.rights.TakeNotifications(w.holder, 1).Delegations
 		if n, err := w.l.inode(dfs.InodeID(w.ino)); err != nil || len(ends) != 1 || n.Chunks != 1 {
 			t.Fatalf("the file has been emptied before the right to write it behind has ended: %v", ends)
 		}

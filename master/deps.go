@@ -160,11 +160,11 @@ func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over b
 func (l *leader) changed(c fsm.Change) {
 	h := c.Header
 	change := rights.Change{
-		Index: c.Index, Touched: c.Touched, Read: c.Read, Cut: c.Cut, Tail: c.Tail, Grants: c.Grants,
+		Index: c.Index, Touched: c.Touched, Read: c.Read, Truncated: c.Truncated, Tail: c.Tail, Grants: c.Grants,
 		By: rights.Author{Session: dfs.SessionID(h.GetSession()), Stream: h.GetCache(), Covers: h.GetCovers(), All: c.Own},
 	}
 	if c.Tail != 0 {
-		change.Sole = l.sessions.soleWriter(c.Tail)
+		change.SoleWriter = l.sessions.soleWriter(c.Tail)
 	}
 	if len(c.Accesses) > 0 {
 		change.By.Session = c.By

@@ -220,7 +220,7 @@ type upToDate map[string]time.Time
 
 // keepsUp reports whether a member responds and lags only slightly behind the leader.
 func (l *leader) keepsUp(m raftlog.Member) bool {
-	return time.Since(m.Heard) < upToDateWithin && m.Last+upToDateLag >= l.node.Last()
+	return time.Since(m.LastContact) < upToDateWithin && m.Last+upToDateLag >= l.node.Last()
 }
 
 // update refreshes u and returns the non-voters that are ready for a vote.
@@ -344,7 +344,7 @@ func (l *leader) dismiss(ctx context.Context, member string) error {
 func displaced(records map[string]*dfsv1.MasterRecord, all []raftlog.Member, ready []string) string {
 	for _, m := range all {
 		same := func(id string) bool { return id != m.ID && records[id].GetAddr() == records[m.ID].GetAddr() }
-		if time.Since(m.Heard) > upToDateFor && slices.ContainsFunc(ready, same) {
+		if time.Since(m.LastContact) > upToDateFor && slices.ContainsFunc(ready, same) {
 			return m.ID
 		}
 	}

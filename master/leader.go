@@ -132,7 +132,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	}
 	l.rights = rights.New(rights.PriorTerm{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
 	err = v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
-		l.rights.Changed(rights.Change{Index: index, Cut: inode}, time.Now())
+		l.rights.Changed(rights.Change{Index: index, Truncated: inode}, time.Now())
 		l.truncations = append(l.truncations, index)
 		return true
 	})
@@ -146,7 +146,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		return nil, err
 	}
 	l.fsm.Watch(func(c fsm.Change) {
-		l.replicas.ChunksMade(c.Made)
+		l.replicas.ChunksMade(c.NewChunks)
 		l.changed(c)
 	})
 	l.log.Info("leading", "cluster", l.cluster.String(), "index", uint64(v.Index()), "sessions", len(members), "safe_mode", l.replicas.SafeMode().String())

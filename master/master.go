@@ -252,7 +252,7 @@ func (m *Master) openState(ctx context.Context) error {
 	// Damage that is found before the state is in use can be repaired, so it does not fail the
 	// process.
 	var inUse atomic.Bool
-	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, Room: m.space.CheckTemporary, Logger: m.log.Named("kv"), OnFail: func(err error) {
+	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, CheckSpace: m.space.CheckTemporary, Logger: m.log.Named("kv"), OnFail: func(err error) {
 		if inUse.Load() {
 			m.fail(err)
 		}
@@ -341,9 +341,9 @@ func (m *Master) openLog(ctx context.Context) error {
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
 		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(),
-		Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, Had: m.recordedIndex,
+		Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, KnownIndex: m.recordedIndex,
 		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
-		Room: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
+		CheckSpace: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)

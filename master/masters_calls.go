@@ -62,8 +62,8 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 					one.Only = l.legacy.callers()
 				}
 			}
-			if !m.Heard.IsZero() {
-				one.SilentMs = time.Since(m.Heard).Milliseconds()
+			if !m.LastContact.IsZero() {
+				one.SilentMs = time.Since(m.LastContact).Milliseconds()
 			}
 		}
 		reply.Masters = append(reply.Masters, one)
@@ -125,7 +125,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		case other.ID == id:
 		case other.Voter:
 			left++
-			if time.Since(other.Heard) < upToDateWithin {
+			if time.Since(other.LastContact) < upToDateWithin {
 				answer++
 			}
 		case l.keepsUp(other):

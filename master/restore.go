@@ -220,7 +220,7 @@ func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *au
 	if err := dir.restored(); err != nil {
 		return err
 	}
-	log.Info("the master is restored", "unknown_chunks", len(how.Strange))
+	log.Info("the master is restored", "unknown_chunks", len(how.Unknown))
 	return nil
 }
 

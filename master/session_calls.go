@@ -214,8 +214,8 @@ func (k *keepAliveSender) sendRecalls() {
 			}
 			replies = append(replies, r)
 		}
-		if len(news.Ends) > 0 {
-			replies = append(replies, &dfsv1.KeepAliveReply{EndBehind: delegationsToProto(news.Ends)})
+		if len(news.Delegations) > 0 {
+			replies = append(replies, &dfsv1.KeepAliveReply{EndBehind: delegationsToProto(news.Delegations)})
 		}
 		if len(news.Names) > 0 {
 			replies = append(replies, &dfsv1.KeepAliveReply{ForgetNames: dfs.Recast[uint64](news.Names)})

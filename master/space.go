@@ -50,7 +50,7 @@ func (l *leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 		switch {
 		case self && l.space.Check() != nil, !self && r.GetFull():
 			full = append(full, r.GetName()+" "+r.GetAddr())
-		case !self && time.Since(m.Heard) < upToDateWithin:
+		case !self && time.Since(m.LastContact) < upToDateWithin:
 			now.successor = m.ID
 		}
 	}

@@ -111,13 +111,13 @@ type Change struct {
 	Read    []dfs.InodeID         // inodes that it read or searched; may repeat
 	// Accesses are the access times that the command raised. Their inodes are not in Touched,
 	// because nothing else about them changed.
-	Accesses []*dfsv1.Access
-	By       dfs.SessionID // the session that reported Accesses; 0: none
-	Cut      dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
-	Tail     dfs.InodeID   // file whose tail it only opened or finalized, at the same length; 0: none
-	Made     []dfs.ChunkID // chunks that it created
-	Grants   []uint64      // subset of Touched: directories whose only change is a new delegation
-	Own      bool          // the session in Header already knows all the changes
+	Accesses  []*dfsv1.Access
+	By        dfs.SessionID // the session that reported Accesses; 0: none
+	Truncated dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
+	Tail      dfs.InodeID   // file whose tail it only opened or finalized, at the same length; 0: none
+	NewChunks []dfs.ChunkID // chunks that it created
+	Grants    []uint64      // subset of Touched: directories whose only change is a new delegation
+	Own       bool          // the session in Header already knows all the changes
 }
 
 // Watch registers fn to be called for each command, on Raft's goroutine, after the outcome is known
@@ -135,8 +135,8 @@ func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 	if fn := f.watch.Load(); fn != nil {
 		t.touched = t.dirty.inodes(t.touched[:0])
 		c := Change{
-			Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.truncated, Tail: tailOf(cmd),
-			Made: t.newChunks, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil,
+			Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Truncated: t.truncated, Tail: tailOf(cmd),
+			NewChunks: t.newChunks, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil,
 		}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())

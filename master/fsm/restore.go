@@ -20,19 +20,19 @@ import (
 
 // Found describes the replicas of a chunk that the inventory found on the chunkservers.
 type Found struct {
-	Replicas []dfs.ServerID // not empty; replicas with all acknowledged writes come first
-	Joining  []dfs.ServerID // subset of Replicas that may lack acknowledged writes
-	Length   int64          // the chunk's length in bytes
-	Written  bool           // the chunk has been written at least once
-	Cut      dfs.Version    // version of the last truncation that the master ordered; 0: none
-	Old      bool           // only stale replicas have the longest log
+	Replicas    []dfs.ServerID // not empty; replicas with all acknowledged writes come first
+	Joining     []dfs.ServerID // subset of Replicas that may lack acknowledged writes
+	Length      int64          // the chunk's length in bytes
+	Written     bool           // the chunk has been written at least once
+	TruncatedAt dfs.Version    // version of the last truncation that the master ordered; 0: none
+	Stale       bool           // only stale replicas have the longest log
 }
 
 // Server is a chunkserver that a backup records, or that has registered since the backup.
 type Server struct {
-	ID         dfs.ServerID
-	Addr, Rack string
-	Noted      dfs.Index // the index that it had persisted on all its disks, according to the backup
+	ID             dfs.ServerID
+	Addr, Rack     string
+	PersistedIndex dfs.Index // the index that it had persisted on all its disks, according to the backup
 }
 
 // Restoration turns a backup into the state with which the cluster continues.
@@ -46,9 +46,9 @@ type Restoration struct {
 	Now       time.Time
 	// Find returns the replicas of a chunk that the backup knows, or false if none was found.
 	Find func(id dfs.ChunkID) (Found, bool)
-	// Strange lists the chunks that were created after the backup, in ascending order. Each becomes
+	// Unknown lists the chunks that were created after the backup, in ascending order. Each becomes
 	// a file in lost+found.
-	Strange []UnknownChunk
+	Unknown []UnknownChunk
 	Servers []Server
 
 	uid, gid uint32                 // the root directory's owner, which also owns lost+found
@@ -236,7 +236,7 @@ func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedF
 			return err
 		}
 		found, ok := r.Find(dfs.ChunkID(id))
-		if !ok || dfs.Index(found.Cut) <= r.Backup {
+		if !ok || dfs.Index(found.TruncatedAt) <= r.Backup {
 			return nil
 		}
 		v, err := decode(key, value)
@@ -261,7 +261,7 @@ func (r *Restoration) foundName() string {
 }
 
 // foundFiles returns the number of files in lost+found. Without any there is no such directory.
-func (r *Restoration) foundFiles() int64 { return int64(len(r.uploads) + len(r.Strange)) }
+func (r *Restoration) foundFiles() int64 { return int64(len(r.uploads) + len(r.Unknown)) }
 
 // found builds the pairs that the backup lacks: new chunkservers, and lost+found with an entry for
 // each upload and a file for each unknown chunk.
@@ -288,7 +288,7 @@ func (r *Restoration) found() ([]pair, error) {
 		for _, u := range r.uploads {
 			add(appendDentryKey(nil, dir, []byte(u.name)), namespace.Dentry{Inode: u.inode, Type: namespace.TypeRegular})
 		}
-		for i, c := range r.Strange {
+		for i, c := range r.Unknown {
 			inode := dir + 1 + dfs.InodeID(len(r.uploads)+i)
 			size := uint32(max(bits.Len64(uint64(dfs.DefaultChunkSize))-1, bits.Len64(uint64(max(1, c.Length)-1))))
 			add(appendDentryKey(nil, dir, []byte(c.ID.String())), namespace.Dentry{Inode: inode, Type: namespace.TypeRegular})
@@ -318,7 +318,7 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 	// Stale replicas do not replace missing ones: the chunk waits for those, or for an
 	// administrator.
 	for _, id := range rec.Replicas {
-		if f.Old && !slices.Contains(f.Replicas, id) && len(f.Replicas) < dfs.MaxReplication {
+		if f.Stale && !slices.Contains(f.Replicas, id) && len(f.Replicas) < dfs.MaxReplication {
 			f.Replicas = append(slices.Clip(f.Replicas), id)
 			if slices.Contains(rec.Joining, id) {
 				f.Joining = append(slices.Clip(f.Joining), id)
@@ -463,7 +463,7 @@ func (p *restorer) counters(c counters) counters {
 	c.chunk.Chunks -= p.dropped
 	c.Bytes -= p.shrunk
 	if n := p.foundFiles(); n > 0 {
-		unknown := int64(len(p.Strange))
+		unknown := int64(len(p.Unknown))
 		c.NextInode += dfs.InodeID(n) + 1
 		c.Inodes += unknown + 1
 		c.Directories++
@@ -488,15 +488,15 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 	states = slices.Clone(states)
 	slices.SortStableFunc(states, compare)
 	best := states[0]
-	f := Found{Length: best.GetLength(), Written: best.GetSeq() > 0, Old: true}
+	f := Found{Length: best.GetLength(), Written: best.GetSeq() > 0, Stale: true}
 	latest := uint64(0)
 	for _, s := range states {
 		latest = max(latest, s.GetVersion())
 	}
 	for _, s := range states {
-		f.Cut = max(f.Cut, dfs.Version(s.GetCutVersion()))
+		f.TruncatedAt = max(f.TruncatedAt, dfs.Version(s.GetCutVersion()))
 		same := last(s) == last(best)
-		f.Old = f.Old && (!same || s.GetOld())
+		f.Stale = f.Stale && (!same || s.GetOld())
 		if !same && s.GetVersion() != latest || len(f.Replicas) == dfs.MaxReplication {
 			continue // dropped from an earlier configuration; repair decides its fate
 		}
@@ -511,5 +511,5 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 // String summarizes the restoration for logs.
 func (r *Restoration) String() string {
 	return fmt.Sprintf("from index %d to %d, next inode %d, next chunk %s, %d chunks unknown, %d uploads kept",
-		r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Strange), len(r.uploads))
+		r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Unknown), len(r.uploads))
 }

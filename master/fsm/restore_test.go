@@ -79,7 +79,7 @@ func TestRestoredState(t *testing.T) {
 					f.Joining = f.Replicas[1:]
 				}
 				if rng.IntN(6) == 0 {
-					f.Cut = dfs.Version(r.Backup + 1)
+					f.TruncatedAt = dfs.Version(r.Backup + 1)
 				}
 				if rng.IntN(8) > 0 {
 					found[id] = f
@@ -91,7 +91,7 @@ func TestRestoredState(t *testing.T) {
 		})
 		r.Find = func(id dfs.ChunkID) (Found, bool) { f, ok := found[id]; return f, ok }
 		for i := range rng.IntN(5) {
-			r.Strange = append(r.Strange, UnknownChunk{
+			r.Unknown = append(r.Unknown, UnknownChunk{
 				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
 			})
 		}
@@ -138,7 +138,7 @@ func TestFoundDataHasAnOwner(t *testing.T) {
 	uid := uint32(1000)
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Path: []byte("/")}, Uid: &uid}}})
 	r := restorationOf(t, m)
-	r.Strange = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
+	r.Unknown = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)
 	for _, path := range []string{"/" + r.foundName(), "/" + r.foundName() + "/" + dfs.ChunkID(500).String()} {
 		if a := next.attr(path); a.GetUid() != uid {
@@ -159,7 +159,7 @@ func TestRestoredTruncation(t *testing.T) {
 	r.Find = func(id dfs.ChunkID) (Found, bool) {
 		f := Found{Replicas: []dfs.ServerID{7}, Written: true, Length: dfs.DefaultChunkSize}
 		if id == ids[1] {
-			f.Length, f.Cut = 1000, dfs.Version(r.Backup+5)
+			f.Length, f.TruncatedAt = 1000, dfs.Version(r.Backup+5)
 		}
 		return f, id != ids[3]
 	}

@@ -54,7 +54,7 @@ func TestRestoreChoosesUploads(t *testing.T) {
 		}
 		return Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 5000}, true
 	}
-	r.Strange = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
+	r.Unknown = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)
 	dir := dfs.InodeID(next.attr("/" + r.foundName()).GetInode())
 	next.inView(func(v *View) {

@@ -92,7 +92,7 @@ func TestRenewalCancelledWhileShrinking(t *testing.T) {
 			ticks, asked := make(chan time.Time), 0
 			var db *DB
 			opts := small
-			opts.Room = func(int64) error {
+			opts.CheckSpace = func(int64) error {
 				if asked++; asked != 2 { // the copy is under way
 					return nil
 				}

@@ -25,9 +25,9 @@ type Options struct {
 	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block, and
 	// may be nil.
 	OnFail func(error)
-	// Room checks that there is free space for bytes more, before and during a renewal. An error
+	// CheckSpace checks that there is free space for bytes more, before and during a renewal. An error
 	// postpones the renewal. nil disables the check.
-	Room func(bytes int64) error
+	CheckSpace func(bytes int64) error
 	// Logger receives Badger's messages. nil discards them.
 	Logger hclog.Logger
 }
@@ -50,8 +50,8 @@ func (o Options) withDefaults() Options {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	if o.Room == nil {
-		o.Room = func(int64) error { return nil }
+	if o.CheckSpace == nil {
+		o.CheckSpace = func(int64) error { return nil }
 	}
 	if o.OnFail == nil {
 		o.OnFail = func(error) {}

@@ -75,7 +75,7 @@ func (db *DB) Renew(ctx context.Context) error {
 	}
 	r := &renewal{db: db, old: old, throttle: throttle{sleepRatio: renewalSleepRatio}}
 	defer r.release()
-	if err := db.opts.Room(db.growth.live.Load()*3/2 + spaceCheckBytes); err != nil {
+	if err := db.opts.CheckSpace(db.growth.live.Load()*3/2 + spaceCheckBytes); err != nil {
 		return err
 	}
 	if r.next, err = db.emptyGeneration(old); err != nil {
@@ -326,7 +326,7 @@ func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, valu
 	r.live += weight(key, value)
 	if r.bytes += weight(key, value); r.bytes > spaceCheckBytes {
 		r.bytes = 0
-		if err := r.db.opts.Room(2 * spaceCheckBytes); err != nil {
+		if err := r.db.opts.CheckSpace(2 * spaceCheckBytes); err != nil {
 			return err
 		}
 	}

@@ -212,7 +212,7 @@ func TestRenewalWithoutSpaceIsPostponed(t *testing.T) {
 	for _, asked := range []int{1, 2} {
 		dir, calls := t.TempDir(), 0
 		opts := small
-		opts.Room = func(int64) error {
+		opts.CheckSpace = func(int64) error {
 			if calls++; calls == asked {
 				return dfserr.Errorf(dfserr.ErrNoSpace, "full")
 			}

@@ -56,9 +56,9 @@ type Config struct {
 	// Address returns another master's address, or "" if it is unknown. nil means that IDs are
 	// addresses.
 	Address func(id string) string
-	// Had returns the highest index that another master is known to have stored. nil means 0 for
+	// KnownIndex returns the highest index that another master is known to have stored. nil means 0 for
 	// all.
-	Had func(id string) dfs.Index
+	KnownIndex func(id string) dfs.Index
 	// Bootstrap makes a new cluster with this node as the only voter when nothing is stored yet;
 	// otherwise it has no effect.
 	Bootstrap bool
@@ -89,9 +89,9 @@ type Config struct {
 	SnapshotInterval time.Duration
 	// SegmentBytes is the size at which the log starts a new file. 0 means 16 MiB.
 	SegmentBytes int64
-	// Room checks that there is free space for bytes more, before and during a checkpoint. An error
+	// CheckSpace checks that there is free space for bytes more, before and during a checkpoint. An error
 	// postpones the checkpoint. nil disables the check.
-	Room func(bytes int64) error
+	CheckSpace func(bytes int64) error
 	// Logger receives messages. nil discards them.
 	Logger hclog.Logger
 }
@@ -135,11 +135,11 @@ func (c Config) withDefaults() Config {
 	if c.Address == nil {
 		c.Address = func(id string) string { return id }
 	}
-	if c.Had == nil {
-		c.Had = func(string) dfs.Index { return 0 }
+	if c.KnownIndex == nil {
+		c.KnownIndex = func(string) dfs.Index { return 0 }
 	}
-	if c.Room == nil {
-		c.Room = func(int64) error { return nil }
+	if c.CheckSpace == nil {
+		c.CheckSpace = func(int64) error { return nil }
 	}
 	if c.Admit == nil {
 		c.Admit = func() error { return nil }

@@ -106,7 +106,7 @@ func TestCheckpointWithoutSpace(t *testing.T) {
 			cfg := config(disk, state, newPipes().host("a"))
 			tune(&cfg)
 			full := true
-			cfg.Room = func(int64) error {
+			cfg.CheckSpace = func(int64) error {
 				if full && where == "before" {
 					return dfserr.Errorf(dfserr.ErrNoSpace, "full")
 				}

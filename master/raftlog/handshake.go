@@ -95,7 +95,7 @@ func (s *layer) check(c net.Conn) error {
 			g.from, g.calleeMinIndex, last))
 	}
 	s.minIndex.Store(max(s.minIndex.Load(), g.calleeMinIndex))
-	if had := uint64(s.cfg.Had(g.from)); g.callerLastIndex < had {
+	if had := uint64(s.cfg.KnownIndex(g.from)); g.callerLastIndex < had {
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy",
 			g.from, had, g.callerLastIndex)
 	}

@@ -104,8 +104,8 @@ func TestProgressCountsOnlyMatchingEntries(t *testing.T) {
 		g.send(next.ID(), "a", &raft.AppendEntriesRequest{Term: next.Term()})
 		defer slow.hang()() // a answers heartbeats, and cannot truncate its log
 		time.Sleep(time.Second)
-		if m := next.Members()[0]; m.Heard.IsZero() || m.Last > shared {
-			t.Errorf("master %s shares the log up to %d, and counts as having %d (heard at %v)", m.ID, shared, m.Last, m.Heard)
+		if m := next.Members()[0]; m.LastContact.IsZero() || m.Last > shared {
+			t.Errorf("master %s shares the log up to %d, and counts as having %d (heard at %v)", m.ID, shared, m.Last, m.LastContact)
 		}
 	})
 }

@@ -14,10 +14,10 @@ import (
 
 // Member is a master of the group, as the leader knows it.
 type Member struct {
-	ID    string
-	Voter bool
-	Last  dfs.Index // the index up to which its log is known to match the leader's
-	Heard time.Time // time of its last reply in this term; zero: none yet
+	ID          string
+	Voter       bool
+	Last        dfs.Index // the index up to which its log is known to match the leader's
+	LastContact time.Time // time of its last reply in this term; zero: none yet
 }
 
 // Members returns the members of the group. Their progress and contact times are meaningful only on
@@ -27,9 +27,9 @@ func (n *Node) Members() []Member {
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
 		m := Member{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
 		if m.ID == n.cfg.ID {
-			m.Last, m.Heard = n.Last(), time.Now()
+			m.Last, m.LastContact = n.Last(), time.Now()
 		} else if h := n.trans.lastAck(s.ID); h.term == n.raft.CurrentTerm() {
-			m.Last, m.Heard = h.matched, h.at
+			m.Last, m.LastContact = h.matched, h.at
 		}
 		all = append(all, m)
 	}

@@ -44,7 +44,7 @@ func TestGroupGrows(t *testing.T) {
 	propose(t, first, "alone")
 	g.grow(first, "b")
 	g.grow(first, "c")
-	if all := first.Members(); len(all) != 3 || all[1].Voter || all[2].Voter || all[1].Heard.IsZero() {
+	if all := first.Members(); len(all) != 3 || all[1].Voter || all[2].Voter || all[1].LastContact.IsZero() {
 		t.Fatalf("members: %+v", all)
 	}
 	for _, id := range []string{"b", "c"} {
@@ -101,7 +101,7 @@ func TestEmptiedVoter(t *testing.T) {
 // regained the entries that it is known to have stored.
 func TestOldCopyOfAVoter(t *testing.T) {
 	var known atomic.Uint64
-	g := newGroup(t, func(c *Config) { c.Had = func(string) dfs.Index { return dfs.Index(known.Load()) } })
+	g := newGroup(t, func(c *Config) { c.KnownIndex = func(string) dfs.Index { return dfs.Index(known.Load()) } })
 	defer g.close()
 	id, n := g.leader("")
 	old := g.follower(id)

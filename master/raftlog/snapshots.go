@@ -134,7 +134,7 @@ func (r record) meta() *raft.SnapshotMeta {
 // openSnapshots reads dir/snap and removes what was never finished.
 func openSnapshots(ctx context.Context, cfg Config, l *latch, log *logCache) (*snapshotStore, error) {
 	s := &snapshotStore{
-		fs: cfg.FS, dir: path.Join(cfg.Dir, "snap"), state: cfg.State, latch: l, logger: cfg.Logger, every: cfg.CheckpointBytes, checkSpace: cfg.Room, log: log,
+		fs: cfg.FS, dir: path.Join(cfg.Dir, "snap"), state: cfg.State, latch: l, logger: cfg.Logger, every: cfg.CheckpointBytes, checkSpace: cfg.CheckSpace, log: log,
 	}
 	s.ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if err := mkdirDurable(s.fs, s.dir); err != nil {

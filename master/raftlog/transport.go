@@ -102,7 +102,7 @@ func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, er
 		return nil, err
 	}
 	last, _ := s.isSoleVoter()
-	g := handshake{callerLastIndex: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), calleeMinIndex: uint64(s.cfg.Had(string(id)))}
+	g := handshake{callerLastIndex: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), calleeMinIndex: uint64(s.cfg.KnownIndex(string(id)))}
 	if err := g.write(c, timeout); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

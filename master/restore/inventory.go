@@ -85,7 +85,7 @@ func New(cfg Config) (*Inventory, error) {
 	}
 	s.nextInode, s.nextChunk = nextInode, nextChunk
 	for _, known := range servers {
-		s.inBackup[known.ID], s.diskIndex[known.ID] = true, known.Noted
+		s.inBackup[known.ID], s.diskIndex[known.ID] = true, known.PersistedIndex
 		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // a forgotten server has no address
 			s.servers[known.ID] = &server{Server: known}
 		}

@@ -56,7 +56,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 			if h.chunk < s.nextChunk {
 				found.add(h.chunk, fsm.Newest(states[i]))
 			} else if !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded) { // otherwise it was deleted after the backup
-				r.Strange = append(r.Strange, fsm.UnknownChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
+				r.Unknown = append(r.Unknown, fsm.UnknownChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
 			}
 		}
 		if time.Since(saidAt) > remindEvery {
@@ -73,7 +73,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 	}
 	s.mu.Unlock()
 	s.cfg.Log.Info("chunkservers have been heard", "chunks_in_backup", len(known),
-		"without_replicas", len(known)-len(found.ids), "not_in_backup", len(r.Strange))
+		"without_replicas", len(known)-len(found.ids), "not_in_backup", len(r.Unknown))
 	return r, nil
 }
 
@@ -220,7 +220,7 @@ func (t *table) add(id dfs.ChunkID, f fsm.Found) {
 		t.sets[key] = set
 		t.list = append(t.list, fsm.Found{Replicas: f.Replicas, Joining: f.Joining})
 	}
-	t.ids, t.rows = append(t.ids, id), append(t.rows, row{f.Length, f.Cut, set, f.Written, f.Old})
+	t.ids, t.rows = append(t.ids, id), append(t.rows, row{f.Length, f.TruncatedAt, set, f.Written, f.Stale})
 }
 
 func (t *table) find(id dfs.ChunkID) (fsm.Found, bool) {
@@ -230,6 +230,6 @@ func (t *table) find(id dfs.ChunkID) (fsm.Found, bool) {
 	}
 	f := t.list[t.rows[i].set]
 	r := t.rows[i]
-	f.Length, f.Cut, f.Written, f.Old = r.length, r.truncation, r.written, r.old
+	f.Length, f.TruncatedAt, f.Written, f.Stale = r.length, r.truncation, r.written, r.old
 	return f, true
 }

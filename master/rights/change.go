@@ -20,15 +20,15 @@ const (
 // Change describes the effects of one command or, if the command failed, the inodes on which the
 // failure depends.
 type Change struct {
-	Index    dfs.Index
-	By       Author
-	Touched  []dfs.InodeID // inodes whose cacheable state changed; may repeat
-	Read     []dfs.InodeID // inodes that the command read; may repeat
-	Accesses []Access      // access times that it raised; By.Session already knows them
-	Cut      dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
-	Tail     dfs.InodeID   // file whose length only moved between the inode and its last chunk; 0: none
-	Grants   []uint64      // subset of Touched: directories delegated to By.Session, which keeps its leases
-	Sole     dfs.SessionID // sole writer of Tail, which tracks the length and keeps its lease; 0: none
+	Index      dfs.Index
+	By         Author
+	Touched    []dfs.InodeID // inodes whose cacheable state changed; may repeat
+	Read       []dfs.InodeID // inodes that the command read; may repeat
+	Accesses   []Access      // access times that it raised; By.Session already knows them
+	Truncated  dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
+	Tail       dfs.InodeID   // file whose length only moved between the inode and its last chunk; 0: none
+	Grants     []uint64      // subset of Touched: directories delegated to By.Session, which keeps its leases
+	SoleWriter dfs.SessionID // sole writer of Tail, which tracks the length and keeps its lease; 0: none
 }
 
 // Author is the session that made a change. The zero value stands for the master.
@@ -65,8 +65,8 @@ func (t *Table) Changed(c Change, now time.Time) {
 	if t.unreconnected != nil {
 		t.recordGraceChangeLocked(c)
 	}
-	if c.Cut != 0 {
-		t.beginTruncationLocked(c.Index, c.Cut)
+	if c.Truncated != 0 {
+		t.beginTruncationLocked(c.Index, c.Truncated)
 	}
 	if len(t.sessions) == 0 && len(t.truncations) == 0 {
 		t.changed.forget(c.Index) // no session can get a lease now, and one that attaches later reads newer state
@@ -78,7 +78,7 @@ func (t *Table) Changed(c Change, now time.Time) {
 		t.changed.record(ino, c.Index)
 		keep := t.coveredLocked(c.By, ino)
 		if ino == c.Tail {
-			keep = c.Sole
+			keep = c.SoleWriter
 		} else if slices.Contains(c.Grants, uint64(ino)) {
 			keep = c.By.Session
 		}

@@ -174,7 +174,7 @@ func (m *model) read(c *client) {
 		c.forget(ino)
 	}
 	c.recalled = max(c.recalled, news.Recall)
-	for _, id := range news.Ends {
+	for _, id := range news.Delegations {
 		delete(c.delegations, id.Inode)
 		c.returned = append(c.returned, id)
 	}
@@ -310,7 +310,7 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 			m.index++
 			id := ID{ino, m.index}
 			m.delegated[ino] = &holder{id, c.id}
-			m.Changed(Change{Index: m.index, Touched: []dfs.InodeID{ino}, Tail: ino, Sole: c.id}, m.now)
+			m.Changed(Change{Index: m.index, Touched: []dfs.InodeID{ino}, Tail: ino, SoleWriter: c.id}, m.now)
 			m.Recall(ino, c.id, m.now)
 			if !m.FinishGrant(r, id.Number, m.now) {
 				return

@@ -184,11 +184,11 @@ func (t *Table) KeepAlive(id dfs.SessionID, stream, recalled uint64, asks bool, 
 
 // Notifications is what the leader has to send on a session's keep-alive stream.
 type Notifications struct {
-	Accesses []Access
-	Ends     []ID          // delegations that the session must return
-	Names    []dfs.InodeID // directories whose names the session's kernel must forget
-	Recall   uint64        // recall number, 0 for none; confirming it confirms all earlier ones
-	Inodes   []dfs.InodeID // inodes whose leases are recalled
+	Accesses    []Access
+	Delegations []ID          // delegations that the session must return
+	Names       []dfs.InodeID // directories whose names the session's kernel must forget
+	Recall      uint64        // recall number, 0 for none; confirming it confirms all earlier ones
+	Inodes      []dfs.InodeID // inodes whose leases are recalled
 }
 
 // TakeNotifications returns the pending notifications of a stream and marks them as sent. It returns none if the
@@ -203,7 +203,7 @@ func (t *Table) TakeNotifications(id dfs.SessionID, stream uint64) (n Notificati
 	for ino, at := range s.accesses {
 		n.Accesses = append(n.Accesses, Access{ino, at})
 	}
-	n.Ends, n.Names, n.Inodes = s.delegationRecalls, s.names, s.queue
+	n.Delegations, n.Names, n.Inodes = s.delegationRecalls, s.names, s.queue
 	s.accesses, s.delegationRecalls, s.names, s.queue = nil, nil, nil, nil
 	if len(n.Inodes) > 0 {
 		s.number++
@@ -270,16 +270,16 @@ func (t *Table) Expire(now time.Time) time.Duration {
 
 // Counts holds a Table's metrics, for tests and reports.
 type Counts struct {
-	Leases, Rights int
-	Held           int // inodes that block replies
-	Waits          int // commands whose replies are blocked
+	Leases, Delegations int
+	Blocked             int // inodes that block replies
+	Waits               int // commands whose replies are blocked
 }
 
 // Counts returns the current metrics.
 func (t *Table) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Counts{Leases: t.leases, Rights: len(t.delegations), Held: int(t.blocked.Load()), Waits: len(t.waits)}
+	return Counts{Leases: t.leases, Delegations: len(t.delegations), Blocked: int(t.blocked.Load()), Waits: len(t.waits)}
 }
 
 // trustLeftLocked returns an upper bound on how long a session may still trust its grants, from

@@ -188,9 +188,9 @@ func TestCacheRead(t *testing.T) {
 func TestCacheTruncation(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
-	w.Changed(Change{Index: 101, Touched: []dfs.InodeID{7}, Cut: 7}, w.now)
+	w.Changed(Change{Index: 101, Touched: []dfs.InodeID{7}, Truncated: 7}, w.now)
 	w.confirm(1)
-	w.Changed(Change{Index: 102, Touched: []dfs.InodeID{7}, Cut: 7}, w.now)
+	w.Changed(Change{Index: 102, Touched: []dfs.InodeID{7}, Truncated: 7}, w.now)
 	reader, other := w.onInode(7), w.onInode(8)
 	w.leased(2, 7, 102, false)
 	w.EndTruncations([]dfs.Index{102}, false)
@@ -248,11 +248,11 @@ func TestCacheTail(t *testing.T) {
 		w.leased(1, ino, 100, true)
 	}
 	for ino := dfs.InodeID(1); ino <= 3; ino++ {
-		w.Changed(Change{Index: 100 + dfs.Index(ino), Touched: []dfs.InodeID{ino}, Tail: ino, Sole: dfs.SessionID(ino)}, w.now)
+		w.Changed(Change{Index: 100 + dfs.Index(ino), Touched: []dfs.InodeID{ino}, Tail: ino, SoleWriter: dfs.SessionID(ino)}, w.now)
 	}
-	w.counts(Counts{Leases: 1, Held: 2, Waits: 2})
+	w.counts(Counts{Leases: 1, Blocked: 2, Waits: 2})
 	w.change(110, Author{}, 1)
-	w.counts(Counts{Held: 3, Waits: 3})
+	w.counts(Counts{Blocked: 3, Waits: 3})
 }
 
 // An unresponsive session delays a change until it can no longer trust its cache, and no longer.
@@ -342,7 +342,7 @@ func TestCacheLateStream(t *testing.T) {
 	if _, _, err := w.Attach(1, 2, nil, w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Fatalf("an earlier stream that comes late: %v", err)
 	}
-	w.counts(Counts{Leases: 1, Rights: 1})
+	w.counts(Counts{Leases: 1, Delegations: 1})
 }
 
 // After a leader change, replies wait until no session can trust a lease from the previous leader.
