@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/rpc"
-	"dfs/master/rights"
+	"dfs/master/coherence"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -52,9 +52,9 @@ func (l *leader) awaitWriteRecall(ctx context.Context, id dfs.InodeID, n *namesp
 
 // awaitDelegationEnd waits until a recalled delegation has ended. It revokes the delegation if the
 // holder is unresponsive for too long.
-func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Delegation) error {
+func (l *leader) awaitDelegationEnd(ctx context.Context, r *coherence.Delegation) error {
 	return awaitOver(ctx, r.Done(), func(now time.Time) time.Duration {
-		again, silent := l.rights.CheckHolder(r, now)
+		again, silent := l.coherence.CheckHolder(r, now)
 		if silent {
 			l.background(func(ctx context.Context) { l.revokeDelegation(ctx, r) })
 		}
@@ -73,29 +73,29 @@ func (l *leader) recallAllWrites(ctx context.Context, id dfs.InodeID, n *namespa
 
 // beginWriteRecall is recallWrite without the wait. It returns the delegation that is being
 // recalled, or nil.
-func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Delegation {
+func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *coherence.Delegation {
 	d := depsOf(ctx)
-	var r *rights.Delegation
+	var r *coherence.Delegation
 	if d == nil {
-		r = l.rights.RecallDelegation(id)
+		r = l.coherence.RecallDelegation(id)
 	} else {
-		r = l.rights.RecallForRequest(id, d.session, time.Now())
+		r = l.coherence.RecallForRequest(id, d.session, time.Now())
 	}
-	if r != nil || n == nil || n.DelegatedTo == 0 || n.DelegatedTo == d.caller() || l.rights.HasSession(n.DelegatedTo) {
+	if r != nil || n == nil || n.DelegatedTo == 0 || n.DelegatedTo == d.caller() || l.coherence.HasSession(n.DelegatedTo) {
 		return r
 	}
-	return l.rights.Inherit(rights.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
+	return l.coherence.Inherit(coherence.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
 }
 
 // revokeDelegation fences an unresponsive holder's unfinished changes and ends its delegation. It
 // retries until it succeeds or ctx ends.
-func (l *leader) revokeDelegation(ctx context.Context, r *rights.Delegation) {
+func (l *leader) revokeDelegation(ctx context.Context, r *coherence.Delegation) {
 	l.log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
 	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
 		err := l.fenceDelegation(ctx, r)
 		if err == nil {
-			l.rights.Fenced(r, time.Now())
+			l.coherence.Fenced(r, time.Now())
 			return
 		}
 		l.log.Debug("the writes of a silent client are not fenced yet", "inode", uint64(r.Inode), "error", err)
@@ -105,7 +105,7 @@ func (l *leader) revokeDelegation(ctx context.Context, r *rights.Delegation) {
 	}
 }
 
-func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Delegation) error {
+func (l *leader) fenceDelegation(ctx context.Context, delegation *coherence.Delegation) error {
 	n, err := l.inode(delegation.Inode)
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		return err
@@ -116,7 +116,7 @@ func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Delegat
 			return err
 		}
 		defer open()
-		list := delegationsToProto([]rights.ID{delegation.ID})
+		list := delegationsToProto([]coherence.ID{delegation.ID})
 		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: list}}})
 		return err
 	}
@@ -135,8 +135,8 @@ type writeGrant struct {
 	l          *leader
 	id         dfs.InodeID
 	session    dfs.SessionID
-	delegation *rights.Delegation // the new delegation; nil if there is none, or the session has one already
-	number     dfs.Index          // of the one that it has already
+	delegation *coherence.Delegation // the new delegation; nil if there is none, or the session has one already
+	number     dfs.Index             // of the one that it has already
 }
 
 // beginWriteGrant starts to grant a write delegation to a session that has asked for one and is the
@@ -147,10 +147,10 @@ func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream u
 	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.HasFreeSpace(writeBackMinFree) {
 		return g
 	}
-	g.delegation, g.number = l.rights.BeginGrant(id, session, time.Now())
+	g.delegation, g.number = l.coherence.BeginGrant(id, session, time.Now())
 	// Check after the offer: a session that opens the file from now on finds the delegation.
-	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.rights.OnStream(session, stream, time.Now())) {
-		l.rights.FinishGrant(g.delegation, 0, time.Now())
+	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.coherence.OnStream(session, stream, time.Now())) {
+		l.coherence.FinishGrant(g.delegation, 0, time.Now())
 		g.delegation = nil
 	}
 	return g
@@ -171,7 +171,7 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 	}
 	if g.delegation == nil && number != g.number {
 		if ok { // the holder has emptied the file; it gets a new delegation once this one has ended
-			g.l.rights.RecallStale(rights.ID{Inode: g.id, Number: g.number}, g.session)
+			g.l.coherence.RecallStale(coherence.ID{Inode: g.id, Number: g.number}, g.session)
 		}
 		return 0
 	}
@@ -180,7 +180,7 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 	}
 	r := g.delegation
 	g.delegation = nil
-	if !g.l.rights.FinishGrant(r, number, time.Now()) {
+	if !g.l.coherence.FinishGrant(r, number, time.Now()) {
 		return 0
 	}
 	return number
@@ -191,8 +191,8 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 func (l *leader) resume(
 	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
 ) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
-	if len(dirty) > rights.MaxDelegations {
-		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxDelegations)
+	if len(dirty) > coherence.MaxDelegations {
+		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), coherence.MaxDelegations)
 	}
 	if len(dirty) > 0 {
 		// Confirm the leadership, so that the state is current.
@@ -204,24 +204,24 @@ func (l *leader) resume(
 	if err != nil {
 		return nil, nil, err
 	}
-	wake, others, err := l.rights.Attach(id, stream, valid, time.Now())
+	wake, others, err := l.coherence.Attach(id, stream, valid, time.Now())
 	if err != nil {
 		return nil, nil, err
 	}
 	// Check again: a delegation may have left the state after the first check, but before the table
 	// knew that its holder is back.
-	valid = slices.DeleteFunc(valid, func(r rights.ID) bool { return slices.Contains(others, r) })
+	valid = slices.DeleteFunc(valid, func(r coherence.ID) bool { return slices.Contains(others, r) })
 	_, late, err := l.validDelegations(id, valid)
 	if err != nil {
 		return nil, nil, err
 	}
-	l.rights.Returned(id, late, time.Now())
+	l.coherence.Returned(id, late, time.Now())
 	return wake, delegationsToProto(slices.Concat(gone, others, late)), nil
 }
 
 // validDelegations splits list into the delegations that the state records for a session, and the
 // rest.
-func (l *leader) validDelegations(id dfs.SessionID, list []rights.ID) (valid, gone []rights.ID, err error) {
+func (l *leader) validDelegations(id dfs.SessionID, list []coherence.ID) (valid, gone []coherence.ID, err error) {
 	for _, r := range list {
 		n, err := l.inode(r.Inode)
 		switch {
@@ -236,15 +236,15 @@ func (l *leader) validDelegations(id dfs.SessionID, list []rights.ID) (valid, go
 	return valid, gone, nil
 }
 
-func delegationIDs(list []*dfsv1.BehindRight) []rights.ID {
-	ids := make([]rights.ID, len(list))
+func delegationIDs(list []*dfsv1.BehindRight) []coherence.ID {
+	ids := make([]coherence.ID, len(list))
 	for i, r := range list {
-		ids[i] = rights.ID{Inode: dfs.InodeID(r.GetInode()), Number: dfs.Index(r.GetNumber())}
+		ids[i] = coherence.ID{Inode: dfs.InodeID(r.GetInode()), Number: dfs.Index(r.GetNumber())}
 	}
 	return ids
 }
 
-func delegationsToProto(ids []rights.ID) []*dfsv1.BehindRight {
+func delegationsToProto(ids []coherence.ID) []*dfsv1.BehindRight {
 	list := make([]*dfsv1.BehindRight, len(ids))
 	for i, r := range ids {
 		list[i] = &dfsv1.BehindRight{Inode: uint64(r.Inode), Number: uint64(r.Number)}
@@ -259,8 +259,8 @@ func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool,
 	for write {
 		// The session keeps the delegation if it reopens the file meanwhile and is granted it
 		// again.
-		told := l.rights.GrantCount(id, session)
-		if told == 0 || l.sessions.writes(session, id) || l.rights.Closed(id, session, told, time.Now()) {
+		told := l.coherence.GrantCount(id, session)
+		if told == 0 || l.sessions.writes(session, id) || l.coherence.Closed(id, session, told, time.Now()) {
 			return
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/rights"
+	"dfs/master/coherence"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -67,13 +67,13 @@ func (w *delegationWorld) resume(stream uint64, named ...*dfsv1.BehindRight) (wa
 
 // giveBack returns the delegation, with nothing in flight.
 func (w *delegationWorld) giveBack() {
-	w.l.rights.Returned(w.holder, delegationIDs([]*dfsv1.BehindRight{w.right}), time.Now())
+	w.l.coherence.Returned(w.holder, delegationIDs([]*dfsv1.BehindRight{w.right}), time.Now())
 }
 
 // heard records a keep-alive message from the holder.
 func (w *delegationWorld) heard() {
 	w.t.Helper()
-	if _, err := w.l.rights.KeepAlive(w.holder, 1, 0, true, time.Now()); err != nil {
+	if _, err := w.l.coherence.KeepAlive(w.holder, 1, 0, true, time.Now()); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -126,9 +126,9 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 	l.sessions.mustOpen(t, session, ino, true)
 	now := time.Now()
 	for range 50_000 {
-		l.rights = rights.New(rights.PriorTerm{}, now)
-		r, _ := l.rights.BeginGrant(ino, session, now)
-		l.rights.FinishGrant(r, 1, now)
+		l.coherence = coherence.New(coherence.PriorTerm{}, now)
+		r, _ := l.coherence.BeginGrant(ino, session, now)
+		l.coherence.FinishGrant(r, 1, now)
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
@@ -136,9 +136,9 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 		}()
 		runtime.Gosched()
 		l.sessions.mustOpen(t, session, ino, true)
-		_, told := l.rights.BeginGrant(ino, session, now)
+		_, told := l.coherence.BeginGrant(ino, session, now)
 		<-closed
-		if _, still := l.rights.BeginGrant(ino, session, now); told != 0 && still != told {
+		if _, still := l.coherence.BeginGrant(ino, session, now); told != 0 && still != told {
 			t.Fatal("a session has been told of its right to write a file behind, and nobody else would wait for it")
 		}
 	}
@@ -154,7 +154,7 @@ func TestDelegationOfARemovedFile(t *testing.T) {
 		if w.exists(w.ino) {
 			t.Fatal("the file is still there")
 		}
-		if n := w.l.rights.Counts().Delegations; n != 0 {
+		if n := w.l.coherence.Counts().Delegations; n != 0 {
 			t.Fatalf("%d rights are left to write behind, and no file", n)
 		}
 	})
@@ -183,7 +183,7 @@ func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 			senders[i].wake = wake
 			if i == 0 { // it finds a stale wake-up signal
 				w.l.lease(w.holder, 1000, w.l.fsm.Applied())
-				w.l.rights.Recall(1000, 0, time.Now())
+				w.l.coherence.Recall(1000, 0, time.Now())
 			}
 		}
 		w.right.Number = w.grant(3)
@@ -242,11 +242,11 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		ends := w.l.rights.TakeNotifications(w.holder, 1).Delegations
+		ends := w.l.coherence.TakeNotifications(w.holder, 1).Delegations
 		if n, err := w.l.inode(dfs.InodeID(w.ino)); err != nil || len(ends) != 1 || n.Chunks != 1 {
 			t.Fatalf("the file has been emptied before the right to write it behind has ended: %v", ends)
 		}
-		w.l.rights.Returned(w.holder, ends, time.Now())
+		w.l.coherence.Returned(w.holder, ends, time.Now())
 		<-emptied
 		w.addChunk(w.ino, 0)
 		w.heard()

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/master/coherence"
 	"dfs/master/fsm"
-	"dfs/master/rights"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -73,10 +73,10 @@ func (d *deps) view(v *fsm.View, track bool) {
 }
 
 // addConflicts records other sessions' delegations that caused a command to be rejected.
-func (d *deps) addConflicts(rights []*dfsv1.BehindRight) {
-	if d != nil && len(rights) > 0 {
+func (d *deps) addConflicts(delegations []*dfsv1.BehindRight) {
+	if d != nil && len(delegations) > 0 {
 		d.mu.Lock()
-		d.refused = append(d.refused, rights...)
+		d.refused = append(d.refused, delegations...)
 		d.mu.Unlock()
 	}
 }
@@ -85,11 +85,11 @@ func (d *deps) addConflicts(rights []*dfsv1.BehindRight) {
 func (d *deps) conflicts() []*dfsv1.BehindRight {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	rights := d.refused
+	delegations := d.refused
 	for _, v := range d.views {
-		rights = append(rights, v.Conflicts()...)
+		delegations = append(delegations, v.Conflicts()...)
 	}
-	return rights
+	return delegations
 }
 
 // commands returns the indexes of the commands that the call committed.
@@ -115,7 +115,7 @@ func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 	if err := l.awaitOldLeases(ctx, d); err != nil {
 		return err
 	}
-	if l.rights.NoneBlocked() {
+	if l.coherence.NoneBlocked() {
 		return nil
 	}
 	return l.awaitRecalls(ctx, d.commands(), d.inodesRead())
@@ -123,8 +123,8 @@ func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 
 // awaitRecalls waits for the recalls and truncations that concern the given commands and inodes.
 func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes []dfs.InodeID) error {
-	for _, w := range l.rights.Waits(commands, inodes) {
-		if err := awaitOver(ctx, w.Done(), l.rights.Expire); err != nil {
+	for _, w := range l.coherence.Waits(commands, inodes) {
+		if err := awaitOver(ctx, w.Done(), l.coherence.Expire); err != nil {
 			return err
 		}
 	}
@@ -155,13 +155,13 @@ func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over b
 	}
 }
 
-// changed reports a command's effects to the rights table and the watchers. Raft's apply goroutine
+// changed reports a command's effects to the coherence table and the watchers. Raft's apply goroutine
 // calls it before the effects become visible.
 func (l *leader) changed(c fsm.Change) {
 	h := c.Header
-	change := rights.Change{
+	change := coherence.Change{
 		Index: c.Index, Touched: c.Touched, Read: c.Read, Truncated: c.Truncated, Tail: c.Tail, Grants: c.Grants,
-		By: rights.Author{Session: dfs.SessionID(h.GetSession()), Stream: h.GetCache(), Covers: h.GetCovers(), All: c.Own},
+		By: coherence.Author{Session: dfs.SessionID(h.GetSession()), Stream: h.GetCache(), Covers: h.GetCovers(), All: c.Own},
 	}
 	if c.Tail != 0 {
 		change.SoleWriter = l.sessions.soleWriter(c.Tail)
@@ -169,16 +169,16 @@ func (l *leader) changed(c fsm.Change) {
 	if len(c.Accesses) > 0 {
 		change.By.Session = c.By
 		for _, a := range c.Accesses {
-			change.Accesses = append(change.Accesses, rights.Access{Inode: dfs.InodeID(a.GetInode()), AtNs: a.GetAtNs()})
+			change.Accesses = append(change.Accesses, coherence.Access{Inode: dfs.InodeID(a.GetInode()), AtNs: a.GetAtNs()})
 		}
 	}
-	l.rights.Changed(change, time.Now())
+	l.coherence.Changed(change, time.Now())
 	l.watchers.changed(c.Touched)
 }
 
 // waitOutOldLeases waits until the cache leases of earlier terms have expired.
 func (l *leader) waitOutOldLeases(ctx context.Context) {
-	if over, err := waitFor(ctx, l.rights.Ready(), dfs.CacheWait); !over && err == nil {
-		l.rights.EndGracePeriod()
+	if over, err := waitFor(ctx, l.coherence.Ready(), dfs.CacheWait); !over && err == nil {
+		l.coherence.EndGracePeriod()
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/coherence"
 	"dfs/master/fsm"
-	"dfs/master/rights"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -33,8 +33,8 @@ func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader
 	if !h.GetNames() {
 		return ctx, func() {}
 	}
-	release := l.rights.Withhold([]dfs.InodeID{dir}, id)
-	if l.checkSpace() != nil || !l.rights.OnStream(id, h.GetCache(), now) || !l.onlyUser(id, dir, now) {
+	release := l.coherence.Withhold([]dfs.InodeID{dir}, id)
+	if l.checkSpace() != nil || !l.coherence.OnStream(id, h.GetCache(), now) || !l.onlyUser(id, dir, now) {
 		h.Names = false
 		release()
 		return ctx, func() {}
@@ -45,7 +45,7 @@ func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader
 
 // onlyUser reports whether no other session uses or wants a directory.
 func (l *leader) onlyUser(id dfs.SessionID, dir dfs.InodeID, now time.Time) bool {
-	return !l.rights.CachedByOthers(dir, id, now) && !l.rights.WantedByOthers(dir, id, now)
+	return !l.coherence.CachedByOthers(dir, id, now) && !l.coherence.WantedByOthers(dir, id, now)
 }
 
 // checkFiles bounds the list of files whose use by other sessions a session asks about.
@@ -64,7 +64,7 @@ func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 	for _, f := range files {
 		// The order matters: a session that opened a file under a lease reports the handle before
 		// the lease ends.
-		if id := dfs.InodeID(f); l.rights.Unshared(id, session, now) {
+		if id := dfs.InodeID(f); l.coherence.Unshared(id, session, now) {
 			if others, known := l.sessions.othersOpen(session, id); known && others.zero() {
 				list = append(list, f)
 			}
@@ -76,7 +76,7 @@ func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 // recallDirDelegations recalls the delegations that a call ran into, and waits until they have
 // ended.
 func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
-	ending := map[dfs.InodeID]*rights.Delegation{}
+	ending := map[dfs.InodeID]*coherence.Delegation{}
 	var over []*dfsv1.BehindRight
 	for _, b := range d.conflicts() {
 		id := dfs.InodeID(b.GetInode())
@@ -87,9 +87,9 @@ func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
 		if err != nil || uint64(n.DelegationIndex) != b.GetNumber() {
 			continue // it has ended
 		}
-		r := l.rights.RecallForRequest(id, d.session, time.Now())
+		r := l.coherence.RecallForRequest(id, d.session, time.Now())
 		if r == nil {
-			r = l.rights.Inherit(rights.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
+			r = l.coherence.Inherit(coherence.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
 		}
 		ending[id] = r
 		over = append(over, b)
@@ -198,7 +198,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		}
 		if commit := c.GetCommit(); commit.GetClosing() {
 			if n, err := l.inode(dfs.InodeID(commit.GetInode())); err == nil {
-				l.rights.DropStale(dfs.InodeID(commit.GetInode()), session, n.DelegationIndex, time.Now())
+				l.coherence.DropStale(dfs.InodeID(commit.GetInode()), session, n.DelegationIndex, time.Now())
 			}
 		}
 		if c.GetCreate() == nil {
@@ -217,7 +217,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		if !l.lease(session, id, index) {
 			reply.Unleased = append(reply.Unleased, c.GetInode())
 			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will reveal that the session caches its name
-				l.rights.AddKernelName(session, id, time.Now())
+				l.coherence.AddKernelName(session, id, time.Now())
 			}
 		}
 	}
@@ -245,7 +245,7 @@ func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs
 	made := &dfsv1.MadeChunk{Chunk: config}
 	if delegate && l.sessions.soleWriter(id) == session {
 		grant := writeGrant{l: l, id: id, session: session}
-		grant.delegation, grant.number = l.rights.BeginGrant(id, session, time.Now())
+		grant.delegation, grant.number = l.coherence.BeginGrant(id, session, time.Now())
 		made.Behind = uint64(grant.end(true))
 	}
 	l.letWrite(ctx, session, id)

@@ -269,7 +269,7 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 	}
 	if r.GetClosing() {
 		if n, err := l.inode(id); err == nil {
-			l.rights.DropStale(id, session, n.DelegationIndex, time.Now())
+			l.coherence.DropStale(id, session, n.DelegationIndex, time.Now())
 		}
 	}
 	if r.GetRename() != nil {

@@ -62,10 +62,10 @@ func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []
 		return l.propose(ctx, cmd)
 	}
 	ids, caller := dfs.Recast[dfs.InodeID](dirs), dfs.SessionID(cmd.GetHeader().GetSession())
-	if !l.rights.OnStream(caller, cmd.GetHeader().GetCache(), time.Now()) {
+	if !l.coherence.OnStream(caller, cmd.GetHeader().GetCache(), time.Now()) {
 		caller = 0 // it may have abandoned the call
 	}
-	defer l.rights.Withhold(ids, 0)()
+	defer l.coherence.Withhold(ids, 0)()
 	if err := l.forgetNames(ctx, ids, caller); err != nil {
 		return nil, err
 	}
@@ -77,12 +77,12 @@ func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []
 // forgetNames waits until no kernel caches the names of dirs, except that of the session but.
 func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.SessionID) error {
 	select {
-	case <-l.rights.Ready(): // sessions report names cached in earlier terms when they reconnect
+	case <-l.coherence.Ready(): // sessions report names cached in earlier terms when they reconnect
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	for _, dir := range dirs {
-		l.rights.Recall(dir, but, time.Now())
+		l.coherence.Recall(dir, but, time.Now())
 	}
 	if err := l.awaitRecalls(ctx, nil, dirs); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.Se
 		return nil
 	}
 	asked := time.Now()
-	for _, gone := range l.rights.InvalidateKernelNames(dirs, but, asked) {
+	for _, gone := range l.coherence.InvalidateKernelNames(dirs, but, asked) {
 		if _, err := waitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
 			return err
 		}

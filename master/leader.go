@@ -16,12 +16,12 @@ import (
 	"dfs/internal/meter"
 	"dfs/internal/vfs"
 	"dfs/master/cluster"
+	"dfs/master/coherence"
 	"dfs/master/fsm"
 	"dfs/master/intents"
 	"dfs/master/kv"
 	"dfs/master/raftlog"
 	"dfs/master/replicas"
-	"dfs/master/rights"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -49,7 +49,7 @@ type leader struct {
 
 	replicas         *replicas.Replicas
 	sessions         *sessionTable
-	rights           *rights.Table
+	coherence        *coherence.Table
 	locks            *lockQueues
 	openTails        openTails
 	ends             fileEnds
@@ -130,9 +130,9 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.rights = rights.New(rights.PriorTerm{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
+	l.coherence = coherence.New(coherence.PriorTerm{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
 	err = v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
-		l.rights.Changed(rights.Change{Index: index, Truncated: inode}, time.Now())
+		l.coherence.Changed(coherence.Change{Index: index, Truncated: inode}, time.Now())
 		l.truncations = append(l.truncations, index)
 		return true
 	})
@@ -170,7 +170,7 @@ func (l *leader) run() {
 // leader's serving leases have expired, each chunkserver asks before it serves truncated bytes.
 func (l *leader) waitOutOldTruncations(ctx context.Context) {
 	if l.replicas.AwaitFormerLeases(ctx) == nil {
-		l.rights.EndTruncations(l.truncations, false)
+		l.coherence.EndTruncations(l.truncations, false)
 	}
 }
 
@@ -256,7 +256,7 @@ func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 		v.Close()
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master at %s is at index %d, the client has seen %d (was it rolled back?)", l.addr, at, minIndex)
 	}
-	depsOf(ctx).view(v, !l.rights.NoneBlocked() || !l.ready())
+	depsOf(ctx).view(v, !l.coherence.NoneBlocked() || !l.ready())
 	return v, nil
 }
 
@@ -270,7 +270,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 	if err := l.fitLevel(cmd); err != nil {
 		return nil, err
 	}
-	cmd.TimeNs, cmd.TruncationsOver = l.clock.now().UnixNano(), l.rights.TakeFinishedTruncations()
+	cmd.TimeNs, cmd.TruncationsOver = l.clock.now().UnixNano(), l.coherence.TakeFinishedTruncations()
 	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return nil, err
@@ -370,7 +370,7 @@ func (l *leader) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, e
 // forgetSession drops what the leader remembers of a session whose end is committed.
 func (l *leader) forgetSession(id dfs.SessionID) {
 	l.sessions.end(id)
-	l.rights.EndSession(id)
+	l.coherence.EndSession(id)
 	l.locks.endSession(id)
 }
 

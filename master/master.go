@@ -6,7 +6,7 @@
 // proposes a command or takes a read barrier. The reply is held until no client's cache can
 // contradict it (service.go, deps.go). Everything outside the log is the leader's soft state:
 // chunkservers and their replicas (package replicas), session deadlines and open handles
-// (sessions.go), cache leases and the recall of delegations (package rights, delegation.go), and
+// (sessions.go), cache leases and the recall of delegations (package coherence, delegation.go), and
 // lock waiters (lockqueue.go). It starts empty in each term and is rebuilt from heartbeats and from
 // what clients announce again.
 //
@@ -29,7 +29,7 @@
 // A call that moves a file's end holds the file's lock (fileEnds.locks) across proposals and calls
 // to chunkservers. sessionTable.mu, openTails.mu and deps.mu come below it; they are leaves and are
 // never held while blocking. leader.group and leader.setting are also held across proposals.
-// Packages replicas and rights have their own locks and take none of these.
+// Packages replicas and coherence have their own locks and take none of these.
 //
 // # Goroutines
 //

@@ -93,7 +93,7 @@ func (l *leader) lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) b
 		}
 	}
 	// The order matters: either the reclaimer sees the lease, or this call sees its claim.
-	return l.rights.Lease(session, id, index, time.Now()) && !l.sessions.isReaping(id)
+	return l.coherence.Lease(session, id, index, time.Now()) && !l.sessions.isReaping(id)
 }
 
 // grantDir grants a lease on the directory that a request has looked in.

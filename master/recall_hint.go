@@ -14,12 +14,12 @@ import (
 )
 
 // A new leader does not know the cache leases of earlier terms. They can contradict a reply only
-// about what changed late in the previous term or changes now (package rights). The leader
+// about what changed late in the previous term or changes now (package coherence). The leader
 // therefore saves in a local file the index up to which all recalls were complete. The file is a
 // hint: without it, or after another master has led, more replies wait out the 2.8 s in which old
 // leases expire.
 
-// recalledFile has one line: an index (rights.Table.Recalled), and a checksum of that and the
+// recalledFile has one line: an index (coherence.Table.Recalled), and a checksum of that and the
 // cluster's id.
 const recalledFile = "recalled"
 
@@ -84,7 +84,7 @@ func (l *leader) recordRecalledLoop(ctx context.Context) {
 		case <-ctx.Done():
 			over = true // write one last time
 		}
-		index := l.rights.Recalled()
+		index := l.coherence.Recalled()
 		if index == noted {
 			continue
 		}
@@ -105,7 +105,7 @@ func (l *leader) awaitCaller(ctx context.Context, id dfs.SessionID) error {
 	if l.ready() {
 		return nil
 	}
-	came := l.rights.Reconnected(id)
+	came := l.coherence.Reconnected(id)
 	if came == nil {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 	if l.ready() {
 		return nil
 	}
-	look, wait := l.rights.DependsOnPriorTerm(d.commands(), d.inodesRead())
+	look, wait := l.coherence.DependsOnPriorTerm(d.commands(), d.inodesRead())
 	if !wait {
 		v, err := l.view()
 		if err != nil {
@@ -135,7 +135,7 @@ func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 		return nil
 	}
 	select {
-	case <-l.rights.Ready():
+	case <-l.coherence.Ready():
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -145,7 +145,7 @@ func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 // ready reports whether all leases of earlier terms have ended.
 func (l *leader) ready() bool {
 	select {
-	case <-l.rights.Ready():
+	case <-l.coherence.Ready():
 		return true
 	default:
 		return false

@@ -81,7 +81,7 @@ func TestLateChangeAfterARestart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := l.rights.Attach(mount, 1, nil, time.Now()); err != nil {
+		if _, _, err := l.coherence.Attach(mount, 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if !l.lease(mount, id, l.fsm.Applied()) {

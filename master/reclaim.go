@@ -114,7 +114,7 @@ func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
 	if !r.sessions.allAnnounced() {
 		return false, nil
 	}
-	r.rights.Expire(time.Now()) // time out the recalls that no call is waiting for
+	r.coherence.Expire(time.Now()) // time out the recalls that no call is waiting for
 	r.todo, r.later = append(r.todo, r.later...), nil
 	for {
 		for _, id := range r.fsm.NewOrphans() {
@@ -172,7 +172,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 		switch {
 		case claimed:
 			orphans = append(orphans, id)
-		case r.rights.Recalling(id): // the lease holder may yet report an open handle
+		case r.coherence.Recalling(id): // the lease holder may yet report an open handle
 			r.later, soon = append(r.later, id), true
 		default:
 			fresh = append(fresh, id)
@@ -257,7 +257,7 @@ func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, er
 			return nil, err
 		}
 	}
-	leased := r.rights.Leased
+	leased := r.coherence.Leased
 	free, _ := r.sessions.claim(slices.DeleteFunc(found, leased))
 	// Check again: no lease is granted after the claim (leader.lease), but one may have been
 	// granted just before.

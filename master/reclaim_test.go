@@ -80,7 +80,7 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := l.rights.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
+		if _, _, err := l.coherence.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
@@ -299,7 +299,7 @@ func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 			Header: w.header(), Ref: path("/d"),
 			Name: []byte(namespace.DefaultACLName), Value: []byte(acl),
 		}); err == nil {
-			_, _, err = l.rights.Attach(session, 1, nil, time.Now())
+			_, _, err = l.coherence.Attach(session, 1, nil, time.Now())
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -90,7 +90,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 		if err := l.sessions.renew(id); err != nil {
 			return err
 		}
-		if err := l.rights.UpdateKernelNames(id, out.cache, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
+		if err := l.coherence.UpdateKernelNames(id, out.cache, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
 			return err
 		}
 		if first {
@@ -114,9 +114,9 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			}
 			l.handleClosed(id, inode, r.GetWrite(), r.GetHandle())
 		}
-		l.rights.Returned(id, delegationIDs(req.GetEndedBehind()), time.Now())
+		l.coherence.Returned(id, delegationIDs(req.GetEndedBehind()), time.Now())
 		if out.cache != 0 {
-			answer, err := l.rights.KeepAlive(id, out.cache, req.GetRecalled(), req.GetNumber() != 0, time.Now())
+			answer, err := l.coherence.KeepAlive(id, out.cache, req.GetRecalled(), req.GetNumber() != 0, time.Now())
 			if err != nil {
 				return err
 			}
@@ -205,7 +205,7 @@ func (k *keepAliveSender) sendRecalls() {
 		case <-k.stop:
 			return
 		}
-		news := k.l.rights.TakeNotifications(k.id, k.cache)
+		news := k.l.coherence.TakeNotifications(k.id, k.cache)
 		var replies []*dfsv1.KeepAliveReply
 		if len(news.Accesses) > 0 {
 			r := &dfsv1.KeepAliveReply{}

@@ -173,7 +173,7 @@ func (t *sessionTable) forgetSole(ino dfs.InodeID) {
 // leases before the reply is sent, and makes the session the sole writer if there is no other. made
 // means that this call created the file, after the writerMark since.
 func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID, made bool, since uint64) error {
-	l.rights.Recall(id, session, time.Now())
+	l.coherence.Recall(id, session, time.Now())
 	depsOf(ctx).inode(id)
 	claim := l.sessions.claimSole(session, id)
 	if claim == nil {
@@ -196,6 +196,6 @@ func (l *leader) letWrite(ctx context.Context, session dfs.SessionID, id dfs.Ino
 	if !l.sessions.recordWriter(id, session) {
 		keep = 0 // it is not the sole writer, so its own lease is recalled too
 	}
-	l.rights.Recall(id, keep, time.Now())
+	l.coherence.Recall(id, keep, time.Now())
 	depsOf(ctx).inode(id)
 }

@@ -38,7 +38,7 @@ func (l *leader) offerTree(cmd *dfsv1.Command, last *dfsv1.Removed) (done func()
 		w.visit(top, last.GetName())
 	}
 	v.Close()
-	done = l.rights.Withhold(w.dirs, session)
+	done = l.coherence.Withhold(w.dirs, session)
 	now := time.Now()
 	for _, dir := range w.dirs {
 		if dir != here && l.onlyUser(session, dir, now) {

@@ -356,7 +356,7 @@ func (l *leader) removeXattr(ctx context.Context, r *dfsv1.RemoveXattrRequest) (
 // truncate sets a file's length. When it returns, the truncated bytes are gone permanently: no
 // replica of a dropped chunk accepts writes or answers reads, and the last chunk has been
 // shortened. Appends go only to the new end. Until then no client learns the new length
-// (rights.Table.EndTruncations).
+// (coherence.Table.EndTruncations).
 func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1.AttrReply, error) {
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetRef()}); err != nil {
 		return nil, err

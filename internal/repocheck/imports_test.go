@@ -48,7 +48,7 @@ func mayImport() map[string][]string {
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},
-		"master/rights":    {"internal/dfs", "internal/dfserr"},
+		"master/coherence": {"internal/dfs", "internal/dfserr"},
 		"master/placement": {"internal/dfs", "internal/dfserr"},
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},

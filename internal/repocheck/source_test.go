@@ -331,7 +331,7 @@ func checkContextFirst(s *source) (found []finding) {
 
 // checkDeterministic keeps clocks and randomness out of the packages that must not depend on them.
 func checkDeterministic(s *source) (found []finding) {
-	pure := strings.Fields("internal/namespace master/chunks master/locks master/placement master/repair master/cluster master/lease master/rights master/fsm")
+	pure := strings.Fields("internal/namespace master/chunks master/locks master/placement master/repair master/cluster master/lease master/coherence master/fsm")
 	if s.test || !slices.Contains(pure, s.dir) {
 		return nil
 	}

@@ -1,4 +1,4 @@
-// Package rights tracks the cache leases and delegations that the leader has granted in one term,
+// Package coherence tracks the cache leases and delegations that the leader has granted in one term,
 // and the replies that must wait until a recall has finished. It is part of the master's
 // implementation and may change.
 //
@@ -22,7 +22,7 @@
 //
 // Memory is bounded by maxLeases leases of about 200 bytes, [MaxDelegations] delegations, and the
 // records of recently changed and recently requested inodes.
-package rights
+package coherence
 
 import (
 	"slices"
