@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"dfs/internal/dfs"
+	"dfs/master/datadir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -35,7 +36,7 @@ func (b *addressBook) lines() (text []byte) {
 // ignores a file from another deployment.
 func readAddressBook(dir string, deployment dfs.Deployment) *addressBook {
 	b, written := &addressBook{masters: map[uint64]*dfsv1.MasterRecord{}}, ""
-	text, _ := os.ReadFile(filepath.Join(dir, mastersFile))
+	text, _ := os.ReadFile(filepath.Join(dir, datadir.MastersFile))
 	for line := range strings.Lines(string(text)) {
 		id, r := uint64(0), &dfsv1.MasterRecord{}
 		if _, err := fmt.Sscanf(line, "%x %q %q", &id, &r.Addr, &r.RaftAddr); err == nil {
@@ -94,7 +95,7 @@ func (m *Master) saveAddresses() error {
 	if m.cfg.Deployment != "" {
 		head += " deployment " + string(m.cfg.Deployment)
 	}
-	err := writeFileDurably(m.cfg.Dir, mastersFile, append([]byte(head+"\n"), now.lines()...))
+	err := datadir.WriteFile(m.cfg.Dir, datadir.MastersFile, append([]byte(head+"\n"), now.lines()...))
 	if err == nil {
 		m.book.Store(now)
 	}

@@ -56,7 +56,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	if err != nil {
 		return nil, err
 	}
-	reply.Backup = l.backups.report()
+	reply.Backup = l.dir.BackupReport()
 	for _, m := range masters { // another master may have made the latest backup
 		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
 	}

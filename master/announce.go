@@ -102,8 +102,8 @@ func (m *Master) announce(ctx context.Context, announced *bool) error {
 	if divergedMaster(byName(all)) == m.node.ID() && !m.Votes() {
 		return m.stopForResync()
 	}
-	if own := all[m.dir.ident.Node]; own != nil {
-		if err := m.dir.markFormatted(); err != nil {
+	if own := all[m.dir.Identity.Node]; own != nil {
+		if err := m.dir.MarkFormatted(); err != nil {
 			m.fail(err)
 			return err
 		}
@@ -112,12 +112,12 @@ func (m *Master) announce(ctx context.Context, announced *bool) error {
 		}
 	}
 	others := maps.Clone(m.addresses())
-	delete(others, m.dir.ident.Node)
+	delete(others, m.dir.Identity.Node)
 	seeds := slices.DeleteFunc(rpc.Addresses(m.cfg.Masters, addrs(others, 0)), m.listensAt)
 	if len(seeds) == 0 {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "no other master is known")
 	}
-	record := m.record(all[m.dir.ident.Node])
+	record := m.record(all[m.dir.Identity.Node])
 	err = resolver.New(resolver.Config{Seeds: seeds, Pool: m.pool}).Try(ctx, func(ctx context.Context, addr string) error {
 		return m.announceTo(ctx, addr, record)
 	})
@@ -149,7 +149,7 @@ func (m *Master) refreshExpelled() error {
 		return err
 	}
 	defer v.Close()
-	_, err = m.authority.applyExpulsions(v)
+	_, err = m.authority.ApplyExpulsions(v)
 	return err
 }
 
@@ -165,7 +165,7 @@ func (m *Master) announceTo(ctx context.Context, addr string, record *dfsv1.Mast
 	}
 	var other peer.Peer
 	_, err = dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
-		ClusterId: uint64(m.ClusterID()), Master: m.dir.ident.Node, Record: record, Dialled: addr, WantsLead: m.wantsLead(),
+		ClusterId: uint64(m.ClusterID()), Master: m.dir.Identity.Node, Record: record, Dialled: addr, WantsLead: m.wantsLead(),
 	}, grpc.Peer(&other))
 	if err == nil || errors.Is(err, dfserr.ErrNotLeader) {
 		if other.LocalAddr != nil {

@@ -11,23 +11,13 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/rpc"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Authorization of members (docs/adr/0040-users-and-permits.md). authorize checks a request before
-// its handler runs, and addPermits adds permits to the reply afterwards, so handlers need to know
-// neither. Package namespace checks the POSIX permissions of the resulting user.
-
-// peerOf returns the sender of a call, or nil in a cluster without certificates.
-func peerOf(ctx context.Context) *auth.Peer {
-	v, _ := rpc.Caller(ctx).(*auth.Peer)
-	return v
-}
-
 // checkSessionOwner returns an error if a call names another member's session.
 func (l *leader) checkSessionOwner(ctx context.Context, id dfs.SessionID) error {
-	if v := peerOf(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.belongs(id, v.Holder()) {
+	if v := pki.PeerOf(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.BelongsTo(id, v.Holder()) {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d is not one of %s", id, v.Member)
 	}
 	return nil
@@ -41,7 +31,7 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 	if err := l.checkSessionOwner(ctx, session); err != nil {
 		return err
 	}
-	v := peerOf(ctx)
+	v := pki.PeerOf(ctx)
 	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s reports as a client", v.Identity.ID)
 	}
@@ -107,13 +97,13 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 // checkPermit returns an error unless the reporter of a failed replica has a permit for the chunk
 // at that server.
 func (l *leader) checkPermit(v *auth.Peer, r *dfsv1.ReportFailureRequest, write bool) error {
-	keys := l.authority.permits.ChunkKeys(dfs.ServerID(r.GetServer()), l.clock.now())
+	keys := l.authority.Permits.ChunkKeys(dfs.ServerID(r.GetServer()), l.clock.now())
 	return auth.CheckChunk(keys, r.GetPermit(), v.Member, dfs.ChunkID(r.GetChunk()), write)
 }
 
 // onlyReads reports whether the reporter of a failed replica has shown only a read permit.
 func (l *leader) onlyReads(ctx context.Context, r *dfsv1.ReportFailureRequest) bool {
-	v := peerOf(ctx)
+	v := pki.PeerOf(ctx)
 	return v.Limited() && l.checkPermit(v, r, true) != nil
 }
 
@@ -156,8 +146,8 @@ func refuseChange(who string, req any) error {
 // inodePermitChecker returns a function that fails unless the member has a permit for each inode
 // that a request names. The function clears the permits, to keep them out of the log.
 func (l *leader) inodePermitChecker(v *auth.Peer, session dfs.SessionID) func(req any) error {
-	permits := l.authority.permits.Inodes(v.Holder())
-	before := sync.OnceValue(func() auth.InodePermits { return l.authority.permits.InodesOfAdmission(v.Holder()) })
+	permits := l.authority.Permits.Inodes(v.Holder())
+	before := sync.OnceValue(func() auth.InodePermits { return l.authority.Permits.InodesOfAdmission(v.Holder()) })
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return l.reserved(session) })
 	return func(req any) error {
 		var unknown []dfs.InodeID
@@ -204,18 +194,18 @@ func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, er
 // without a permit, on inodes that none of its users can open. Clients of earlier releases send no
 // permits, and are never confined to a subtree.
 func (l *leader) authorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest) error {
-	v := peerOf(ctx)
+	v := pki.PeerOf(ctx)
 	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {
 		return nil
 	}
-	session, permits := dfs.SessionID(r.GetSession()), l.authority.permits.Inodes(v.Holder())
+	session, permits := dfs.SessionID(r.GetSession()), l.authority.Permits.Inodes(v.Holder())
 	own, err := l.reserved(session)
 	if err != nil {
 		return err
 	}
 	has := func(inode, permit uint64) bool {
 		id := dfs.InodeID(inode)
-		return permit == permits.Of(id) || own(id) || l.sessions.allowed(session, id, anyAccess) || v.Path() == "" && l.peerMay(v, id, anyAccess)
+		return permit == permits.Of(id) || own(id) || l.sessions.Allowed(session, id, anyAccess) || v.Path() == "" && l.peerMay(v, id, anyAccess)
 	}
 	open := make([]uint64, 0, len(r.GetOpenInodes()))
 	for i, inode := range r.GetOpenInodes() {
@@ -244,7 +234,7 @@ func (l *leader) authorizeCaller(v *auth.Peer, session dfs.SessionID, req any, w
 		switch {
 		case err != nil && !missing:
 			return err
-		case !missing && !anyUserMay(v.Users, &n, want) && !l.sessions.allowed(session, id, want) && !l.endsOwnLock(session, req):
+		case !missing && !anyUserMay(v.Users, &n, want) && !l.sessions.Allowed(session, id, want) && !l.endsOwnLock(session, req):
 			return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
 		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !renames(req):
 			return nil // writes by root, and a mount's write-back, keep setuid; the owner could set it again anyway
@@ -354,11 +344,11 @@ func (l *leader) peerMay(v *auth.Peer, id dfs.InodeID, want namespace.Access) bo
 
 // addPermits adds to a reply the permits for the inodes and chunks in it.
 func (l *leader) addPermits(ctx context.Context, req, reply any) {
-	v := peerOf(ctx)
+	v := pki.PeerOf(ctx)
 	if !v.Limited() {
 		return
 	}
-	inodes := l.authority.permits.Inodes(v.Holder())
+	inodes := l.authority.Permits.Inodes(v.Holder())
 	claim.Attrs(reply, func(a *dfsv1.Attr) { a.Permit = inodes.Of(dfs.InodeID(a.GetInode())) })
 	write := true
 	var chunks []*dfsv1.ChunkConfig
@@ -388,7 +378,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 			break
 		}
 		chunks = r.GetChunks()
-		l.sessions.allow(sessionOf(req), id, as)
+		l.sessions.Allow(sessionOf(req), id, as)
 	case *dfsv1.AddChunkReply:
 		chunks = []*dfsv1.ChunkConfig{r.GetChunk()}
 	case *dfsv1.ChangeNamesReply:
@@ -413,7 +403,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 	now := l.clock.now()
 	for _, c := range chunks {
 		for _, r := range c.GetReplicas() {
-			r.Permit = l.authority.permits.ChunkKey(dfs.ServerID(r.GetServer()), now).ChunkPermit(v.Member, dfs.ChunkID(c.GetChunk()), write)
+			r.Permit = l.authority.Permits.ChunkKey(dfs.ServerID(r.GetServer()), now).ChunkPermit(v.Member, dfs.ChunkID(c.GetChunk()), write)
 		}
 	}
 }

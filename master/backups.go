@@ -3,11 +3,9 @@ package master
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,6 +16,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
+	"dfs/master/chans"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -36,7 +35,7 @@ func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamin
 	}
 	if r.GetStored() != 0 {
 		now := time.Now()
-		return s.dir.recordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
+		return s.dir.RecordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
 	}
 	return l.sendBackup(stream)
 }
@@ -75,7 +74,7 @@ func (s backupSender) Write(p []byte) (int, error) {
 			return at, err
 		}
 		at += len(part)
-		poke(s.sent)
+		chans.Poke(s.sent)
 	}
 	return len(p), nil
 }
@@ -113,39 +112,18 @@ const (
 	// long it waits after a failure.
 	backupCheckEvery = time.Minute
 	backupRetry      = 10 * time.Minute
-	// remoteBackupValid is how long a backup that was fetched to another place counts as recent. It
-	// allows for a nightly job.
-	remoteBackupValid = 26 * time.Hour
-	// lastBackupFile, in the data directory, records when the latest backup was taken from this
-	// master.
-	lastBackupFile = "last-backup"
 )
-
-// backups is the status of this master's backups.
-type backups struct {
-	mu         sync.Mutex
-	latest     backup.Kept // guarded by mu; zero: none is known
-	remoteAt   time.Time   // guarded by mu: when a caller last stored a backup elsewhere
-	dir        string      // guarded by mu: directory for hourly backups, or ""
-	onDataDisk bool        // guarded by mu: dir is on the master's data disk, and the master serves other machines
-	failure    error       // guarded by mu: of the last hourly backup
-}
 
 // KeepBackups writes a backup to dir every hour until Close. It retains the last 24, and one a day
 // for four weeks, and removes only files that it created. Call it after Start. Failures are logged
 // and appear in the cluster report.
 func (m *Master) KeepBackups(dir string) {
-	m.dir.backups.mu.Lock()
-	m.dir.backups.dir = dir
-	m.dir.backups.mu.Unlock()
+	m.dir.SetBackupDir(dir, false)
 	m.wg.Go(func() {
 		wait := time.NewTimer(backupCheckEvery)
 		defer wait.Stop()
 		for {
-			onDataDisk := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // may block on the disk
-			m.dir.backups.mu.Lock()
-			m.dir.backups.onDataDisk = onDataDisk
-			m.dir.backups.mu.Unlock()
+			m.dir.SetBackupDir(dir, !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir)) // may block on the disk
 			select {
 			case <-wait.C:
 			case <-m.ctx.Done():
@@ -155,9 +133,7 @@ func (m *Master) KeepBackups(dir string) {
 			if m.ctx.Err() != nil {
 				return
 			}
-			m.dir.backups.mu.Lock()
-			m.dir.backups.failure = err
-			m.dir.backups.mu.Unlock()
+			m.dir.SetBackupFailure(err)
 			if err != nil {
 				m.log.Error("no backup of this master could be made", "dir", dir, "error", err)
 			}
@@ -208,7 +184,7 @@ func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duratio
 	})
 	if made.Name != "" {
 		m.log.Info("backup made", "file", filepath.Join(dir, made.Name))
-		err = errors.Join(err, m.dir.recordBackup(made, m.dir.remoteBackupAt()))
+		err = errors.Join(err, m.dir.RecordBackup(made, m.dir.RemoteBackupAt()))
 	}
 	if err != nil {
 		return backupRetry, err
@@ -233,55 +209,4 @@ func (c checkingWriter) Write(p []byte) (int, error) {
 func sameDisk(a, b string) bool {
 	var x, y unix.Stat_t
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
-}
-
-// recordBackup persists the latest backup and the time when one was last stored elsewhere.
-func (d *dataDir) recordBackup(k backup.Kept, remoteAt time.Time) error {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	d.backups.latest, d.backups.remoteAt = k, remoteAt
-	return writeFileDurably(d.path, lastBackupFile, fmt.Appendf(nil, "%d %d\n%d\n", k.Time.Unix(), k.Index, remoteAt.Unix()))
-}
-
-// loadBackup reads lastBackupFile, and ignores a damaged one. Earlier releases did not write the
-// second line.
-func (d *dataDir) loadBackup() {
-	text, err := os.ReadFile(filepath.Join(d.path, lastBackupFile))
-	if err != nil {
-		return
-	}
-	var at, remoteAt int64
-	var k backup.Kept
-	if n, _ := fmt.Sscanf(string(text), "%d %d\n%d\n", &at, &k.Index, &remoteAt); n >= 2 {
-		k.Time = time.Unix(at, 0)
-		d.backups.latest, d.backups.remoteAt = k, time.Unix(remoteAt, 0)
-	}
-}
-
-// newestBackup returns the time of the latest known backup, or the zero time.
-func (d *dataDir) newestBackup() time.Time {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	return d.backups.latest.Time
-}
-
-// remoteBackupAt returns when a caller last stored a backup elsewhere.
-func (d *dataDir) remoteBackupAt() time.Time {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	return d.backups.remoteAt
-}
-
-// report returns the backup status for the cluster report.
-func (b *backups) report() *dfsv1.BackupReport {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.onDataDisk && time.Since(b.remoteAt) > remoteBackupValid}
-	if b.latest.Index > 0 {
-		r.MadeAtNs = b.latest.Time.UnixNano()
-	}
-	if b.failure != nil {
-		r.Failure = b.failure.Error()
-	}
-	return r
 }

@@ -143,9 +143,10 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count after a restart")
 		}
-		w.m.dir.backups.mu.Lock()
-		w.m.dir.backups.remoteAt = time.Now().Add(-2 * remoteBackupValid)
-		w.m.dir.backups.mu.Unlock()
+		latest := backup.Kept{Index: w.m.db.Applied(), Time: w.m.dir.NewestBackup()}
+		if err := w.m.dir.RecordBackup(latest, time.Now().Add(-52*time.Hour)); err != nil { // twice as long as one counts
+			t.Fatal(err)
+		}
 		if !warned() {
 			t.Error("a backup that was taken elsewhere counts for ever")
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/master/datadir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -337,7 +339,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 			t.Fatal(err)
 		}
 		damaged := 0
-		err := filepath.Walk(filepath.Join(w.cfg.Dir, stateDir), func(p string, info os.FileInfo, err error) error {
+		err := filepath.Walk(filepath.Join(w.cfg.Dir, datadir.StateDir), func(p string, info os.FileInfo, err error) error {
 			if err != nil || info.IsDir() || filepath.Ext(p) != ".sst" {
 				return err
 			}
@@ -359,7 +361,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 		if a := w.mustStat("/d"); a.GetInode() == 0 {
 			t.Fatal("the directory is gone")
 		}
-		if _, err := os.Stat(filepath.Join(w.cfg.Dir, stateDir, "corrupt")); err != nil {
+		if _, err := os.Stat(filepath.Join(w.cfg.Dir, datadir.StateDir, "corrupt")); err != nil {
 			t.Fatalf("the damaged state was not set aside: %v", err)
 		}
 	})
@@ -394,7 +396,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 		if err := start(func(c *Config) { c.ClusterID = w.m.ClusterID() }); err != nil {
 			t.Fatalf("own cluster: %v", err)
 		}
-		ident := filepath.Join(w.cfg.Dir, identityFile)
+		ident := filepath.Join(w.cfg.Dir, datadir.IdentityFile)
 		good, err := os.ReadFile(ident)
 		if err != nil {
 			t.Fatal(err)
@@ -404,13 +406,14 @@ func TestDataDirectoryRefusals(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		newer := identity{Format: joiningFormat + 1, Cluster: w.m.ClusterID(), Node: 1}
-		put(newer.encode())
+		newer := fmt.Appendf(nil, "dfs master\nformat 4\ncluster %s\nnode %016x\nformatted false\n", w.m.ClusterID(), 1)
+		put(fmt.Appendf(newer, "crc %08x\n", crc32.Checksum(newer, crc32.MakeTable(crc32.Castagnoli))))
 		wantErr(t, "newer format", start(func(*Config) {}), dfserr.ErrFormat)
 		for i := range good {
 			bad := bytes.Clone(good)
 			bad[i] ^= 1
-			if _, err := parseIdentity(bad); err == nil {
+			put(bad)
+			if _, err := ClusterIn(w.cfg.Dir); err == nil {
 				t.Fatalf("a flipped bit in byte %d of the identity went unnoticed", i)
 			}
 		}
@@ -419,7 +422,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 		put(bad)
 		wantErr(t, "flipped bit", start(func(*Config) {}), dfserr.ErrCorrupt)
 		put(good)
-		logs := filepath.Join(w.cfg.Dir, logDir)
+		logs := filepath.Join(w.cfg.Dir, datadir.LogDir)
 		if err := os.Rename(logs, logs+".away"); err != nil {
 			t.Fatal(err)
 		}
@@ -448,7 +451,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantErr(t, "foreign directory", start(func(c *Config) { c.Dir = foreign }), dfserr.ErrFormat)
-		if _, err := os.Stat(filepath.Join(foreign, lockFile)); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(foreign, datadir.LockFile)); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("a refused directory got a lock file: %v", err)
 		}
 		if err := start(func(c *Config) { c.Dir = filepath.Join(foreign, "thesis.tex", "x") }); err == nil || !strings.Contains(err.Error(), foreign) {

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -31,7 +32,7 @@ func (l *leader) batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.Batch
 	if err != nil {
 		return nil, err
 	}
-	poke(l.reclaim)
+	chans.Poke(l.reclaim)
 	return &dfsv1.BatchReply{Index: res.GetIndex()}, nil
 }
 

@@ -1182,9 +1182,13 @@ func TestTruncationWhileATailIsFinalized(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.eventually("the tail is being settled", 2*finalizeEvery, func() bool {
-			l.sessions.mu.Lock()
-			defer l.sessions.mu.Unlock()
-			return l.sessions.closing[dfs.InodeID(ino)] != nil
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			done, err := l.sessions.BeginUse(ended, dfs.InodeID(ino)) // fails only if it has to wait
+			if err == nil {
+				done()
+			}
+			return err != nil
 		})
 		if _, err := w.client.Truncate(w.ctx(), &dfsv1.TruncateRequest{Header: w.header(), Ref: inode(ino), Length: 1000}); err != nil {
 			t.Fatal(err)

@@ -144,12 +144,12 @@ type writeGrant struct {
 // asked. The caller must call end on the result.
 func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream uint64) writeGrant {
 	g := writeGrant{l: l, id: id, session: session}
-	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.HasFreeSpace(writeBackMinFree) {
+	if stream == 0 || session == 0 || l.sessions.SoleWriter(id) != session || !l.replicas.HasFreeSpace(writeBackMinFree) {
 		return g
 	}
 	g.delegation, g.number = l.coherence.BeginGrant(id, session, time.Now())
 	// Check after the offer: a session that opens the file from now on finds the delegation.
-	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.coherence.OnStream(session, stream, time.Now())) {
+	if g.delegation != nil && (!l.sessions.OnlyOpener(session, id) || !l.coherence.OnStream(session, stream, time.Now())) {
 		l.coherence.FinishGrant(g.delegation, 0, time.Now())
 		g.delegation = nil
 	}
@@ -255,12 +255,12 @@ func delegationsToProto(ids []coherence.ID) []*dfsv1.BehindRight {
 // handleClosed releases a handle. Closing a session's last write handle also ends its write
 // delegation.
 func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool, name uint64) {
-	l.sessions.closeNamed(session, id, write, name)
+	l.sessions.CloseHandle(session, id, write, name)
 	for write {
 		// The session keeps the delegation if it reopens the file meanwhile and is granted it
 		// again.
 		told := l.coherence.GrantCount(id, session)
-		if told == 0 || l.sessions.writes(session, id) || l.coherence.Closed(id, session, told, time.Now()) {
+		if told == 0 || l.sessions.Writes(session, id) || l.coherence.Closed(id, session, told, time.Now()) {
 			return
 		}
 	}

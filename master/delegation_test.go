@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/coherence"
+	"dfs/master/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -121,9 +122,15 @@ func TestDelegationHolderReturns(t *testing.T) {
 // A session that reopens a file while its close is processed keeps the delegation that it gets
 // then.
 func TestDelegationAcrossAReopening(t *testing.T) {
+	l := &leader{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {})}
 	const session, ino = 1, 7
-	l := &leader{sessions: soleWorld()}
-	l.sessions.mustOpen(t, session, ino, true)
+	l.sessions.Add(session, "")
+	open := func() {
+		if err := l.sessions.OpenHandle(session, ino, true, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	open()
 	now := time.Now()
 	for range 50_000 {
 		l.coherence = coherence.New(coherence.PriorTerm{}, now)
@@ -135,7 +142,7 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 			l.handleClosed(session, ino, true, 0)
 		}()
 		runtime.Gosched()
-		l.sessions.mustOpen(t, session, ino, true)
+		open()
 		_, told := l.coherence.BeginGrant(ino, session, now)
 		<-closed
 		if _, still := l.coherence.BeginGrant(ino, session, now); told != 0 && still != told {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/master/chans"
 	"dfs/master/coherence"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -135,23 +136,9 @@ func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes 
 // immediately, and again after each delay that look returns.
 func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Time) (again time.Duration)) error {
 	for {
-		if is, err := waitFor(ctx, over, look(time.Now())); is || err != nil {
+		if is, err := chans.WaitFor(ctx, over, look(time.Now())); is || err != nil {
 			return err
 		}
-	}
-}
-
-// waitFor waits at most d for a channel, and reports whether it became ready.
-func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over bool, err error) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-what:
-		return true, nil
-	case <-timer.C:
-		return false, nil
-	case <-ctx.Done():
-		return false, ctx.Err()
 	}
 }
 
@@ -164,7 +151,7 @@ func (l *leader) changed(c fsm.Change) {
 		By: coherence.Author{Session: dfs.SessionID(h.GetSession()), Stream: h.GetCache(), Covers: h.GetCovers(), All: c.Own},
 	}
 	if c.Tail != 0 {
-		change.SoleWriter = l.sessions.soleWriter(c.Tail)
+		change.SoleWriter = l.sessions.SoleWriter(c.Tail)
 	}
 	if len(c.Accesses) > 0 {
 		change.By.Session = c.By
@@ -178,7 +165,7 @@ func (l *leader) changed(c fsm.Change) {
 
 // waitOutOldLeases waits until the cache leases of earlier terms have expired.
 func (l *leader) waitOutOldLeases(ctx context.Context) {
-	if over, err := waitFor(ctx, l.coherence.Ready(), dfs.CacheWait); !over && err == nil {
+	if over, err := chans.WaitFor(ctx, l.coherence.Ready(), dfs.CacheWait); !over && err == nil {
 		l.coherence.EndGracePeriod()
 	}
 }

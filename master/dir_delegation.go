@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/coherence"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -64,10 +65,8 @@ func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 	for _, f := range files {
 		// The order matters: a session that opened a file under a lease reports the handle before
 		// the lease ends.
-		if id := dfs.InodeID(f); l.coherence.Unshared(id, session, now) {
-			if others, known := l.sessions.othersOpen(session, id); known && others.zero() {
-				list = append(list, f)
-			}
+		if id := dfs.InodeID(f); l.coherence.Unshared(id, session, now) && !l.sessions.OthersOpen(session, id) {
+			list = append(list, f)
 		}
 	}
 	return list
@@ -158,13 +157,13 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 	}
 	files := r.GetFiles()
 	r.Files = nil // they do not go into the log
-	ticket := l.sessions.beginCreate()
-	defer l.sessions.endCreate(ticket)
+	ticket := l.sessions.BeginCreate()
+	defer l.sessions.EndCreate(ticket)
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	for _, c := range r.GetChanges() {
 		l.placeCreated(c)
 		if commit := c.GetCommit(); commit.GetClosing() {
-			done, ok := l.sessions.beginClosingBy(session, dfs.InodeID(commit.GetInode()))
+			done, ok := l.sessions.BeginFinalizeBy(session, dfs.InodeID(commit.GetInode()))
 			if commit.Closing = ok; ok {
 				// As in commitLength.
 				defer done()
@@ -174,7 +173,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 			}
 		}
 	}
-	since, before := l.sessions.writerMark(), l.db.Applied()
+	since, before := l.sessions.WriterMark(), l.db.Applied()
 	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
 	if err != nil {
 		return nil, err
@@ -221,7 +220,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 			}
 		}
 	}
-	poke(l.reclaim)
+	chans.Poke(l.reclaim)
 	return reply, nil
 }
 
@@ -243,7 +242,7 @@ func (l *leader) placeCreated(c *dfsv1.NameChange) {
 // open.
 func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs.InodeID, config *dfsv1.ChunkConfig, delegate bool) *dfsv1.MadeChunk {
 	made := &dfsv1.MadeChunk{Chunk: config}
-	if delegate && l.sessions.soleWriter(id) == session {
+	if delegate && l.sessions.SoleWriter(id) == session {
 		grant := writeGrant{l: l, id: id, session: session}
 		grant.delegation, grant.number = l.coherence.BeginGrant(id, session, time.Now())
 		made.Behind = uint64(grant.end(true))
@@ -259,10 +258,10 @@ func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs
 // openCreated counts the write handle with which a file was created. The client may since have
 // closed the handle and removed the file.
 func (l *leader) openCreated(ctx context.Context, session dfs.SessionID, id dfs.InodeID, handle uint64, made bool, since uint64) error {
-	err := l.sessions.openNamed(session, id, true, handle)
+	err := l.sessions.OpenHandle(session, id, true, handle)
 	if err == nil {
 		err = l.openedToWrite(ctx, session, id, made, since)
-		l.sessions.endOpen(session, id, true, handle, err == nil)
+		l.sessions.EndOpen(session, id, true, handle, err == nil)
 	}
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -66,7 +67,7 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 			return nil, err
 		}
 	}
-	done, err := l.sessions.beginUse(ctx, id)
+	done, err := l.sessions.BeginUse(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +76,7 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 }
 
 // getChunksToWrite is getChunks for a writer. The caller has blocked the finalizing of the tail
-// (beginUse). A writer needs no exact length, and asking the primary would delay every write.
+// (BeginUse). A writer needs no exact length, and asking the primary would delay every write.
 func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest, id dfs.InodeID) (*dfsv1.GetChunksReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	reply, opened, err := l.readChunks(ctx, r)
@@ -155,7 +156,7 @@ func (l *leader) addChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1
 		return nil, err
 	}
 	id := dfs.InodeID(r.GetInode())
-	used, err := l.sessions.beginUse(ctx, id)
+	used, err := l.sessions.BeginUse(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -251,7 +252,7 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 		n.Header = nil
 	}
 	if r.GetClosing() {
-		done, ok := l.sessions.beginClosingBy(session, id)
+		done, ok := l.sessions.BeginFinalizeBy(session, id)
 		if ok {
 			// Continue even if the caller gives up: the command may still finalize the tail, and no
 			// other session may get write locations until it has.
@@ -273,7 +274,7 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 		}
 	}
 	if r.GetRename() != nil {
-		poke(l.reclaim)
+		chans.Poke(l.reclaim)
 	}
 	if r.GetRelease() {
 		l.handleClosed(session, id, true, r.GetHandle())

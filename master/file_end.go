@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/chunks"
 	"dfs/master/keyed"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -122,7 +123,7 @@ func (l *leader) trimTail(ctx context.Context, id dfs.InodeID) error {
 				return nil
 			case err != nil:
 			case time.Since(begunAt) < trimDelay:
-				_, err = waitFor(ctx, nil, trimDelay/16)
+				_, err = chans.WaitFor(ctx, nil, trimDelay/16)
 			default:
 				err = l.dropEmpty(ctx, id, last)
 			}
@@ -152,7 +153,7 @@ func (l *leader) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID,
 		return err
 	}
 	defer moved()
-	done, ok := l.sessions.beginTrimming(id)
+	done, ok := l.sessions.BeginTrimming(id)
 	if !ok {
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: somebody is told where to write", id)
 	}

@@ -55,7 +55,7 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	r := &dfsv1.MasterRecord{
 		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own),
 		Deployment: string(m.cfg.Deployment), Level: fsm.Level, Software: m.cfg.Software,
-		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
+		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.BackupReport().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(),
 	}
 	if !m.isSingleMaster() {
@@ -87,7 +87,7 @@ func (m *Master) raftListen() []string {
 	}
 	host, own, _ := net.SplitHostPort(m.cfg.Listen) // Validate has checked it
 	var addrs []string
-	if _, last, err := net.SplitHostPort(m.addresses()[m.dir.ident.Node].GetRaftAddr()); err == nil {
+	if _, last, err := net.SplitHostPort(m.addresses()[m.dir.Identity.Node].GetRaftAddr()); err == nil {
 		addrs = append(addrs, net.JoinHostPort(host, last))
 	}
 	if m.cfg.KeyDir != "" && own != "0" {
@@ -114,14 +114,14 @@ func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 
 // notLeading returns the ErrNotLeader with which a follower redirects callers.
 func (m *Master) notLeading() error {
-	return dfserr.Redirected(dfserr.Errorf(dfserr.ErrNotLeader, "master %s", masterID(m.dir.ident.Node)), m.redirect())
+	return dfserr.Redirected(dfserr.Errorf(dfserr.ErrNotLeader, "master %s", masterID(m.dir.Identity.Node)), m.redirect())
 }
 
 // redirect returns the masters' addresses for callers. A master that may be a clone returns none,
 // because they would be the addresses of the original.
 func (m *Master) redirect() dfserr.Redirect {
 	all := m.addresses()
-	if len(all) == 1 && all[m.dir.ident.Node] != nil || !m.atRecordedAddress() {
+	if len(all) == 1 && all[m.dir.Identity.Node] != nil || !m.atRecordedAddress() {
 		return dfserr.Redirect{}
 	}
 	to := dfserr.Redirect{Cluster: uint64(m.ClusterID()), Masters: addrs(all, 0)}
@@ -168,7 +168,7 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 	members := m.node.Members()
 	for id, r := range all {
 		// A master that has never had the log is about to join.
-		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(n raftlog.Member) bool { return n.ID == masterID(id) }) || id == m.dir.ident.Node {
+		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(n raftlog.Member) bool { return n.ID == masterID(id) }) || id == m.dir.Identity.Node {
 			continue
 		}
 		m.log.Warn("a master is not in the group any more, which may have been restored without it: it must not start again",
@@ -177,12 +177,12 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 			return err
 		}
 	}
-	known := all[m.dir.ident.Node]
+	known := all[m.dir.Identity.Node]
 	now := m.record(known)
 	if proto.Equal(known, now) {
 		return nil
 	}
-	return m.proposeFirst(ctx, masterCommand(m.dir.ident.Node, now))
+	return m.proposeFirst(ctx, masterCommand(m.dir.Identity.Node, now))
 }
 
 // masterAddrs returns the addresses of all masters, or nil for a single master.

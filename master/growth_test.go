@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/suite"
+	"dfs/master/datadir"
 )
 
 // TestStartFreesSpaceFirst: the disk filled up during a checkpoint and a renewal. The next start
@@ -61,7 +62,7 @@ func TestStateStaysSmall(t *testing.T) {
 		}
 		before := w.m.db.Floor()
 		w.eventually("history has gone", time.Minute, func() bool {
-			names, err := filepath.Glob(filepath.Join(w.cfg.Dir, stateDir, "gen-*"))
+			names, err := filepath.Glob(filepath.Join(w.cfg.Dir, datadir.StateDir, "gen-*"))
 			return err == nil && len(names) == 1 && filepath.Base(names[0]) != "gen-0000000000000001" && w.m.db.Floor() > before
 		})
 		w.restart(true)

@@ -17,10 +17,10 @@ func TestRepeatedOpensCountOnce(t *testing.T) {
 		}
 		wantOpen := func(when string, ino uint64, writers int, open bool) {
 			t.Helper()
-			if got := l.sessions.writers(dfs.InodeID(ino)); got != writers {
+			if got := l.sessions.Writers(dfs.InodeID(ino)); got != writers {
 				t.Errorf("%s: %d writers, want %d", when, got, writers)
 			}
-			if _, inodes := l.sessions.counts(); (inodes > 0) != open {
+			if _, inodes := l.sessions.Counts(); (inodes > 0) != open {
 				t.Errorf("%s: %d inodes are open", when, inodes)
 			}
 		}
@@ -89,42 +89,4 @@ func TestRepeatedOpensCountOnce(t *testing.T) {
 		}
 		wantOpen("two files under one name", ino, 0, false)
 	})
-}
-
-// TestOpenThatFailsCountsNothing: a failed open is uncounted, unless a duplicate has succeeded.
-func TestOpenThatFailsCountsNothing(t *testing.T) {
-	st := newSessionTable(1<<40, func(_, _ []dfs.InodeID) {})
-	st.add(1, "")
-	begin := func() {
-		t.Helper()
-		if err := st.openNamed(1, 5, true, 9); err != nil {
-			t.Fatal(err)
-		}
-	}
-	begin()
-	st.endOpen(1, 5, true, 9, false)
-	if n := st.writers(5); n != 0 {
-		t.Fatalf("%d writers after a failure", n)
-	}
-	begin()
-	begin()
-	st.endOpen(1, 5, true, 9, false)
-	if n := st.writers(5); n != 1 {
-		t.Fatalf("%d writers with one copy under way", n)
-	}
-	st.endOpen(1, 5, true, 9, true)
-	begin()
-	st.endOpen(1, 5, true, 9, false)
-	if n := st.writers(5); n != 1 {
-		t.Fatalf("%d writers after a success and a failure", n)
-	}
-	for i := range uint64(3 * endedKept) {
-		st.closeNamed(1, 5, true, 9+i)
-	}
-	if n := len(st.sessions[1].named.byName); n > endedKept {
-		t.Fatalf("%d closed handles are remembered", n)
-	}
-	if _, inodes := st.counts(); inodes != 0 {
-		t.Fatalf("%d inodes are open", inodes)
-	}
 }

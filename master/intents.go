@@ -80,7 +80,7 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 		if l.multiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client then waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
 		}
-		if !l.sessions.alive(session) {
+		if !l.sessions.Alive(session) {
 			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", session)
 		}
 		for _, b := range r.GetRights() {
@@ -204,7 +204,7 @@ func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // the caller may retry later
 		return err
 	}
-	l.auditIntents(l.sessions.memberOf(in.Session), r, res)
+	l.auditIntents(l.sessions.MemberOf(in.Session), r, res)
 	const lost = "changes of names came to nothing that a client had made and not told"
 	if refused := res.GetRefused(); err != nil {
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)

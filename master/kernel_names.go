@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/planted"
+	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -92,7 +93,7 @@ func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.Se
 	}
 	asked := time.Now()
 	for _, gone := range l.coherence.InvalidateKernelNames(dirs, but, asked) {
-		if _, err := waitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
+		if _, err := chans.WaitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
 			return err
 		}
 	}

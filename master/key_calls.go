@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -66,8 +67,8 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
 	}
 	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // authorize has already mapped the caller
-	if v := peerOf(ctx); v != nil && !v.Plain {
-		u.may, u.member, u.admission = v.Users, member(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
+	if v := pki.PeerOf(ctx); v != nil && !v.Plain {
+		u.may, u.member, u.admission = v.Users, dfs.MemberName(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
 	}
 	u.may.Path = string(c.GetWithin()) // the machine's, or deeper
@@ -115,7 +116,7 @@ func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.M
 // to verify signatures that are made with the secret and do not reveal it.
 func (l *leader) keySecret(nonce, salt []byte) string {
 	if l.authority != nil {
-		return dfs.KeySecret(l.authority.permits.KeySecret(salt))
+		return dfs.KeySecret(l.authority.Permits.KeySecret(salt))
 	}
 	sum := sha256.Sum256(append([]byte("secret "), nonce...))
 	return dfs.KeySecret(sum[:])
@@ -314,7 +315,7 @@ func (l *leader) checkKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1
 	if err != nil || refusal != "" {
 		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
 	}
-	gateway := peerUsers(ctx) // the gateway shows its user the combined limits
+	gateway := pki.PeerUsers(ctx) // the gateway shows its user the combined limits
 	k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Path)
 	k.may.ReadOnly = k.may.ReadOnly || gateway.ReadOnly
 	return &dfsv1.CheckKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil
@@ -329,14 +330,14 @@ func (l *leader) keepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	l.gateways.record(r.GetAddress(), peerUsers(ctx))
+	l.gateways.record(r.GetAddress(), pki.PeerUsers(ctx))
 	reply := &dfsv1.KeepKeysReply{}
 	for _, id := range r.GetIds() {
 		k, why, err := l.liveKey(v, id)
 		if err != nil {
 			return nil, err
 		}
-		if why != "" || gatewayRefusal(peerUsers(ctx), k) != "" {
+		if why != "" || gatewayRefusal(pki.PeerUsers(ctx), k) != "" {
 			reply.Ended = append(reply.Ended, id)
 		}
 	}

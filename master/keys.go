@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -76,24 +77,16 @@ func (l *leader) verifyKey(ctx context.Context, v *fsm.View, id, secret string) 
 	if err != nil || why != "" {
 		return key{}, "the key does not count: " + why, err
 	}
-	return k, gatewayRefusal(peerUsers(ctx), k), nil
+	return k, gatewayRefusal(pki.PeerUsers(ctx), k), nil
 }
 
 // isGateway returns an error unless the caller may check keys.
 func isGateway(ctx context.Context) error {
-	if v := peerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
+	if v := pki.PeerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
 		return dfserr.Errorf(dfserr.ErrNoAccess,
 			"%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}
 	return nil
-}
-
-// peerUsers returns the users for which the sender of a call may act, and its limits.
-func peerUsers(ctx context.Context) auth.Users {
-	if v := peerOf(ctx); v != nil {
-		return v.Users
-	}
-	return auth.Users{}
 }
 
 // gatewayRefusal returns why a gateway cannot use a key, or "" if it can.
@@ -136,14 +129,14 @@ func (l *leader) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Caller) er
 		return err
 	}
 	if err == nil && why == "" {
-		why = gatewayRefusal(peerUsers(ctx), k)
+		why = gatewayRefusal(pki.PeerUsers(ctx), k)
 	}
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
 	if !k.GetProxy() {
 		c.Uid = k.GetUid()
-	} else if !k.may.Has(c.GetUid()) || !peerUsers(ctx).Has(c.GetUid()) {
+	} else if !k.may.Has(c.GetUid()) || !pki.PeerUsers(ctx).Has(c.GetUid()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s does not ask for user %d at this gateway", k.named(), c.GetUid())
 	}
 	c.Key, c.Capabilities = k.named(), nil

@@ -15,13 +15,18 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
 	"dfs/internal/vfs"
+	"dfs/master/chans"
 	"dfs/master/cluster"
 	"dfs/master/coherence"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/intents"
 	"dfs/master/kv"
+	"dfs/master/lockwait"
+	"dfs/master/pki"
 	"dfs/master/raftlog"
 	"dfs/master/replicas"
+	"dfs/master/session"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -38,7 +43,7 @@ type leader struct {
 	node         *raftlog.Node
 	space        *kv.Space
 	intents      *intents.Log
-	backups      *backups
+	dir          *datadir.Dir
 	legacy       *legacyCallers
 	meter        *meter.Meter
 	counters     *counters
@@ -48,9 +53,9 @@ type leader struct {
 	raftAddr     func(id string) string                                              // returns another master's Raft address
 
 	replicas         *replicas.Replicas
-	sessions         *sessionTable
+	sessions         *session.Table
 	coherence        *coherence.Table
-	locks            *lockQueues
+	locks            *lockwait.Queues
 	openTails        openTails
 	ends             fileEnds
 	watchers         watchers
@@ -69,7 +74,7 @@ type leader struct {
 	group       chan struct{}              // the group lock (lockGroup); held across proposals
 	setting     sync.Mutex                 // serializes changes of settings; held across proposals
 
-	authority  *authority                         // nil if connections are unencrypted
+	authority  *pki.Authority                     // nil if connections are unencrypted
 	admissions atomic.Pointer[[]*dfsv1.Admission] // revoked certificates, for chunkservers
 	gateways   gateways
 
@@ -82,15 +87,15 @@ type leader struct {
 // newLeader loads the soft state that a term starts with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
-		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm,
-		node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, legacy: &m.legacy, auditIntents: m.auditIntents,
+		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.Identity.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm,
+		node: m.node, space: m.space, intents: m.intents, dir: m.dir, legacy: &m.legacy, auditIntents: m.audit.Intents,
 		record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), authority: m.authority,
 		meter: m.meter, counters: &m.counters,
 		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
 	l.multiMaster.Store(len(m.node.Members()) > 1)
-	l.sessions = newSessionTable(m.cfg.SessionTTL, l.handlesGone)
-	l.locks = newLockQueues(l.readLocks)
+	l.sessions = session.NewTable(m.cfg.SessionTTL, l.handlesGone)
+	l.locks = lockwait.NewQueues(l.readLocks)
 	v, err := l.view()
 	if err != nil {
 		return nil, err
@@ -108,14 +113,14 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.sessions.load(members)
+	l.sessions.Load(members)
 	if known := m.addresses()[l.id].GetAddr(); !hostless(known) { // it may listen on all addresses
 		l.addr = known
 	}
 	if _, err := l.refreshMasters(); err != nil { // the first replies name the masters too
 		return nil, err
 	}
-	l.intents.Retain(l.sessions.alive)
+	l.intents.Retain(l.sessions.Alive)
 	l.beganAt = v.Index()
 	if l.level, err = v.Level(); err != nil {
 		return nil, err
@@ -150,7 +155,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		l.changed(c)
 	})
 	l.log.Info("leading", "cluster", l.cluster.String(), "index", uint64(v.Index()), "sessions", len(members), "safe_mode", l.replicas.SafeMode().String())
-	poke(l.reclaim)
+	chans.Poke(l.reclaim)
 	return l, nil
 }
 
@@ -223,7 +228,7 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 	c := &l.cfg
 	var permits replicas.Permits
 	if l.authority != nil {
-		permits = permitIssuer{l}
+		permits = pki.PermitIssuer{Authority: l.authority, Now: l.clock.now}
 	}
 	return replicas.Config{
 		Config: cluster.Config{
@@ -235,7 +240,7 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
 		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), MinFreeBytes: m.space.RequiredFree(), Admissions: l.admissions.Load,
-		Masters: l.masterAddrs, Permits: permits, CheckCaller: checkServerIdentity, Superseded: m.superseded, WrongCluster: m.mistaken,
+		Masters: l.masterAddrs, Permits: permits, CheckCaller: pki.CheckServerIdentity, Superseded: m.superseded, WrongCluster: m.mistaken,
 		Repaired: &m.counters.repaired,
 	}
 }
@@ -294,7 +299,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 
 // sessionLoop ends expired sessions.
 func (l *leader) sessionLoop(ctx context.Context) {
-	tick := time.NewTicker(l.sessions.checkEvery())
+	tick := time.NewTicker(l.sessions.CheckEvery())
 	defer tick.Stop()
 	stray := time.NewTicker(l.cfg.SessionTTL)
 	defer stray.Stop()
@@ -309,11 +314,11 @@ func (l *leader) sessionLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, id := range l.sessions.expired(time.Now()) {
+		for _, id := range l.sessions.Expired(time.Now()) {
 			// End them concurrently, so that a session whose files cannot be fenced delays no
 			// other.
 			if !g.TryGo(func() error { l.endExpired(ctx, id); return nil }) {
-				l.sessions.revive(id) // the next check finds it again
+				l.sessions.Revive(id) // the next check finds it again
 			}
 		}
 	}
@@ -325,7 +330,7 @@ const endParallel = 64
 // endExpired ends an expired session. If that fails, the session may continue.
 func (l *leader) endExpired(ctx context.Context, id dfs.SessionID) {
 	if _, err := l.endSession(ctx, id); err != nil {
-		l.sessions.revive(id)
+		l.sessions.Revive(id)
 		if ctx.Err() == nil {
 			l.log.Warn("ending a session failed", "session", uint64(id), "error", err)
 		}
@@ -343,7 +348,7 @@ func (l *leader) adoptSessions() {
 	}
 	defer v.Close()
 	_ = v.Sessions(func(id dfs.SessionID, s *dfsv1.SessionRecord) bool {
-		l.sessions.adopt(id, s.GetMember())
+		l.sessions.Adopt(id, s.GetMember())
 		return true
 	})
 }
@@ -369,23 +374,15 @@ func (l *leader) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, e
 
 // forgetSession drops what the leader remembers of a session whose end is committed.
 func (l *leader) forgetSession(id dfs.SessionID) {
-	l.sessions.end(id)
+	l.sessions.End(id)
 	l.coherence.EndSession(id)
-	l.locks.endSession(id)
+	l.locks.EndSession(id)
 }
 
 // handlesGone is called with the inodes that have lost their last writer or their last handle.
 func (l *leader) handlesGone(writersGone, gone []dfs.InodeID) {
 	l.openTails.add(writersGone...)
 	if len(gone) > 0 {
-		poke(l.reclaim)
-	}
-}
-
-// poke signals a channel of capacity one without blocking.
-func poke(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
+		chans.Poke(l.reclaim)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/rpc"
+	"dfs/master/pki"
 )
 
 // Programs and chunkservers of earlier builds know only the first master. They are blocked while
@@ -45,7 +46,7 @@ func (o *legacyCallers) track(ctx context.Context) (end func()) {
 		return func() {}
 	}
 	who := cmp.Or(rpc.CallerHost(ctx), "this machine")
-	if v := peerOf(ctx); v != nil && v.Member != "" {
+	if v := pki.PeerOf(ctx); v != nil && v.Member != "" {
 		who = v.Member + " at " + who
 	}
 	o.mu.Lock()
@@ -118,5 +119,5 @@ func (m *Master) acquireSlot(ctx context.Context, method string) (over func(), e
 	if l := m.leader.Load(); l == nil || l.multiMaster.Load() {
 		m.legacy.track(ctx)()
 	}
-	return m.limiter.acquire(ctx, method)
+	return m.limiter.Acquire(ctx, method)
 }

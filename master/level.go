@@ -25,7 +25,7 @@ func (m *Master) ensureLevel(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	highest := commonLevel(all, m.dir.ident.Node)
+	highest := commonLevel(all, m.dir.Identity.Node)
 	if level >= highest {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfserr"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -42,7 +43,7 @@ func TestLevelIsRaised(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	db, err := kv.Open(filepath.Join(cfg.Dir, stateDir), kv.Options{})
+	db, err := kv.Open(filepath.Join(cfg.Dir, datadir.StateDir), kv.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 		}
 	}
 	if m.audit != nil {
-		m.auditCall(ctx, a)
+		m.audit.Call(ctx, a, m.authority)
 	}
 }
 

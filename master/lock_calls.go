@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
 	"dfs/master/locks"
+	"dfs/master/lockwait"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -39,27 +40,27 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 		r.Fence = false // it does not go into the log
 	}
 	kind, want := fsm.LockOf(session, r.GetLock())
-	place := lockPlace{session, r.GetWait()}
+	place := lockwait.Place{Session: session, Wait: r.GetWait()}
 	c := &dfsv1.LockCommand{Request: r}
 	try := !r.GetUnlock() && !r.GetPatient()
 	var asked []locks.Lock
 	if !r.GetUnlock() {
 		var err error
 		if try {
-			if asked, err = l.locks.queryHolders(ctx, place, inode, kind, &want); err != nil {
+			if asked, err = l.locks.QueryHolders(ctx, place, inode, kind, &want); err != nil {
 				return nil, err
 			}
 		}
-		if c.Promised, err = l.locks.isReserved(place, inode, kind, want, r.GetPatient()); err != nil {
+		if c.Promised, err = l.locks.IsReserved(place, inode, kind, want, r.GetPatient()); err != nil {
 			return nil, err
 		}
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Lock{Lock: c}})
-	l.locks.tried(place, err == nil)
+	l.locks.Tried(place, err == nil)
 	// A grant can also unblock waiters, because it may have downgraded an exclusive lock.
-	l.locks.changed(inode)
+	l.locks.Changed(inode)
 	if try && r.GetRepeats() && errors.Is(err, dfserr.ErrWouldBlock) {
-		refused, lerr := l.locks.refused(asked, place, inode, kind, &want)
+		refused, lerr := l.locks.StillConflicts(asked, place, inode, kind, &want)
 		if lerr == nil && !refused {
 			return &dfsv1.LockReply{Again: true}, nil
 		}
@@ -88,24 +89,24 @@ func holdFor(ctx context.Context, most time.Duration) time.Duration {
 // awaitLock waits, for a bounded time, until the client should try a lock again.
 func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfsv1.AwaitLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
-	place := lockPlace{session, r.GetWait()}
+	place := lockwait.Place{Session: session, Wait: r.GetWait()}
 	if r.GetWait() == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "waiting for a lock needs a number")
 	}
 	if r.GetLeave() {
-		l.locks.leave(place)
+		l.locks.Leave(place)
 		return &dfsv1.AwaitLockReply{}, nil
 	}
-	hold := holdFor(ctx, lockHold)
+	hold := holdFor(ctx, lockwait.Hold)
 	kind, want := fsm.LockOf(session, r.GetLock())
-	w, news, err := l.locks.join(place, dfs.InodeID(r.GetInode()), kind, want)
+	w, news, err := l.locks.Join(place, dfs.InodeID(r.GetInode()), kind, want)
 	if err != nil {
 		return nil, err
 	}
 	// Check after joining the queue, so that a concurrent end of the session finds the waiter.
-	if !l.sessions.alive(session) {
-		l.locks.part(w)
-		l.locks.leave(place)
+	if !l.sessions.Alive(session) {
+		l.locks.EndCall(w)
+		l.locks.Leave(place)
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", session)
 	}
 	timer := time.NewTimer(hold)
@@ -118,7 +119,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 	case <-l.ctx.Done():
 		err = dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", l.addr)
 	}
-	called, over := l.locks.part(w)
+	called, over := l.locks.EndCall(w)
 	switch {
 	case err != nil:
 		return nil, err
@@ -132,7 +133,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 func (l *leader) getLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.GetLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	kind, want := fsm.LockOf(session, r.GetLock())
-	if _, err := l.locks.queryHolders(ctx, lockPlace{}, dfs.InodeID(r.GetInode()), kind, &want); err != nil {
+	if _, err := l.locks.QueryHolders(ctx, lockwait.Place{}, dfs.InodeID(r.GetInode()), kind, &want); err != nil {
 		return nil, err
 	}
 	v, err := l.read(ctx, r.GetMinIndex())
@@ -156,12 +157,12 @@ func (l *leader) getLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.G
 
 // lockLoop periodically sweeps the queues of waiters.
 func (l *leader) lockLoop(ctx context.Context) {
-	tick := time.NewTicker(lockSweepTime)
+	tick := time.NewTicker(lockwait.SweepEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
-			l.locks.sweep(now)
+			l.locks.Sweep(now)
 		case <-ctx.Done():
 			return
 		}

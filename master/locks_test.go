@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/master/lockwait"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -220,7 +221,7 @@ func TestOrderMakesNoDeadlockAmongUnseenProcesses(t *testing.T) {
 		known := flock(3, false)
 		known.Pid = 4711
 		seen := a.acquire(ino, known)
-		a.acquire(ino, flock(2, false)).done(nil, passUnseen+2*lockSweepTime)
+		a.acquire(ino, flock(2, false)).done(nil, lockwait.PassUnseen+2*lockwait.SweepEvery)
 		other.still()
 		seen.still()
 		a.unlock(ino, flock(1, false))
@@ -290,7 +291,7 @@ func TestLostWaiterHoldsNobodyUp(t *testing.T) {
 		reader.still()
 		lost.stop()
 		lost.done(context.Canceled)
-		reader.done(nil, lockGrace+2*lockSweepTime)
+		reader.done(nil, lockwait.Grace+2*lockwait.SweepEvery)
 
 		// A woken waiter that does not try loses its reservation after a while.
 		c.unlock(ino, flock(1, false))
@@ -300,7 +301,7 @@ func TestLostWaiterHoldsNobodyUp(t *testing.T) {
 		}
 		a.unlock(ino, flock(1, false))
 		wantErr(t, "what is promised", c.try(ino, flock(1, true)), dfserr.ErrWouldBlock)
-		time.Sleep(lockGrace + 2*lockSweepTime)
+		time.Sleep(lockwait.Grace + 2*lockwait.SweepEvery)
 		c.must(ino, flock(1, true))
 
 		// One that leaves.

@@ -55,10 +55,13 @@ import (
 	"dfs/internal/meter"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
+	"dfs/master/admission"
 	"dfs/master/audit"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/intents"
 	"dfs/master/kv"
+	"dfs/master/pki"
 	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -68,7 +71,7 @@ type Master struct {
 	cfg Config
 	log hclog.Logger
 
-	dir       *dataDir
+	dir       *datadir.Dir
 	space     *kv.Space
 	db        *kv.DB
 	fsm       *fsm.FSM
@@ -77,18 +80,17 @@ type Master struct {
 	pool      *rpc.Pool
 	server    *rpc.Server
 	lis       net.Listener
-	authority *authority // nil if connections are unencrypted
-	audit     *audit.Log // nil if none is configured
+	authority *pki.Authority // nil if connections are unencrypted
+	audit     *audit.Log     // nil if none is configured
 
 	meter    *meter.Meter
 	counters counters
 
-	unauthenticated unauthenticatedCalls
-	limiter         *limiter
-	legacy          legacyCallers
-	moves           moves
-	ownAddrs        ownAddresses
-	book            atomic.Pointer[addressBook]
+	limiter  *admission.Limiter
+	legacy   legacyCallers
+	moves    moves
+	ownAddrs ownAddresses
+	book     atomic.Pointer[addressBook]
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
 	cancel context.CancelFunc
@@ -99,9 +101,10 @@ type Master struct {
 	led    chan struct{} // closed when this master first leads
 	ledFor sync.Once
 
-	failOnce sync.Once
-	failed   chan struct{}
-	failure  atomic.Pointer[error]
+	retireOnce sync.Once // for superseded and mistaken
+	failOnce   sync.Once
+	failed     chan struct{}
+	failure    atomic.Pointer[error]
 
 	closeOnce sync.Once
 	closeErr  error
@@ -114,7 +117,7 @@ func New(cfg Config) (*Master, error) {
 	}
 	cfg = cfg.withDefaults()
 	return &Master{
-		cfg: cfg, log: cfg.Logger, limiter: newLimiter(), meter: meter.New(time.Now()),
+		cfg: cfg, log: cfg.Logger, limiter: admission.NewLimiter(), meter: meter.New(time.Now()),
 		opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{}),
 	}, nil
 }
@@ -134,7 +137,7 @@ func (m *Master) Start(ctx context.Context) error {
 
 func (m *Master) start(ctx context.Context) error {
 	if m.cfg.Existing || len(m.cfg.Masters) > 0 { // first, before another step fails on the unmounted disk or creates files there
-		if err := checkExisting(m.cfg.Dir); err != nil {
+		if err := datadir.CheckExisting(m.cfg.Dir); err != nil {
 			return err
 		}
 	}
@@ -142,17 +145,21 @@ func (m *Master) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.dir, err = openDir(m.cfg.Dir, m.cfg.ClusterID); err != nil {
+	if m.dir, err = datadir.Open(m.cfg.Dir, m.cfg.ClusterID); err != nil {
 		return err
 	}
-	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.ident.Cluster.String(), "new", m.dir.fresh)
+	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.Identity.Cluster.String(), "new", m.dir.Fresh)
 	m.book.Store(readAddressBook(m.cfg.Dir, m.cfg.Deployment))
-	if err := m.openAuthority(); err != nil {
+	ca := pki.Config{
+		KeyDir: m.cfg.KeyDir, Cluster: m.ClusterID(), Node: m.dir.Identity.Node,
+		Insecure: m.cfg.Insecure, OnRejected: m.audit.RejectedConn,
+	}
+	if m.authority, err = ca.Open(); err != nil {
 		return err
 	}
-	if m.dir.ident.restoring() {
+	if m.dir.Identity.Restoring() {
 		if m.cfg.KeyDir != "" && m.authority == nil { // chunkservers trust only the old CA, and the master must not listen without one
-			return m.noKey()
+			return ca.MissingKey()
 		}
 		if err := finishRestore(ctx, &m.cfg, m.dir, m.authority); err != nil {
 			return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
@@ -165,7 +172,7 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	if m.space, err = kv.NewSpace(m.cfg.Dir, kv.SpaceOptions{
-		MinFree: m.cfg.MinFree, Ballast: m.cfg.Ballast, Spare: []string{filepath.Join(stateDir, kv.SetAside)}, Usage: m.cfg.DiskUsage,
+		MinFree: m.cfg.MinFree, Ballast: m.cfg.Ballast, Spare: []string{filepath.Join(datadir.StateDir, kv.SetAside)}, Usage: m.cfg.DiskUsage,
 	}); err != nil {
 		return err
 	}
@@ -180,11 +187,11 @@ func (m *Master) start(ctx context.Context) error {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}
 	if m.cfg.KeyDir != "" && m.authority == nil {
-		if err := m.makeCA(); err != nil {
+		if m.authority, err = ca.Create(m.fsm); err != nil {
 			return err
 		}
 	}
-	m.pool = rpc.NewPool(m.cfg.Network, m.authority.dial(rpc.PoolOptions{Faults: m.cfg.Faults, Deployment: &m.cfg.Deployment}))
+	m.pool = rpc.NewPool(m.cfg.Network, m.authority.PoolOptions(rpc.PoolOptions{Faults: m.cfg.Faults, Deployment: &m.cfg.Deployment}))
 	if m.lis, err = m.cfg.Network.Listen(ctx, m.cfg.Listen); err != nil {
 		return fmt.Errorf("master cannot listen on %s: %w", m.cfg.Listen, err)
 	}
@@ -201,7 +208,7 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	if m.authority != nil {
-		m.wg.Go(m.renewCertificateLoop)
+		m.wg.Go(func() { m.authority.RenewLoop(m.ctx, m.log) })
 	}
 	m.wg.Go(func() {
 		m.db.RenewLoop(m.ctx, func(ctx context.Context) {
@@ -252,12 +259,12 @@ func (m *Master) openState(ctx context.Context) error {
 	// Damage that is found before the state is in use can be repaired, so it does not fail the
 	// process.
 	var inUse atomic.Bool
-	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, CheckSpace: m.space.CheckTemporary, Logger: m.log.Named("kv"), OnFail: func(err error) {
+	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.Identity.Cluster, CheckSpace: m.space.CheckTemporary, Logger: m.log.Named("kv"), OnFail: func(err error) {
 		if inUse.Load() {
 			m.fail(err)
 		}
 	}}
-	db, err := kv.Open(m.dir.statePath(), opts)
+	db, err := kv.Open(m.dir.StatePath(), opts)
 	background := err == nil && (db.Clean() || db.Keys() > verifyAtOnce)
 	if err == nil && !background {
 		if err = db.VerifyHash(ctx); err != nil {
@@ -265,11 +272,11 @@ func (m *Master) openState(ctx context.Context) error {
 		}
 	}
 	if errors.Is(err, dfserr.ErrCorrupt) {
-		m.log.Error("the materialised state is damaged; it is set aside and rebuilt from the log", "dir", m.dir.statePath(), "error", err)
-		if err := kv.Discard(m.dir.statePath()); err != nil {
+		m.log.Error("the materialised state is damaged; it is set aside and rebuilt from the log", "dir", m.dir.StatePath(), "error", err)
+		if err := kv.Discard(m.dir.StatePath()); err != nil {
 			return fmt.Errorf("master data directory %s: the damaged state cannot be set aside: %w", m.cfg.Dir, err)
 		}
-		db, err = kv.Open(m.dir.statePath(), opts)
+		db, err = kv.Open(m.dir.StatePath(), opts)
 	}
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
@@ -318,7 +325,7 @@ func (m *Master) removeUnfinished() error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(raftlog.RemoveUnfinished(logFS, logDir), kv.RemoveUnfinished(m.dir.statePath())); err != nil {
+	if err := errors.Join(raftlog.RemoveUnfinished(logFS, datadir.LogDir), kv.RemoveUnfinished(m.dir.StatePath())); err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}
 	return nil
@@ -330,19 +337,19 @@ func (m *Master) openLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.dir.ident.Formatted {
+	if m.dir.Identity.Formatted {
 		// Never create an empty log in a directory that has had one: that would silently lose all
 		// metadata.
-		if entries, err := logFS.ReadDir(logDir); err != nil || len(entries) == 0 {
+		if entries, err := logFS.ReadDir(datadir.LogDir); err != nil || len(entries) == 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt,
 				"master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
-				m.cfg.Dir, filepath.Join(m.cfg.Dir, logDir), stateDir)
+				m.cfg.Dir, filepath.Join(m.cfg.Dir, datadir.LogDir), datadir.StateDir)
 		}
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(),
-		Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, KnownIndex: m.recordedIndex,
-		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
+		FS: logFS, Dir: datadir.LogDir, ID: masterID(m.dir.Identity.Node), Cluster: m.groupName(), Bind: m.raftListen(),
+		Network: m.authority.RaftNetwork(m.cfg.Network), Address: m.raftAddr, KnownIndex: m.recordedIndex,
+		Bootstrap: !m.dir.Identity.Joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
 		CheckSpace: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
@@ -365,7 +372,7 @@ func (m *Master) groupName() string {
 // serve starts answering calls.
 func (m *Master) serve() error {
 	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // lets a client ask for a master of a specific cluster
-	options := m.authority.serve(rpc.ServerOptions{Logger: m.log, Turn: m.acquireSlot, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
+	options := m.authority.ServerOptions(rpc.ServerOptions{Logger: m.log, Turn: m.acquireSlot, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
 	dfsv1.RegisterMasterServer(m.server, forClients)
@@ -378,7 +385,7 @@ func (m *Master) serve() error {
 	rpc.RegisterCalls(m.server, options,
 		rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: forClients}, rpc.CallService{Desc: &dfsv1.Cluster_ServiceDesc, Impl: forServers})
 	m.meter.Serves(m.server.GetServiceInfo())
-	if err := m.authority.covers(m.server); err != nil {
+	if err := m.authority.Covers(m.server); err != nil {
 		return err
 	}
 	m.wg.Go(func() {
@@ -447,11 +454,11 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 		return err
 	}
 	if id == 0 {
-		if m.dir.ident.Formatted {
+		if m.dir.Identity.Formatted {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: the log holds no cluster although one was made here", m.cfg.Dir)
 		}
 		cmd := &dfsv1.Command{TimeNs: time.Now().UnixNano(), Op: &dfsv1.Command_Format{Format: &dfsv1.FormatCommand{
-			ClusterId: uint64(m.dir.ident.Cluster), Uid: m.cfg.UID, Gid: m.cfg.GID,
+			ClusterId: uint64(m.dir.Identity.Cluster), Uid: m.cfg.UID, Gid: m.cfg.GID,
 		}}}
 		b, err := fsm.Encode(cmd)
 		if err != nil {
@@ -460,13 +467,13 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 		if _, _, err := m.node.Propose(ctx, b); err != nil {
 			return err
 		}
-		id = m.dir.ident.Cluster
+		id = m.dir.Identity.Cluster
 	}
-	if id != m.dir.ident.Cluster {
+	if id != m.dir.Identity.Cluster {
 		return dfserr.Errorf(dfserr.ErrWrongCluster,
-			"master data directory %s: its log is of cluster %s, its identity file says %s", m.cfg.Dir, id, m.dir.ident.Cluster)
+			"master data directory %s: its log is of cluster %s, its identity file says %s", m.cfg.Dir, id, m.dir.Identity.Cluster)
 	}
-	return m.dir.markFormatted()
+	return m.dir.MarkFormatted()
 }
 
 // lead returns the current term's leader, or ErrNotLeader, or the failure of the process.
@@ -486,7 +493,7 @@ func (m *Master) lead() (*leader, error) {
 func (m *Master) leads(l *leader) error {
 	// The order matters: the node can lead again only after m.leader has changed.
 	if !m.node.IsLeader() || m.leader.Load() != l {
-		return dfserr.Errorf(dfserr.ErrNotLeader, "master %016x has lost the lead meanwhile", m.dir.ident.Node)
+		return dfserr.Errorf(dfserr.ErrNotLeader, "master %016x has lost the lead meanwhile", m.dir.Identity.Node)
 	}
 	return nil
 }
@@ -524,7 +531,7 @@ func (m *Master) Votes() bool {
 }
 
 // ClusterID returns the cluster's id; valid after Start.
-func (m *Master) ClusterID() dfs.ClusterID { return m.dir.ident.Cluster }
+func (m *Master) ClusterID() dfs.ClusterID { return m.dir.Identity.Cluster }
 
 // Close ends the process cleanly: calls in progress fail, everything on disk is synced and closed,
 // all goroutines are joined. It takes under two seconds on a healthy disk. Further calls return the
@@ -607,7 +614,7 @@ func (m *Master) shut() error {
 		errs = append(errs, err, m.db.Close())
 	}
 	if m.dir != nil {
-		errs = append(errs, m.dir.close())
+		errs = append(errs, m.dir.Close())
 	}
 	return errors.Join(errs...)
 }

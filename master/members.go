@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -100,7 +101,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	taken = true
 	who := auth.Identity{Cluster: l.cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers()}
 	l.log.Info("a member has joined", "member", who.String(), "replaces", r.GetReplace())
-	reply, err := l.authority.issue(who, r.GetPublicKey())
+	reply, err := l.authority.Issue(who, r.GetPublicKey())
 	if err == nil && old != nil {
 		reply.Rack = old.Rack
 	}
@@ -108,7 +109,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 		reply.Masters, reply.Deployment = l.masterAddrs(), string(l.cfg.Deployment)
 	}
 	if err == nil && role == auth.Master { // a master issues certificates when it leads
-		reply.Authority, err = l.authority.ca.Marshal()
+		reply.Authority, err = l.authority.CA.Marshal()
 	}
 	return reply, err
 }
@@ -142,36 +143,23 @@ func (l *leader) replaceServer(ctx context.Context, node string, secret, key []b
 	return l.replicas.BeginReplacement(ctx, node)
 }
 
-// issue issues a member's certificate.
-func (g *authority) issue(who auth.Identity, public []byte) (*dfsv1.JoinReply, error) {
-	return g.reply(g.ca.Issue(who, public, time.Now(), certificateLife))
-}
-
-// reply wraps a new certificate in a JoinReply.
-func (g *authority) reply(cert []byte, err error) (*dfsv1.JoinReply, error) {
-	if err != nil {
-		return nil, err
-	}
-	return &dfsv1.JoinReply{Certificate: cert, Ca: g.ca.Certificate(), TimeNs: time.Now().UnixNano()}, nil
-}
-
 func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
 	l, err := s.leadWithCA()
 	if err != nil {
 		return nil, err
 	}
-	who, err := l.authority.guard.Renews(rpc.Caller(ctx))
+	who, err := l.authority.Guard.Renews(rpc.Caller(ctx))
 	if err != nil {
 		return nil, err
 	}
 	if r.GetUsers() == "" {
-		return l.authority.issue(who, r.GetPublicKey())
+		return l.authority.Issue(who, r.GetPublicKey())
 	}
 	user, err := userIdentity(who, r.GetUsers())
 	if err != nil {
 		return nil, err
 	}
-	return l.authority.reply(l.authority.ca.IssueUser(user, who.Role, r.GetPublicKey(), time.Now()))
+	return l.authority.JoinReply(l.authority.CA.IssueUser(user, who.Role, r.GetPublicKey(), time.Now()))
 }
 
 // userIdentity returns the identity for one of the users for which a machine may act.
@@ -206,7 +194,7 @@ func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 // so those whose certificates expired while there was no master must be able to renew them.
 type restoringMembers struct {
 	dfsv1.UnimplementedMembersServer
-	*authority
+	*pki.Authority
 }
 
 func (s restoringMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
@@ -214,14 +202,14 @@ func (s restoringMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.Join
 }
 
 func (s restoringMembers) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
-	who, err := s.guard.Renews(rpc.Caller(ctx))
+	who, err := s.Guard.Renews(rpc.Caller(ctx))
 	if err != nil {
 		return nil, err
 	}
 	if who.Role != auth.Chunkserver {
 		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup")
 	}
-	return s.issue(who, r.GetPublicKey())
+	return s.Issue(who, r.GetPublicKey())
 }
 
 // Bounds of a token.
@@ -288,18 +276,18 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 			return auth.Token{}, err
 		}
 	}
-	token := auth.NewToken(role, l.authority.ca.KeyHash(), l.clock.now().Add(life))
+	token := auth.NewToken(role, l.authority.CA.KeyHash(), l.clock.now().Add(life))
 	hash := token.SecretHash()
 	record := &dfsv1.TokenRecord{
 		Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(),
 		Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster,
 	}
-	switch v := peerOf(ctx); {
+	switch v := pki.PeerOf(ctx); {
 	case v == nil || v.Plain:
 	case v.Identity.HasKey():
 		record.Maker = byKey
 	default:
-		record.Maker, record.MakerAdmission = member(string(v.Identity.Role), v.Identity.ID), v.Identity.Admission
+		record.Maker, record.MakerAdmission = dfs.MemberName(string(v.Identity.Role), v.Identity.ID), v.Identity.Admission
 	}
 	_, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{SecretHash: hash[:], Token: record}}})
 	return token, err

@@ -18,6 +18,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/master/backup"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -90,7 +91,7 @@ func TestMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := os.Remove(filepath.Join(cfg.KeyDir, caFile)); err != nil {
+	if err := os.Remove(filepath.Join(cfg.KeyDir, pki.CAFile)); err != nil {
 		t.Fatal(err)
 	}
 	file, restored := filepath.Join(t.TempDir(), "backup"), cfg
@@ -394,8 +395,8 @@ func TestEndedAccess(t *testing.T) {
 		daysAgo int
 		renews  bool
 	}{{laptop, 85, true}, {laptop, 95, false}, {server, 730, true}} {
-		made := time.Now().AddDate(0, 0, -c.daysAgo).Add(-certificateLife)
-		old, err := g.authority.ca.Admit(c.who.Holder.Identity(), made, certificateLife)
+		made := time.Now().AddDate(0, 0, -c.daysAgo).Add(-pki.CertificateLife)
+		old, err := g.authority.CA.Admit(c.who.Holder.Identity(), made, pki.CertificateLife)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -590,7 +591,7 @@ func TestGroupsOfARange(t *testing.T) {
 		t.Fatal(err)
 	}
 	some := auth.Users{First: 1000, Last: 1999}
-	old := auth.NewToken(auth.Client, g.authority.ca.KeyHash(), time.Now().Add(time.Hour))
+	old := auth.NewToken(auth.Client, g.authority.CA.KeyHash(), time.Now().Add(time.Hour))
 	hash := old.SecretHash()
 	if _, err := l.propose(t.Context(), &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{
 		SecretHash: hash[:], Token: &dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: old.Ends.UnixNano(), Joins: 1, Users: some.String()},

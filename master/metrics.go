@@ -35,7 +35,7 @@ func (m *Master) Counts() Counts {
 	if c.Open = m.isOpen(); c.Open {
 		c.State, c.DiskFree = m.db.Bytes(), m.space.Free()
 		if m.authority != nil {
-			c.CertificateEnds = m.authority.holder.Ends()
+			c.CertificateEnds = m.authority.Holder.Ends()
 		}
 	}
 	return c
@@ -96,9 +96,9 @@ func (m *Master) Figures() (Figures, error) {
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,
 		Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
-		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
+		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.NewestBackup(),
 	}
-	f.Sessions, _ = l.sessions.counts()
+	f.Sessions, _ = l.sessions.Counts()
 	f.Lag = map[string]int64{}
 	for _, n := range m.node.Members() {
 		if n.ID != m.node.ID() {

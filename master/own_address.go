@@ -14,6 +14,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/datadir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -74,7 +75,7 @@ func isOwnHost(ctx context.Context, host string) bool {
 
 // atRecordedAddress reports whether this master runs at its recorded address, or has none yet.
 func (m *Master) atRecordedAddress() bool {
-	recorded := m.addresses()[m.dir.ident.Node].GetAddr()
+	recorded := m.addresses()[m.dir.Identity.Node].GetAddr()
 	return hostless(recorded) || m.listensAt(recorded)
 }
 
@@ -138,7 +139,7 @@ const refusedFile = "refused"
 func (m *Master) stopRefused(refusal error) {
 	why := dfserr.Words(refusal)
 	if !m.atRecordedAddress() {
-		if err := writeFileDurably(m.cfg.Dir, refusedFile, fmt.Appendf(nil, "%s\n%s\n", m.cfg.Deployment, why)); err != nil {
+		if err := datadir.WriteFile(m.cfg.Dir, refusedFile, fmt.Appendf(nil, "%s\n%s\n", m.cfg.Deployment, why)); err != nil {
 			m.log.Warn("cannot record the refusal", "error", err)
 		}
 	}

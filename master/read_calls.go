@@ -67,7 +67,7 @@ func (l *leader) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (repl
 	}
 	if session != 0 {
 		// Check after the grant: a later open for writing recalls the lease.
-		reply.OtherWriters = l.sessions.othersWrite(session, dfs.InodeID(a.GetInode()))
+		reply.OtherWriters = l.sessions.OthersWrite(session, dfs.InodeID(a.GetInode()))
 		reply.Leased = reply.GetLeased() && !reply.GetOtherWriters()
 	}
 	return reply, false, nil
@@ -87,13 +87,13 @@ func dirExists(v *fsm.View, id dfs.InodeID) bool {
 
 // lease tries to grant a session a cache lease on an inode as of an index.
 func (l *leader) lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) bool {
-	if !l.sessions.knowsACLs(session) { // the client would check only the mode bits
+	if !l.sessions.KnowsACLs(session) { // the client would check only the mode bits
 		if n, err := l.inode(id); err != nil || n.ACL != "" || n.DefaultACL != "" || n.Flags != 0 {
 			return false
 		}
 	}
 	// The order matters: either the reclaimer sees the lease, or this call sees its claim.
-	return l.coherence.Lease(session, id, index, time.Now()) && !l.sessions.isReaping(id)
+	return l.coherence.Lease(session, id, index, time.Now()) && !l.sessions.IsReclaiming(id)
 }
 
 // grantDir grants a lease on the directory that a request has looked in.
@@ -105,11 +105,11 @@ func (l *leader) grantDir(r *dfsv1.GetAttrRequest, index dfs.Index) bool {
 // change without a command, so only its sole writer may cache them.
 func (l *leader) grantAttr(session dfs.SessionID, a *dfsv1.Attr, index dfs.Index) bool {
 	id := dfs.InodeID(a.GetInode())
-	if a.GetLengthIsBound() || a.GetTailOpen() && l.sessions.soleWriter(id) != session || !l.lease(session, id, index) {
+	if a.GetLengthIsBound() || a.GetTailOpen() && l.sessions.SoleWriter(id) != session || !l.lease(session, id, index) {
 		return false
 	}
 	// Check again after the grant: a writer that comes later recalls the lease.
-	return !a.GetTailOpen() || l.sessions.soleWriter(id) == session
+	return !a.GetTailOpen() || l.sessions.SoleWriter(id) == session
 }
 
 func (l *leader) readDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.ReadDirReply, error) {
@@ -149,7 +149,7 @@ func (l *leader) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv
 			open = open[1:]
 			continue
 		}
-		if l.lease(session, dfs.InodeID(inode), index) && !l.sessions.othersWrite(session, dfs.InodeID(inode)) {
+		if l.lease(session, dfs.InodeID(inode), index) && !l.sessions.OthersWrite(session, dfs.InodeID(inode)) {
 			fsm.SetLeased(entries, i)
 		}
 	}
@@ -288,15 +288,15 @@ func (l *leader) openOnce(ctx context.Context, r *dfsv1.OpenRequest) (reply *dfs
 func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeID, n namespace.Inode, index dfs.Index) (*dfsv1.OpenReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	if session != 0 {
-		if err := l.sessions.mayOpen(session); err != nil {
+		if err := l.sessions.MayOpen(session); err != nil {
 			return nil, err
 		}
-		if err := l.sessions.openNamed(session, id, r.GetWrite(), r.GetHandle()); err != nil {
+		if err := l.sessions.OpenHandle(session, id, r.GetWrite(), r.GetHandle()); err != nil {
 			return nil, err
 		}
 		if r.GetWrite() {
 			if err := l.openedToWrite(ctx, session, id, false, 0); err != nil {
-				l.sessions.endOpen(session, id, true, r.GetHandle(), false)
+				l.sessions.EndOpen(session, id, true, r.GetHandle(), false)
 				return nil, err
 			}
 		}
@@ -305,7 +305,7 @@ func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeI
 		// other session gets a write delegation on it.
 		now, err := l.inode(id)
 		if err != nil {
-			l.sessions.endOpen(session, id, r.GetWrite(), r.GetHandle(), false)
+			l.sessions.EndOpen(session, id, r.GetWrite(), r.GetHandle(), false)
 			return nil, err
 		}
 		if !n.IsDir() || len(r.GetCaller().GetWithin()) == 0 { // otherwise keep the directory as this confined caller sees it
@@ -314,7 +314,7 @@ func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeI
 	}
 	reply, err := l.openReply(ctx, id, &n, index)
 	if session != 0 {
-		l.sessions.endOpen(session, id, r.GetWrite(), r.GetHandle(), err == nil)
+		l.sessions.EndOpen(session, id, r.GetWrite(), r.GetHandle(), err == nil)
 	}
 	return reply, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -68,7 +69,7 @@ func (l *leader) reclaimLoop(ctx context.Context) {
 			return
 		}
 		for again := true; again; {
-			if _, err := waitFor(ctx, nil, reclaimPause); err != nil {
+			if _, err := chans.WaitFor(ctx, nil, reclaimPause); err != nil {
 				return
 			}
 			var err error
@@ -111,7 +112,7 @@ func (r *reclaimer) find() error {
 // round processes each orphan until it is freed or found in use. It reports whether another round
 // will soon find work.
 func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
-	if !r.sessions.allAnnounced() {
+	if !r.sessions.AllAnnounced() {
 		return false, nil
 	}
 	r.coherence.Expire(time.Now()) // time out the recalls that no call is waiting for
@@ -139,7 +140,7 @@ func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
 		}
 		again = again || soon
 		// Leave other work at least as much CPU time as the reclaimer takes.
-		if _, err := waitFor(ctx, nil, min(time.Since(began), maxReclaimIdle)); err != nil {
+		if _, err := chans.WaitFor(ctx, nil, min(time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}
 	}
@@ -166,7 +167,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 			if claimed {
 				r.release(id)
 			}
-			r.sessions.adopted(id)
+			r.sessions.ForgetOrphan(id)
 			continue
 		}
 		switch {
@@ -178,7 +179,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 			fresh = append(fresh, id)
 		}
 	}
-	claimed, wait := r.sessions.claim(fresh)
+	claimed, wait := r.sessions.ClaimOrphans(fresh)
 	soon = soon || wait
 	for _, id := range claimed {
 		r.claimed[id] = struct{}{}
@@ -198,7 +199,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 	if err != nil {
 		return false, err
 	}
-	defer r.sessions.release(below)
+	defer r.sessions.ReleaseOrphans(below)
 	res, err := r.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
 		Inodes: dfs.Recast[uint64](orphans), Limit: uint32(r.limit), Below: dfs.Recast[uint64](below),
 	}}})
@@ -258,13 +259,13 @@ func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, er
 		}
 	}
 	leased := r.coherence.Leased
-	free, _ := r.sessions.claim(slices.DeleteFunc(found, leased))
+	free, _ := r.sessions.ClaimOrphans(slices.DeleteFunc(found, leased))
 	// Check again: no lease is granted after the claim (leader.lease), but one may have been
 	// granted just before.
 	return slices.DeleteFunc(free, func(id dfs.InodeID) bool {
 		late := leased(id)
 		if late {
-			r.sessions.release([]dfs.InodeID{id})
+			r.sessions.ReleaseOrphans([]dfs.InodeID{id})
 		}
 		return late
 	}), nil
@@ -334,7 +335,7 @@ func (r *reclaimer) pace(took time.Duration) {
 
 func (r *reclaimer) release(id dfs.InodeID) {
 	delete(r.claimed, id)
-	r.sessions.release([]dfs.InodeID{id})
+	r.sessions.ReleaseOrphans([]dfs.InodeID{id})
 }
 
 // releaseAll releases all claims, and queues those inodes for the next round.

@@ -105,7 +105,7 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 		if look() {
 			t.Error("the file that is about to be deleted was leased")
 		}
-		l.sessions.release(below)
+		l.sessions.ReleaseOrphans(below)
 		if !look() {
 			t.Error("a file that stays was not leased")
 		}
@@ -305,7 +305,7 @@ func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, knows := range []bool{false, true} {
-			l.sessions.setKnowsACLs(session, knows)
+			l.sessions.SetKnowsACLs(session, knows)
 			a, err := w.client.GetAttr(w.ctx(), &dfsv1.GetAttrRequest{Ref: path("/d"), Caller: &dfsv1.Caller{}, Session: w.session, Lease: true})
 			if err != nil || a.GetLeased() != knows {
 				t.Errorf("a client that knows ACLs: %v; leased: %v, %v", knows, a.GetLeased(), err)

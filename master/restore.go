@@ -14,14 +14,15 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/kv"
+	"dfs/master/pki"
 	"dfs/master/raftlog"
 	"dfs/master/restore"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -49,61 +50,10 @@ func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error
 		return h, err
 	}
 	defer func() { err = errors.Join(err, in.file.Close()) }()
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return h, fmt.Errorf("master data directory %s cannot be created: %w; choose another directory, or fix its permissions", cfg.Dir, err)
-	}
-	if err := checkRestorable(cfg.Dir); err != nil {
+	if err := datadir.PutBackup(cfg.Dir, in.Cluster, cfg.Without, io.NewSectionReader(in.file, 0, in.size)); err != nil {
 		return h, err
-	}
-	disk, err := vfs.OS(cfg.Dir)
-	if err != nil {
-		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
-	}
-	defer func() { err = errors.Join(err, disk.Close()) }()
-	lock, err := disk.Lock(lockFile)
-	if errors.Is(err, vfs.ErrLocked) {
-		return h, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master (stop that one, or choose another directory)", cfg.Dir)
-	}
-	if err != nil {
-		return h, fmt.Errorf("master data directory %s is not writable: %w", cfg.Dir, err)
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := checkRestorable(cfg.Dir); err != nil { // again, now under the lock
-		return h, err
-	}
-	_, err = backup.Put(disk, backupFile, true, func(w io.Writer) error {
-		_, err := io.Copy(w, io.NewSectionReader(in.file, 0, in.size))
-		return err
-	})
-	if err != nil {
-		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
-	}
-	ident := identity{Format: restoringFormat, Cluster: in.Cluster, Node: randomID(), Without: cfg.Without}
-	if err := writeFileDurably(cfg.Dir, identityFile, ident.encode()); err != nil {
-		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
 	}
 	return in.Header, nil
-}
-
-// checkRestorable refuses a directory that holds anything but a restore that is not finished.
-func checkRestorable(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return fmt.Errorf("master data directory %s: %w", dir, err)
-	}
-	if text, err := os.ReadFile(filepath.Join(dir, identityFile)); err == nil {
-		if i, err := parseIdentity(text); err == nil && i.restoring() {
-			return nil
-		}
-		return dfserr.Errorf(dfserr.ErrNotEmpty,
-			"directory %s is a master's: move it away and keep it, for a restore needs an empty one (or name another with --dir)", dir)
-	}
-	for _, e := range entries {
-		if !slices.Contains([]string{newDisk, lockFile, identityFile + ".tmp", backupFile, backupFile + backup.PartSuffix}, e.Name()) {
-			return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s holds %q: a restore needs an empty one", dir, e.Name())
-		}
-	}
-	return nil
 }
 
 // openedBackup is a backup file that has been verified, including its key-value pairs.
@@ -151,25 +101,25 @@ func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
 // finishRestore creates the initial Raft log in a directory that Restore has prepared. It first
 // takes the inventory of all chunkservers, and listens on the master's address meanwhile. It can be
 // repeated after an error or a cancellation.
-func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *authority) error {
+func finishRestore(ctx context.Context, cfg *Config, dir *datadir.Dir, authority *pki.Authority) error {
 	log := cfg.Logger
-	b, err := openBackup(ctx, filepath.Join(cfg.Dir, backupFile))
+	b, err := openBackup(ctx, filepath.Join(cfg.Dir, datadir.BackupFile))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = b.file.Close() }() // nothing was written
-	if b.Cluster != dir.ident.Cluster {
-		return dfserr.Errorf(dfserr.ErrWrongCluster, "%s is of cluster %s, the directory of %s", backupFile, b.Cluster, dir.ident.Cluster)
+	if b.Cluster != dir.Identity.Cluster {
+		return dfserr.Errorf(dfserr.ErrWrongCluster, "%s is of cluster %s, the directory of %s", datadir.BackupFile, b.Cluster, dir.Identity.Cluster)
 	}
 	log.Info("going on from a backup", "cluster", b.Cluster.String(), "made", b.Time, "index", uint64(b.Index))
-	members := admissions{least: map[auth.Admission]uint64{}}
+	members := pki.NewAdmissions()
 	if authority != nil {
-		if err := fsm.BackupMembers(b.pairs(ctx), members.add); err != nil {
+		if err := fsm.BackupMembers(b.pairs(ctx), members.Add); err != nil {
 			return err
 		}
-		authority.guard.Expel(members.least)
+		authority.Guard.Expel(members.Lowest)
 	}
-	pool := rpc.NewPool(cfg.Network, authority.dial(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
+	pool := rpc.NewPool(cfg.Network, authority.PoolOptions(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
 	defer pool.Close()
 	former, err := fsm.BackupMasters(b.pairs(ctx))
 	if err != nil {
@@ -177,8 +127,8 @@ func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *au
 	}
 	inventory, err := restore.New(restore.Config{
 		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
-		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.ident.Without,
-		CheckIdentity: checkServerIdentity, Admissions: members.list,
+		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.Identity.Without,
+		CheckIdentity: pki.CheckServerIdentity, Admissions: members.List,
 	})
 	if err != nil {
 		return err
@@ -207,17 +157,17 @@ func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *au
 		logFS = disk
 	}
 	// Remove what an interrupted attempt has left.
-	if err := errors.Join(removeTree(logFS, logDir), os.RemoveAll(dir.statePath())); err != nil {
+	if err := errors.Join(removeTree(logFS, datadir.LogDir), os.RemoveAll(dir.StatePath())); err != nil {
 		return err
 	}
-	err = raftlog.Begin(ctx, logFS, logDir, fmt.Sprintf("%016x", dir.ident.Node), how.Index, func(w io.Writer) error {
+	err = raftlog.Begin(ctx, logFS, datadir.LogDir, fmt.Sprintf("%016x", dir.Identity.Node), how.Index, func(w io.Writer) error {
 		_, err := kv.EncodeSnapshot(w, b.Cluster, how.Index, state)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := dir.restored(); err != nil {
+	if err := dir.MarkRestored(); err != nil {
 		return err
 	}
 	log.Info("the master is restored", "unknown_chunks", len(how.Unknown))
@@ -260,12 +210,12 @@ func removeTree(fsys vfs.FS, name string) error {
 }
 
 // serveInventory serves chunkservers on the master's address, and tells clients to retry later.
-func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Inventory, authority *authority) (stop func(), err error) {
+func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Inventory, authority *pki.Authority) (stop func(), err error) {
 	lis, err := cfg.Network.Listen(ctx, cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", cfg.Listen, err)
 	}
-	options := authority.serve(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
+	options := authority.ServerOptions(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
 	server := rpc.NewServer(options)
 	later := refusingDesc(func() error {
 		if missing := inventory.Missing(); missing != "" {
@@ -276,7 +226,7 @@ func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Invento
 	server.RegisterService(later, nil)
 	dfsv1.RegisterClusterServer(server, inventory)
 	if authority != nil {
-		dfsv1.RegisterMembersServer(server, restoringMembers{authority: authority})
+		dfsv1.RegisterMembersServer(server, restoringMembers{Authority: authority})
 	}
 	rpc.RegisterCalls(server, options, rpc.CallService{Desc: later})
 	served := make(chan error, 1)
@@ -306,11 +256,11 @@ func refusingDesc(why func() error) *grpc.ServiceDesc {
 
 // superseded stops a master whose chunkservers have seen a later master, and prevents its restart.
 func (m *Master) superseded(why error) {
-	m.dir.replaceOnce.Do(func() { m.fail(m.dir.replaced(why)) })
+	m.retireOnce.Do(func() { m.fail(m.dir.RetireSuperseded(why)) })
 }
 
 // mistaken stops a master that has just created a cluster although its chunkservers hold another
 // cluster's data, and prevents its restart.
 func (m *Master) mistaken(why error) {
-	m.dir.replaceOnce.Do(func() { m.fail(m.dir.foundedByMistake(why)) })
+	m.retireOnce.Do(func() { m.fail(m.dir.RetireMistaken(why)) })
 }

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	"dfs/master/raftlog"
@@ -31,7 +32,7 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
-	lock, err := disk.Lock(lockFile)
+	lock, err := disk.Lock(datadir.LockFile)
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master: have that make one ('dfs admin backup')", dir)
 	}
@@ -63,10 +64,10 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 	}
 	done = func() error { return errors.Join(db.Close(), os.RemoveAll(tmp)) }
 	f := fsm.New(db, fsm.Config{})
-	stateErr := copyState(ctx, filepath.Join(disk.Dir(), stateDir), f)
+	stateErr := copyState(ctx, filepath.Join(disk.Dir(), datadir.StateDir), f)
 	if stateErr != nil {
 		stateErr = fmt.Errorf("the state cannot be used: %w", stateErr)
-		_, in, err := raftlog.Checkpoint(ctx, disk, logDir)
+		_, in, err := raftlog.Checkpoint(ctx, disk, datadir.LogDir)
 		if err == nil {
 			err = f.Restore(in)
 		}
@@ -75,7 +76,7 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 		}
 	}
 	from := db.Applied()
-	logErr := raftlog.Replay(ctx, disk, logDir, from, f)
+	logErr := raftlog.Replay(ctx, disk, datadir.LogDir, from, f)
 	if err := errors.Join(ctx.Err(), f.Err()); err != nil {
 		return nil, nil, nil, errors.Join(err, done())
 	}

@@ -14,7 +14,9 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/master/chans"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -28,10 +30,10 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), fsm.MaxClientText)
 	}
 	member := ""
-	if v := peerOf(ctx); v != nil {
+	if v := pki.PeerOf(ctx); v != nil {
 		member = v.Holder()
 	}
-	if err := l.sessions.mayBegin(member); err != nil {
+	if err := l.sessions.MayBegin(member); err != nil {
 		return nil, err
 	}
 	// This works even on a nearly full disk, because a client needs a session to delete files.
@@ -41,7 +43,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 	if err != nil {
 		return nil, err
 	}
-	l.sessions.add(dfs.SessionID(res.GetSession()), member)
+	l.sessions.Add(dfs.SessionID(res.GetSession()), member)
 	near := cmp.Or(dfs.ServerID(r.GetNearServer()), l.replicas.On(rpc.CallerHost(ctx)))
 	reply := &dfsv1.OpenSessionReply{
 		Session: res.GetSession(), TtlMs: l.cfg.SessionTTL.Milliseconds(), ClusterId: uint64(l.cluster), Index: res.GetIndex(),
@@ -87,7 +89,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", l.addr)
 		}
 		id := dfs.SessionID(req.GetSession())
-		if err := l.sessions.renew(id); err != nil {
+		if err := l.sessions.Renew(id); err != nil {
 			return err
 		}
 		if err := l.coherence.UpdateKernelNames(id, out.cache, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
@@ -97,7 +99,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			if err := l.announced(id, req.GetOpenInodes(), req.GetOpened()); err != nil {
 				return err
 			}
-			l.sessions.setKnowsACLs(id, req.GetKnowsAcls())
+			l.sessions.SetKnowsACLs(id, req.GetKnowsAcls())
 			out.start(stream, l, id, req.GetCache())
 			if req.GetCache() != 0 {
 				if out.wake, refused, err = l.resume(stream.Context(), id, req.GetCache(), req.GetDirty()); err != nil {
@@ -105,7 +107,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 				}
 			}
 		} else {
-			l.sessions.openedBefore(id, req.GetOpened()) // before the code below releases their leases
+			l.sessions.OpenedLocally(id, req.GetOpened()) // before the code below releases their leases
 		}
 		for _, r := range req.GetCloses() {
 			inode := dfs.InodeID(r.GetInode())
@@ -151,11 +153,11 @@ func (l *leader) announced(id dfs.SessionID, list []uint64, opened []*dfsv1.Open
 	if n := len(list) + len(opened); n > maxAnnounced {
 		return dfserr.Errorf(dfserr.ErrTooBig, "session %d announces %d handles, the limit is %d", id, n, maxAnnounced)
 	}
-	if err := l.sessions.announce(id, dfs.Recast[dfs.InodeID](list), opened); err != nil {
+	if err := l.sessions.Announce(id, dfs.Recast[dfs.InodeID](list), opened); err != nil {
 		return err
 	}
-	if l.sessions.allAnnounced() {
-		poke(l.reclaim)
+	if l.sessions.AllAnnounced() {
+		chans.Poke(l.reclaim)
 	}
 	return nil
 }

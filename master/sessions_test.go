@@ -11,11 +11,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
+	"dfs/master/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -234,110 +234,6 @@ func TestGarbageWaitsForServers(t *testing.T) {
 	}, func(c *Config) { c.GarbageGrace = 5 * time.Second })
 }
 
-// TestSessionTableClaim pins the order of claims and creates down.
-func TestSessionTableClaim(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		st := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
-		st.add(1, "")
-		ticket := st.beginCreate()
-		if c, again := st.claim([]dfs.InodeID{7}); len(c) != 0 || !again {
-			t.Fatalf("claimed %v during a create", c)
-		}
-		later := st.beginCreate()
-		st.endCreate(ticket)
-		if c, _ := st.claim([]dfs.InodeID{7}); len(c) != 1 {
-			t.Fatal("not claimed although only a later create is under way")
-		}
-		st.endCreate(later)
-		wantErr(t, "open of a claimed inode", st.open(1, 7, false), dfserr.ErrStaleInode)
-		st.release([]dfs.InodeID{7})
-		if err := st.open(1, 7, false); err != nil {
-			t.Fatal(err)
-		}
-		if c, again := st.claim([]dfs.InodeID{7}); len(c) != 0 || again {
-			t.Fatalf("claimed %v while open", c)
-		}
-		st.close(1, 7, false)
-		st.close(1, 7, false) // a repeated close does no harm
-		if c, _ := st.claim([]dfs.InodeID{7}); len(c) != 1 {
-			t.Fatal("not claimed after the close")
-		}
-	})
-}
-
-func TestSessionTableAnnounce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		var gone []dfs.InodeID
-		st := newSessionTable(time.Minute, func(_, g []dfs.InodeID) { gone = append(gone, g...) })
-		st.load(map[dfs.SessionID]string{1: "", 2: ""})
-		if st.allAnnounced() {
-			t.Fatal("settled before anyone announced")
-		}
-		if err := st.announce(1, []dfs.InodeID{5, 5, 6}, nil); err != nil {
-			t.Fatal(err)
-		}
-		if _, ok := st.beginClosing(9); ok {
-			t.Fatal("a tail may be settled before everyone has announced")
-		}
-		st.end(2)
-		if !st.allAnnounced() {
-			t.Fatal("not settled although the other session has ended")
-		}
-		st.close(1, 5, false)
-		st.close(1, 6, true)
-		if len(gone) != 1 || gone[0] != 6 {
-			t.Fatalf("gone: %v", gone)
-		}
-		if st.writers(5) != 1 {
-			t.Fatalf("%d writers of 5", st.writers(5))
-		}
-		// What is not announced and is old is dropped; what is young stays.
-		time.Sleep(2 * time.Minute)
-		if err := st.open(1, 8, false); err != nil {
-			t.Fatal(err)
-		}
-		if err := st.announce(1, nil, nil); err != nil {
-			t.Fatal(err)
-		}
-		if _, inodes := st.counts(); inodes != 1 {
-			t.Fatalf("%d inodes open, want only the young one", inodes)
-		}
-		if len(st.expired(time.Now().Add(time.Hour))) != 1 {
-			t.Fatal("the session did not expire")
-		}
-		wantErr(t, "renewal of an ending session", st.renew(1), dfserr.ErrUnknownSession)
-		st.revive(1)
-		if err := st.renew(1); err != nil {
-			t.Fatal(err)
-		}
-	})
-}
-
-// TestHeldUpMasterEndsNoSession: time in which the master did not run does not count against
-// sessions.
-func TestHeldUpMasterEndsNoSession(t *testing.T) {
-	st := newSessionTable(30*time.Second, func(_, _ []dfs.InodeID) {})
-	now := time.Now()
-	st.add(7, "")
-	for range 10 {
-		now = now.Add(st.checkEvery())
-		if ended := st.expired(now); len(ended) != 0 {
-			t.Fatalf("ended %v within the TTL", ended)
-		}
-	}
-	now = now.Add(5 * time.Minute)
-	if ended := st.expired(now); len(ended) != 0 {
-		t.Fatalf("ended %v after the master was held up", ended)
-	}
-	for deadline := now.Add(30 * time.Second); now.Before(deadline); {
-		now = now.Add(st.checkEvery())
-		if len(st.expired(now)) == 1 {
-			return
-		}
-	}
-	t.Fatal("the session did not end although it was silent for its whole TTL while the master ran")
-}
-
 // TestSessionNear: a client learns which rack the chunkserver is in that it prefers.
 func TestSessionNear(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
@@ -368,82 +264,34 @@ func TestSessionNear(t *testing.T) {
 // its mount would lose its locks and handles when the master restarts.
 func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	suite.Long(t)
-	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
-	s.add(1, "")
+	s := session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {})
+	s.Add(1, "")
 	var list []uint64
-	for s.mayOpen(1) == nil {
+	for s.MayOpen(1) == nil {
 		inode := uint64(1)<<34 + uint64(len(list))
 		list = append(list, inode)
-		if err := s.open(1, dfs.InodeID(inode), false); err != nil {
+		if err := s.OpenHandle(1, dfs.InodeID(inode), false, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if len(list) != dfs.MaxOpen {
 		t.Errorf("%d files can be opened", len(list))
 	}
-	next := &leader{sessions: newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {}), reclaim: make(chan struct{}, 1)}
-	next.sessions.load(map[dfs.SessionID]string{1: ""})
+	next := &leader{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {}), reclaim: make(chan struct{}, 1)}
+	next.sessions.Load(map[dfs.SessionID]string{1: ""})
 	if err := next.announced(1, list, nil); err != nil {
 		t.Errorf("%d files could be opened, and then: %v", len(list), err)
 	}
 	if size := proto.Size(&dfsv1.KeepAliveRequest{OpenInodes: list, OpenPermits: make([]uint64, 1<<17)}); size > rpc.MaxMessage {
 		t.Errorf("the message has %d bytes", size)
 	}
-	if err := next.sessions.mayOpen(1); !errors.Is(err, dfserr.ErrTooManyOpen) {
+	if err := next.sessions.MayOpen(1); !errors.Is(err, dfserr.ErrTooManyOpen) {
 		t.Errorf("one more there: %v", err)
 	}
-	next.sessions.close(1, dfs.InodeID(list[0]), false)
-	if err := next.sessions.mayOpen(1); err != nil {
+	next.sessions.CloseHandle(1, dfs.InodeID(list[0]), false, 0)
+	if err := next.sessions.MayOpen(1); err != nil {
 		t.Errorf("when one is closed: %v", err)
 	}
-}
-
-// TestSessionsOfAMember: a member that leaks sessions hits a limit, which does not affect others.
-func TestSessionsOfAMember(t *testing.T) {
-	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
-	for i := range maxSessions {
-		if err := s.mayBegin("ws1"); err != nil {
-			t.Fatalf("session %d: %v", i, err)
-		}
-		s.add(dfs.SessionID(i+1), "ws1")
-	}
-	if err := s.mayBegin("ws1"); !errors.Is(err, dfserr.ErrTooManyOpen) {
-		t.Errorf("one more: %v", err)
-	}
-	if err := s.mayBegin("ws2"); err != nil {
-		t.Errorf("another's: %v", err)
-	}
-	s.end(1)
-	if err := s.mayBegin("ws1"); err != nil {
-		t.Errorf("when one has ended: %v", err)
-	}
-}
-
-// TestHandlesOfAMember: a member gets no more handles by spreading them over sessions.
-func TestHandlesOfAMember(t *testing.T) {
-	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
-	s.memberOpen = 4
-	s.load(map[dfs.SessionID]string{1: "ws1"})
-	for id, member := range map[dfs.SessionID]string{2: "ws1", 3: "ws1", 4: "ws2", 5: "", 6: ""} {
-		s.add(id, member)
-	}
-	open := func(ids ...dfs.SessionID) {
-		t.Helper()
-		for _, id := range ids {
-			if err := errors.Join(s.mayOpen(id), s.open(id, 7, false)); err != nil {
-				t.Fatalf("session %d: %v", id, err)
-			}
-		}
-		if err := s.mayOpen(3); !errors.Is(err, dfserr.ErrTooManyOpen) {
-			t.Errorf("one more after %v: %v", ids, err)
-		}
-	}
-	open(1, 1, 2, 2)
-	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions without an owner
-	s.close(1, 7, false)
-	open(3)
-	s.end(2)
-	open(3, 3)
 }
 
 // TestRefusedBeforeTheLog: what is too large is refused before it goes into the log, where each

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"dfs/internal/conf"
+	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -117,8 +119,8 @@ func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequ
 
 func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
 	by := rpc.CallerAddr(ctx)
-	if v := peerOf(ctx); v != nil && v.Identity.Role != "" {
-		by = member(string(v.Identity.Role), v.Identity.ID)
+	if v := pki.PeerOf(ctx); v != nil && v.Identity.Role != "" {
+		by = dfs.MemberName(string(v.Identity.Role), v.Identity.ID)
 	}
 	given := make([]conf.Given, len(r.GetValues()))
 	for i, v := range r.GetValues() {

@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/datadir"
 	"dfs/master/kv"
 	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -24,7 +25,7 @@ func (m *Master) differing() (others []string) {
 		return nil // the next record will report it
 	}
 	for id, r := range all {
-		if id != m.dir.ident.Node && m.fsm.HashDiffers(dfs.Index(r.GetSummed()), r.GetSum()) {
+		if id != m.dir.Identity.Node && m.fsm.HashDiffers(dfs.Index(r.GetSummed()), r.GetSum()) {
 			others = append(others, masterID(id))
 		}
 	}
@@ -88,7 +89,7 @@ func (l *leader) checkStates(ctx context.Context, records map[string]*dfsv1.Mast
 // stopForResync stops this master, whose state has diverged. The next start copies the others'
 // state.
 func (m *Master) stopForResync() error {
-	err := m.dir.markResync()
+	err := m.dir.MarkResync()
 	if err == nil {
 		err = dfserr.Errorf(dfserr.ErrCorrupt, "the state in %s differs from that of the two other masters. Start this one again: it copies theirs", m.cfg.Dir)
 	}
@@ -99,20 +100,20 @@ func (m *Master) stopForResync() error {
 // discardForResync discards the log and the state if they must be copied from other masters. The
 // old state is kept aside while there is free space.
 func (m *Master) discardForResync() error {
-	if !m.dir.ident.Anew {
+	if !m.dir.Identity.Resync {
 		return nil
 	}
 	m.log.Warn("the state differs from that of the other masters: it is set aside, and theirs is copied",
-		"aside", filepath.Join(m.dir.statePath(), kv.SetAside))
+		"aside", filepath.Join(m.dir.StatePath(), kv.SetAside))
 	logFS, err := m.logFS()
 	if err != nil {
 		return err
 	}
-	if err := kv.Discard(m.dir.statePath()); err != nil {
+	if err := kv.Discard(m.dir.StatePath()); err != nil {
 		return err
 	}
-	if err := raftlog.Discard(logFS, logDir); err != nil {
+	if err := raftlog.Discard(logFS, datadir.LogDir); err != nil {
 		return err
 	}
-	return m.dir.emptied()
+	return m.dir.MarkEmptied()
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -98,7 +99,7 @@ func (l *leader) checkLock(v *auth.Peer, req any) error {
 // releases send no permit for that, and are never confined to a subtree.
 func (l *leader) mayAccess(v *auth.Peer, a *dfsv1.Access) bool {
 	id := dfs.InodeID(a.GetInode())
-	if v.Path() != "" && (a.GetPermit() != l.authority.permits.Inodes(v.Holder()).Of(id) || l.checkWithin(v.Path(), id, false) != nil) {
+	if v.Path() != "" && (a.GetPermit() != l.authority.Permits.Inodes(v.Holder()).Of(id) || l.checkWithin(v.Path(), id, false) != nil) {
 		return false
 	}
 	return l.peerMay(v, id, namespace.Read)
@@ -107,7 +108,7 @@ func (l *leader) mayAccess(v *auth.Peer, a *dfsv1.Access) bool {
 // authorizeNames removes from a keep-alive message the directories whose names its sender cannot
 // have cached. Otherwise the sender would learn when they are renamed, and could delay the rename.
 func (l *leader) authorizeNames(ctx context.Context, r *dfsv1.KeepAliveRequest) {
-	limit := peerOf(ctx).Path()
+	limit := pki.PeerOf(ctx).Path()
 	if limit == "" {
 		return
 	}

@@ -7,13 +7,14 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // TestLimitsAwaitTheLevel: an older master would stop on a command with a subtree limit, and would
 // not confine a client that has one.
 func TestLimitsAwaitTheLevel(t *testing.T) {
-	l := &leader{authority: &authority{}, level: fsm.LevelGateway - 1}
+	l := &leader{authority: &pki.Authority{}, level: fsm.LevelGateway - 1}
 	for _, users := range []auth.Users{{Path: "/a"}, {Gateway: true}} {
 		if _, err := l.makeToken(t.Context(), TokenOptions{
 			Role: auth.Client, Name: "ws1", Life: maxTokenLife,

@@ -267,11 +267,11 @@ func (l *leader) finalizeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !l.sessions.allAnnounced() || l.replicas.SafeMode().On {
+		if !l.sessions.AllAnnounced() || l.replicas.SafeMode().On {
 			continue
 		}
 		for _, id := range l.openTails.due() {
-			if l.sessions.writers(id) > 0 {
+			if l.sessions.Writers(id) > 0 {
 				l.openTails.forget(id) // it is added again when its last writer closes
 				continue
 			}
@@ -314,9 +314,9 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 		return err
 	}
 	defer moved()
-	done, ok := l.sessions.beginClosing(id)
+	done, ok := l.sessions.BeginFinalize(id)
 	if !ok {
-		if l.sessions.writers(id) > 0 {
+		if l.sessions.Writers(id) > 0 {
 			return nil
 		}
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: somebody is told where to write", id)
@@ -327,7 +327,7 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 		return err
 	}
 	if err != nil || !n.TailOpen || n.Chunks == 0 {
-		l.sessions.forgetSole(id)
+		l.sessions.ForgetSole(id)
 		return nil
 	}
 	end, err := l.fenceFile(limited, id)
@@ -348,7 +348,7 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 	// No timeout here: until the outcome is known, no client may get write locations.
 	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_SettleTail{SettleTail: end}})
 	if err == nil {
-		l.sessions.forgetSole(id)
+		l.sessions.ForgetSole(id)
 	}
 	return err
 }

@@ -82,7 +82,7 @@ func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
 		return
 	}
 	if n.DelegatedTo != w.session {
-		if n.DelegatedTo != 0 && w.l.sessions.alive(n.DelegatedTo) {
+		if n.DelegatedTo != 0 && w.l.sessions.Alive(n.DelegatedTo) {
 			return
 		}
 		w.dirs, w.left = append(w.dirs, dir), w.left-n.Entries

@@ -35,7 +35,7 @@ func TestUnauthenticatedPeersWriteNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	stranger := auth.Newcomer(m.authority.ca.KeyHash())
+	stranger := auth.Newcomer(m.authority.CA.KeyHash())
 	pool := rpc.NewPool(nil, rpc.PoolOptions{TLS: func(string) *tls.Config { return stranger }})
 	defer pool.Close()
 	cc, err := pool.Get(m.Addr())
@@ -80,13 +80,8 @@ func TestUnauthenticatedPeersWriteNothing(t *testing.T) {
 			}
 		}
 	}
-	counted := func() int {
-		m.unauthenticated.mu.Lock()
-		defer m.unauthenticated.mu.Unlock()
-		return m.unauthenticated.calls
-	}
-	before := counted()
-	client, err := m.authority.ca.Admit(auth.Identity{Cluster: m.ClusterID(), Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)
+	before := m.audit.Unlogged()
+	client, err := m.authority.CA.Admit(auth.Identity{Cluster: m.ClusterID(), Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +102,7 @@ func TestUnauthenticatedPeersWriteNothing(t *testing.T) {
 		_, _ = io.Copy(io.Discard, conn) // until the master hangs up
 		conn.Close()
 	}
-	if n := counted() - before; n != len(knocks) {
+	if n := m.audit.Unlogged() - before; n != len(knocks) {
 		t.Errorf("%d of %d connections to the port for masters are counted", n, len(knocks))
 	}
 	if now := m.db.Applied(); now != index {

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -63,7 +64,7 @@ func (w *watchers) changed(inodes []dfs.InodeID) {
 	defer w.mu.Unlock()
 	for _, id := range inodes {
 		for _, c := range w.of[id] {
-			poke(c)
+			chans.Poke(c)
 		}
 	}
 }
@@ -90,13 +91,13 @@ func (l *leader) watch(ctx context.Context, r *dfsv1.WatchRequest) (*dfsv1.Watch
 		n, ok, _ := v.Inode(id) // the client's next listing will hit the same error
 		return !ok || uint64(n.Version) > r.GetAfter()
 	}) {
-		poke(changed)
+		chans.Poke(changed)
 	}
 	if v.Close(); err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(l.ctx, func() { poke(changed) })()
-	is, err := waitFor(ctx, changed, hold)
+	defer context.AfterFunc(l.ctx, func() { chans.Poke(changed) })()
+	is, err := chans.WaitFor(ctx, changed, hold)
 	return &dfsv1.WatchReply{Changed: is}, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -102,18 +103,18 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		}
 	}
 	if r.GetOpen() {
-		if err := l.sessions.mayOpen(dfs.SessionID(r.GetHeader().GetSession())); err != nil {
+		if err := l.sessions.MayOpen(dfs.SessionID(r.GetHeader().GetSession())); err != nil {
 			return nil, err
 		}
-		ticket := l.sessions.beginCreate()
-		defer l.sessions.endCreate(ticket)
+		ticket := l.sessions.BeginCreate()
+		defer l.sessions.EndCreate(ticket)
 	}
 	if r.GetMode()&namespace.TypeMask != namespace.TypeDir {
 		var done func()
 		ctx, done = l.offerDirDelegation(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
 		defer done()
 	} // otherwise the delegation is on the new directory, which no other session knows
-	since, before := l.sessions.writerMark(), l.db.Applied()
+	since, before := l.sessions.WriterMark(), l.db.Applied()
 	res, err := l.proposeAll(ctx, cmd)
 	for errors.Is(err, dfserr.ErrBusy) {
 		// The name points to another file by now.
@@ -129,16 +130,16 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	id := dfs.InodeID(res.GetAttr().GetInode())
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if r.GetOpen() {
-		if err := l.sessions.openNamed(session, id, true, r.GetHandle()); err != nil {
+		if err := l.sessions.OpenHandle(session, id, true, r.GetHandle()); err != nil {
 			return nil, err
 		}
 		if err := l.recallWrite(ctx, id, nil); err != nil {
-			l.sessions.endOpen(session, id, true, r.GetHandle(), false)
+			l.sessions.EndOpen(session, id, true, r.GetHandle(), false)
 			return nil, err
 		}
 		made := res.GetCreated() && dfs.Index(res.GetIndex()) > before // and not by an earlier attempt of the request
 		if err := l.openedToWrite(ctx, session, id, made, since); err != nil {
-			l.sessions.endOpen(session, id, true, r.GetHandle(), false)
+			l.sessions.EndOpen(session, id, true, r.GetHandle(), false)
 			return nil, err
 		}
 	}
@@ -147,7 +148,7 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	}
 	reply, err := l.createReply(ctx, session, res)
 	if r.GetOpen() {
-		l.sessions.endOpen(session, id, true, r.GetHandle(), err == nil)
+		l.sessions.EndOpen(session, id, true, r.GetHandle(), err == nil)
 	}
 	return reply, err
 }
@@ -244,7 +245,7 @@ func (l *leader) remove(ctx context.Context, r *dfsv1.RemoveRequest) (*dfsv1.Rem
 	if err != nil {
 		return nil, err
 	}
-	poke(l.reclaim)
+	chans.Poke(l.reclaim)
 	reply := &dfsv1.RemoveReply{Index: res.GetIndex(), Changed: res.GetChanged(), Names: res.GetNames(), NamesLevel: namespace.Level}
 	if session := dfs.SessionID(r.GetHeader().GetSession()); res.GetNames() != 0 {
 		reply.Unused, reply.Granted = l.unused(session, files), l.grantedDirs(session, res.GetGranted())
@@ -258,7 +259,7 @@ func (l *leader) rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.Att
 	}
 	res, err := l.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}})
 	if err == nil {
-		poke(l.reclaim)
+		chans.Poke(l.reclaim)
 	}
 	return l.attrReply(ctx, res, err)
 }

@@ -53,7 +53,13 @@ func mayImport() map[string][]string {
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/audit":     {"internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
+		"master/audit":     {"master/fsm", "master/pki", "proto/…", "internal/…"},
+		"master/chans":     {},
+		"master/datadir":   {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
+		"master/pki":       {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
+		"master/admission": {"master/pki", "proto/…", "internal/…"},
+		"master/session":   {"proto/…", "internal/auth", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/lockwait":  {"master/chans", "master/locks", "proto/…", "internal/dfs", "internal/dfserr"},
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",

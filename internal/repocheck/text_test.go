@@ -95,7 +95,7 @@ func formatPages() map[string]string {
 		"chunkserver/store": "docs/format/replica-log.md",
 		"master/kv":         "docs/format/metadata.md",
 		"master/raftlog":    "docs/format/raft-log.md",
-		"master":            "docs/format/master-directory.md",
+		"master/datadir":    "docs/format/master-directory.md",
 		"master/backup":     "docs/format/backup.md",
 		"client":            "docs/format/records.md",
 		"internal/fdpass":   "docs/format/log-passing.md",

@@ -20,7 +20,8 @@
 //
 // # Locks and goroutines
 //
-// queue.mu is a leaf. Everything else belongs to the one goroutine, which Close joins.
+// queue.mu is a leaf, and unauthenticatedCalls.mu is taken before it.
+// Everything else belongs to the one goroutine, which Close joins.
 package audit
 
 import (
@@ -56,6 +57,8 @@ const (
 type Log struct {
 	queue *queue
 	wg    sync.WaitGroup
+
+	unauthenticated unauthenticatedCalls
 
 	// The writing goroutine owns these fields.
 	out   *logfile.File

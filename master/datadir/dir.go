@@ -1,4 +1,4 @@
-package master
+package datadir
 
 import (
 	"bytes"
@@ -17,11 +17,11 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/backup"
-
-	"golang.org/x/sys/unix"
 )
 
 // The data directory (docs/format/master-directory.md):
@@ -35,12 +35,12 @@ import (
 //	replaced   why no master may start here again
 //	refused    why the other masters have refused this one at a new address
 const (
-	identityFile = "identity"
-	lockFile     = "lock"
-	logDir       = "log"
-	stateDir     = "state"
-	mastersFile  = "masters"
-	backupFile   = "restoring"
+	IdentityFile = "identity"
+	LockFile     = "lock"
+	LogDir       = "log"
+	StateDir     = "state"
+	MastersFile  = "masters"
+	BackupFile   = "restoring"
 	replacedFile = "replaced"
 )
 
@@ -56,52 +56,51 @@ const (
 	joiningFormat   = 3
 )
 
-// identity says which cluster and master a directory belongs to.
-type identity struct {
+// Identity says which cluster and master a directory belongs to.
+type Identity struct {
 	Format  int
 	Cluster dfs.ClusterID
 	Node    uint64
 	// Formatted is set once the log holds the cluster. From then on a missing log is an error.
 	Formatted bool
 	// Anew means that the log and the state must be discarded and copied from other masters.
-	Anew bool
+	Resync bool
 	// Without lists the chunkservers that a restore does not wait for.
 	Without []dfs.ServerID
 }
 
-// restoring reports whether the directory holds a backup whose restore is not finished.
-func (i identity) restoring() bool { return i.Format == restoringFormat }
+// Restoring reports whether the directory holds a backup whose restore is not finished.
+func (i Identity) Restoring() bool { return i.Format == restoringFormat }
 
-// joining reports whether the directory has yet to copy the other masters' data.
-func (i identity) joining() bool { return i.Format == joiningFormat }
+// Joining reports whether the directory has yet to copy the other masters' data.
+func (i Identity) Joining() bool { return i.Format == joiningFormat }
 
-// dataDir is a locked data directory.
-type dataDir struct {
-	path  string
-	lock  *os.File
-	ident identity
-	fresh bool // openDir has just created the identity
+// Dir is a locked data directory.
+type Dir struct {
+	path     string
+	lock     *os.File
+	Identity Identity
+	Fresh    bool // Open has just created the identity
 
-	marking     sync.Mutex // held by markFormatted
-	replaceOnce sync.Once  // for replaced
-	backups     backups
+	marking sync.Mutex // held by MarkFormatted
+	backups backups
 }
 
-// openDir creates or opens the data directory, takes its lock and reads or writes its identity.
+// Open creates or opens the data directory, takes its lock and reads or writes its identity.
 // want is the cluster that it must belong to, or 0. Errors name the directory and what to do:
 // ErrInUse, ErrWrongCluster, ErrFormat, ErrCorrupt, ErrPermission.
-func openDir(path string, want dfs.ClusterID) (*dataDir, error) {
+func Open(path string, want dfs.ClusterID) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("master data directory %s cannot be created: %w; choose another directory, or fix its permissions", path, err)
 	}
 	if err := checkEmpty(path); err != nil {
 		return nil, err
 	}
-	lock, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE, 0o600)
+	lock, err := os.OpenFile(filepath.Join(path, LockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("master data directory %s is not writable: %w; fix its owner or permissions, or choose another", path, err)
 	}
-	d := &dataDir{path: path, lock: lock}
+	d := &Dir{path: path, lock: lock}
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, errors.Join(dfserr.Errorf(dfserr.ErrInUse,
 			"master data directory %s is used by a running master (stop that one, or choose another directory)", path), lock.Close())
@@ -109,8 +108,8 @@ func openDir(path string, want dfs.ClusterID) (*dataDir, error) {
 	if err := d.loadIdentity(want); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	if !d.ident.restoring() { // a crash just after a restore may have left the backup
-		if err := os.Remove(filepath.Join(path, backupFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if !d.Identity.Restoring() { // a crash just after a restore may have left the backup
+		if err := os.Remove(filepath.Join(path, BackupFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, errors.Join(fmt.Errorf("master data directory %s: %w", path, err), lock.Close())
 		}
 	}
@@ -118,14 +117,15 @@ func openDir(path string, want dfs.ClusterID) (*dataDir, error) {
 	return d, nil
 }
 
-// close releases the lock.
-func (d *dataDir) close() error { return d.lock.Close() }
+// Close releases the lock.
+func (d *Dir) Close() error { return d.lock.Close() }
 
-func (d *dataDir) statePath() string { return filepath.Join(d.path, stateDir) }
+// StatePath returns the directory of the materialised state.
+func (d *Dir) StatePath() string { return filepath.Join(d.path, StateDir) }
 
 // loadIdentity reads the identity file, or writes one where there is none.
-func (d *dataDir) loadIdentity(want dfs.ClusterID) error {
-	file, err := os.Open(filepath.Join(d.path, identityFile))
+func (d *Dir) loadIdentity(want dfs.ClusterID) error {
+	file, err := os.Open(filepath.Join(d.path, IdentityFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.makeIdentity(want)
 	}
@@ -135,54 +135,54 @@ func (d *dataDir) loadIdentity(want dfs.ClusterID) error {
 	defer func() { _ = file.Close() }() // nothing was written
 	text, err := io.ReadAll(io.LimitReader(file, maxIdentity+1))
 	if err != nil {
-		return fmt.Errorf("master data directory %s: read %s: %w", d.path, identityFile, err)
+		return fmt.Errorf("master data directory %s: read %s: %w", d.path, IdentityFile, err)
 	}
-	d.ident, err = parseIdentity(text)
+	d.Identity, err = parseIdentity(text)
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
 	if why, err := os.ReadFile(filepath.Join(d.path, replacedFile)); err == nil {
 		return d.refuseRetired(string(why))
 	}
-	if want != 0 && d.ident.Cluster != want {
+	if want != 0 && d.Identity.Cluster != want {
 		return dfserr.Errorf(dfserr.ErrWrongCluster, "master data directory %s belongs to cluster %s, not %s (is another cluster's disk mounted there?)",
-			d.path, d.ident.Cluster, want)
+			d.path, d.Identity.Cluster, want)
 	}
 	return nil
 }
 
-// replaced retires a directory that a later master has superseded. The error includes advice.
-func (d *dataDir) replaced(why error) error {
+// RetireSuperseded retires a directory that a later master has superseded. The error includes advice.
+func (d *Dir) RetireSuperseded(why error) error {
 	return d.retire(fmt.Sprintf("is an old copy, or a later master has taken its place: %s\nUse the later one. If that is lost: 'dfs admin restore' of its latest backup; "+
 		"without one, of what 'dfs admin salvage' makes of this directory", dfserr.Words(why)))
 }
 
-// foundedByMistake retires the directory of a cluster that should not have been created. Its advice
+// RetireMistaken retires the directory of a cluster that should not have been created. Its advice
 // is to move the directory, not to delete it: by the time an operator follows it, the real disk may
 // be mounted there.
-func (d *dataDir) foundedByMistake(why error) error {
+func (d *Dir) RetireMistaken(why error) error {
 	return d.retire(fmt.Sprintf("had nothing in it, and %s\nIs its disk not mounted? Mount it, and start again. If the data of that cluster's master are lost: move the directory away, "+
 		"and 'dfs admin restore' the latest backup. If this is to be another cluster's master: correct the address of the master for that chunkserver, and begin in another directory", dfserr.Words(why)))
 }
 
 // retire records why no master may start in this directory again, and returns that as an error.
-func (d *dataDir) retire(why string) error {
-	return errors.Join(d.refuseRetired(why), writeFileDurably(d.path, replacedFile, []byte(why+"\n")))
+func (d *Dir) retire(why string) error {
+	return errors.Join(d.refuseRetired(why), WriteFile(d.path, replacedFile, []byte(why+"\n")))
 }
 
-func (d *dataDir) refuseRetired(why string) error {
+func (d *Dir) refuseRetired(why string) error {
 	return fmt.Errorf("master data directory %s %s", d.path, strings.TrimSpace(why))
 }
 
-// checkExisting rejects a directory without a master's data. It creates nothing there.
-func checkExisting(path string) error {
-	_, err := os.Stat(filepath.Join(path, identityFile))
+// CheckExisting rejects a directory without a master's data. It creates nothing there.
+func CheckExisting(path string) error {
+	_, err := os.Stat(filepath.Join(path, IdentityFile))
 	if errors.Is(err, fs.ErrPermission) { // for example, a mount point that root created with a strict umask
 		return fmt.Errorf("the disk with the master's data is not mounted, as it seems: %s cannot be read by the master's user. Mount it, and start again. "+
 			"If it is mounted, give the directory to that user, with chown", path)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return nil // openDir reports any other problem
+		return nil // Open reports any other problem
 	}
 	if err := checkEmpty(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -198,28 +198,28 @@ func checkEmpty(path string) error {
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", path, err)
 	}
-	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == identityFile }) {
+	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == IdentityFile }) {
 		return nil
 	}
 	for _, e := range entries {
-		if n := e.Name(); n == backupFile || n == backupFile+backup.PartSuffix {
+		if n := e.Name(); n == BackupFile || n == BackupFile+backup.PartSuffix {
 			return dfserr.Errorf(dfserr.ErrFormat, "master data directory %s holds a restore that was cut short (repeat 'dfs admin restore')", path)
-		} else if n != lockFile && n != identityFile+".tmp" && n != newDisk {
+		} else if n != LockFile && n != IdentityFile+".tmp" && n != newDisk {
 			return dfserr.Errorf(dfserr.ErrFormat,
 				"master data directory %s has no %s file but holds %q. If it was a master's: 'dfs admin salvage', then 'dfs admin restore'; else choose an empty directory",
-				path, identityFile, n)
+				path, IdentityFile, n)
 		}
 	}
 	return nil
 }
 
-func (d *dataDir) makeIdentity(want dfs.ClusterID) error {
-	d.ident = identity{Format: dirFormat, Cluster: want, Node: randomID()}
+func (d *Dir) makeIdentity(want dfs.ClusterID) error {
+	d.Identity = Identity{Format: dirFormat, Cluster: want, Node: randomID()}
 	if want == 0 {
-		d.ident.Cluster = dfs.ClusterID(randomID())
+		d.Identity.Cluster = dfs.ClusterID(randomID())
 	}
-	d.fresh = true
-	if err := writeFileDurably(d.path, identityFile, d.ident.encode()); err != nil {
+	d.Fresh = true
+	if err := WriteFile(d.path, IdentityFile, d.Identity.encode()); err != nil {
 		return fmt.Errorf("master data directory %s is not writable: %w", d.path, err)
 	}
 	return nil
@@ -228,7 +228,7 @@ func (d *dataDir) makeIdentity(want dfs.ClusterID) error {
 // ClusterIn returns the cluster that a master's data directory belongs to. The error wraps
 // fs.ErrNotExist if the directory has no data.
 func ClusterIn(path string) (dfs.ClusterID, error) {
-	text, err := os.ReadFile(filepath.Join(path, identityFile))
+	text, err := os.ReadFile(filepath.Join(path, IdentityFile))
 	if err != nil {
 		return 0, err
 	}
@@ -239,62 +239,62 @@ func ClusterIn(path string) (dfs.ClusterID, error) {
 // Join prepares an empty directory for an additional master of a cluster. An id of 0 picks a random
 // one.
 func Join(path string, cluster dfs.ClusterID, id uint64) error {
-	d, err := openDir(path, cluster)
+	d, err := Open(path, cluster)
 	if err != nil {
 		return err
 	}
-	if !d.fresh {
-		if d.ident.joining() && d.ident.Node == id { // a repeated call
-			return d.close()
+	if !d.Fresh {
+		if d.Identity.Joining() && d.Identity.Node == id { // a repeated call
+			return d.Close()
 		}
-		return errors.Join(dfserr.Errorf(dfserr.ErrNotEmpty, "master data directory %s", path), d.close())
+		return errors.Join(dfserr.Errorf(dfserr.ErrNotEmpty, "master data directory %s", path), d.Close())
 	}
-	d.ident.Format, d.ident.Node = joiningFormat, cmp.Or(id, d.ident.Node)
-	return errors.Join(writeFileDurably(path, identityFile, d.ident.encode()), d.close())
+	d.Identity.Format, d.Identity.Node = joiningFormat, cmp.Or(id, d.Identity.Node)
+	return errors.Join(WriteFile(path, IdentityFile, d.Identity.encode()), d.Close())
 }
 
-// markFormatted records in the identity file that the log holds the cluster.
-func (d *dataDir) markFormatted() error {
+// MarkFormatted records in the identity file that the log holds the cluster.
+func (d *Dir) MarkFormatted() error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
-	if d.ident.Formatted {
+	if d.Identity.Formatted {
 		return nil
 	}
-	next := d.ident
+	next := d.Identity
 	next.Format, next.Formatted = dirFormat, true
-	if err := writeFileDurably(d.path, identityFile, next.encode()); err != nil {
+	if err := WriteFile(d.path, IdentityFile, next.encode()); err != nil {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
-	d.ident.Format, d.ident.Formatted = next.Format, true // only these fields: calls read the others concurrently
+	d.Identity.Format, d.Identity.Formatted = next.Format, true // only these fields: calls read the others concurrently
 	return nil
 }
 
-// markResync makes the next start discard the data and copy it from other masters. The master gets
+// MarkResync makes the next start discard the data and copy it from other masters. The master gets
 // a new id, because the first entries that it receives may name the old id as the only voter.
-func (d *dataDir) markResync() error {
-	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: randomID(), Anew: true}
-	return writeFileDurably(d.path, identityFile, next.encode())
+func (d *Dir) MarkResync() error {
+	next := Identity{Format: joiningFormat, Cluster: d.Identity.Cluster, Node: randomID(), Resync: true}
+	return WriteFile(d.path, IdentityFile, next.encode())
 }
 
-// emptied records that the data has been discarded.
-func (d *dataDir) emptied() error {
-	next := d.ident
-	next.Anew = false
-	if err := writeFileDurably(d.path, identityFile, next.encode()); err != nil {
+// MarkEmptied records that the data has been discarded.
+func (d *Dir) MarkEmptied() error {
+	next := d.Identity
+	next.Resync = false
+	if err := WriteFile(d.path, IdentityFile, next.encode()); err != nil {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
-	d.ident = next
+	d.Identity = next
 	return nil
 }
 
-// restored records that the log now starts with the restored state, and removes the backup.
-func (d *dataDir) restored() error {
-	next := identity{Format: dirFormat, Cluster: d.ident.Cluster, Node: d.ident.Node, Formatted: true}
-	if err := writeFileDurably(d.path, identityFile, next.encode()); err != nil {
+// MarkRestored records that the log now starts with the restored state, and removes the backup.
+func (d *Dir) MarkRestored() error {
+	next := Identity{Format: dirFormat, Cluster: d.Identity.Cluster, Node: d.Identity.Node, Formatted: true}
+	if err := WriteFile(d.path, IdentityFile, next.encode()); err != nil {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
-	d.ident = next
-	if err := os.Remove(filepath.Join(d.path, backupFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	d.Identity = next
+	if err := os.Remove(filepath.Join(d.path, BackupFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
 	return nil
@@ -306,9 +306,9 @@ const maxIdentity = 4096
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // encode returns the file's text. Its last line is the CRC of the preceding lines.
-func (i identity) encode() []byte {
+func (i Identity) encode() []byte {
 	body := fmt.Sprintf("dfs master\nformat %d\ncluster %s\nnode %016x\nformatted %t\n", i.Format, i.Cluster, i.Node, i.Formatted)
-	if i.Anew {
+	if i.Resync {
 		body += "anew true\n"
 	}
 	for _, id := range i.Without {
@@ -319,19 +319,19 @@ func (i identity) encode() []byte {
 
 // parseIdentity parses the output of encode. It reports a newer layout as ErrFormat, not as
 // corruption.
-func parseIdentity(text []byte) (identity, error) {
-	var i identity
+func parseIdentity(text []byte) (Identity, error) {
+	var i Identity
 	if len(text) > maxIdentity {
-		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s is over %d bytes long", identityFile, maxIdentity)
+		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s is over %d bytes long", IdentityFile, maxIdentity)
 	}
 	at := bytes.LastIndex(text, []byte("crc "))
 	if at < 0 || !bytes.HasPrefix(text, []byte("dfs master\n")) {
-		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s is not a dfs master's", identityFile)
+		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s is not a dfs master's", IdentityFile)
 	}
 	if want := fmt.Sprintf("crc %08x\n", crc32.Checksum(text[:at], castagnoli)); string(text[at:]) != want {
 		return i, dfserr.Errorf(dfserr.ErrCorrupt,
 			"file %s fails its checksum. Nothing else need be lost: 'dfs admin salvage' takes it out, 'dfs admin restore' puts it into an empty directory",
-			identityFile)
+			IdentityFile)
 	}
 	for line := range strings.Lines(string(text[:at])) {
 		var err error
@@ -345,27 +345,27 @@ func parseIdentity(text []byte) (identity, error) {
 		case "formatted":
 			i.Formatted, err = strconv.ParseBool(value)
 		case "anew":
-			i.Anew, err = strconv.ParseBool(value)
+			i.Resync, err = strconv.ParseBool(value)
 		case "without":
 			var id dfs.ServerID
 			_, err = fmt.Sscanf(value, "%x", (*uint64)(&id))
 			i.Without = append(i.Without, id)
 		}
 		if err != nil {
-			return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s: line %q", identityFile, line)
+			return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s: line %q", IdentityFile, line)
 		}
 	}
 	if i.Format < dirFormat || i.Format > joiningFormat {
 		return i, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, this program knows %d (use the version of dfs that wrote it)", i.Format, joiningFormat)
 	}
 	if i.Cluster == 0 || i.Node == 0 {
-		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s names no cluster or no node", identityFile)
+		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s names no cluster or no node", IdentityFile)
 	}
 	return i, nil
 }
 
-// writeFileDurably replaces dir/name atomically: after a crash it holds the old or the new bytes.
-func writeFileDurably(dir, name string, data []byte) error {
+// WriteFile replaces dir/name atomically: after a crash it holds the old or the new bytes.
+func WriteFile(dir, name string, data []byte) error {
 	tmp := filepath.Join(dir, name+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

@@ -1,4 +1,4 @@
-package master
+package admission
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // Slow calls block no others.
 func TestLimiter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		turns := newLimiter()
+		turns := NewLimiter()
 		begun := make(chan func(), 10_000)
 		call := func(ctx context.Context, n int) {
 			for range n {

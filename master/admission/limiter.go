@@ -1,4 +1,4 @@
-package master
+package admission
 
 import (
 	"context"
@@ -7,13 +7,10 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Admission control. Each member has a number of slots, and a call occupies one until it is
-// answered. The excess calls of a busy member wait on its own connection, so it cannot starve the
-// others. A call that takes very long is waiting for something, possibly another call, so it gives
-// up its slot and continues.
 const (
 	// slotsPerMember is small, because another member's call waits behind that many. Next to 1,000
 	// callers of mkdir(2), a call takes 3 times as long as on an idle master; with 32 slots, 8
@@ -26,8 +23,8 @@ const (
 	burstAfter = 5 * time.Second
 )
 
-// limiter holds the admission slots of all members.
-type limiter struct {
+// Limiter holds the admission slots of all members.
+type Limiter struct {
 	burst chan struct{} // semaphore of the burstSlots
 
 	mu      sync.Mutex
@@ -42,13 +39,14 @@ type memberSlots struct {
 	calls int           // guarded by limiter.mu: calls that hold or await a slot
 }
 
-func newLimiter() *limiter {
-	return &limiter{burst: make(chan struct{}, burstSlots), members: map[string]*memberSlots{}}
+// NewLimiter returns a Limiter without calls in progress.
+func NewLimiter() *Limiter {
+	return &Limiter{burst: make(chan struct{}, burstSlots), members: map[string]*memberSlots{}}
 }
 
-// acquire waits for a slot. over releases it.
-func (t *limiter) acquire(ctx context.Context, method string) (over func(), err error) {
-	if v := peerOf(ctx); needsSlot(v, method) {
+// Acquire waits for a slot. over releases it.
+func (t *Limiter) Acquire(ctx context.Context, method string) (over func(), err error) {
+	if v := pki.PeerOf(ctx); needsSlot(v, method) {
 		return t.acquireAs(ctx, v.Member)
 	}
 	return func() {}, nil
@@ -70,7 +68,7 @@ func needsSlot(v *auth.Peer, method string) bool {
 	return true
 }
 
-func (t *limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {
+func (t *Limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {
 	m, more := t.join(member)
 	taken := m.taken
 	select {
@@ -93,7 +91,7 @@ func (t *limiter) acquireAs(ctx context.Context, member string) (over func(), er
 }
 
 // join returns a member's slots, and the burst slots if it may use them.
-func (t *limiter) join(member string) (m *memberSlots, more chan struct{}) {
+func (t *Limiter) join(member string) (m *memberSlots, more chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m = t.members[member]; m == nil {
@@ -111,7 +109,7 @@ func (t *limiter) join(member string) (m *memberSlots, more chan struct{}) {
 	return m, more
 }
 
-func (t *limiter) leave(member string, m *memberSlots) {
+func (t *Limiter) leave(member string, m *memberSlots) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m.calls--; m.calls == 0 {

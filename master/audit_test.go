@@ -197,10 +197,10 @@ func TestAuditChanges(t *testing.T) {
 			change(time.Hour, &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: &dfsv1.RemoveRequest{Parent: inode(d), Name: []byte("b")}}}),
 		}}
 		now := time.Now()
-		w.m.auditCall(w.ctx(), rpc.Answered{Request: r, Reply: &dfsv1.ChangeNamesReply{Refused: []*dfsv1.RefusedChange{
+		w.m.audit.Call(w.ctx(), rpc.Answered{Request: r, Reply: &dfsv1.ChangeNamesReply{Refused: []*dfsv1.RefusedChange{
 			{At: 4, ErrorReason: dfserr.Reason(dfserr.ErrBehindLost)}, {At: 5, ErrorReason: dfserr.Reason(dfserr.ErrPermission)},
-		}}})
-		w.m.auditCall(w.ctx(), rpc.Answered{Request: r, Err: dfserr.ErrNotLeader}) // the client will resend it
+		}}}, nil)
+		w.m.audit.Call(w.ctx(), rpc.Answered{Request: r, Err: dfserr.ErrNotLeader}, nil) // the client will resend it
 		if err := w.m.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -257,8 +257,8 @@ func TestEveryCallDecided(t *testing.T) {
 		if err := m.openAudit(); err != nil {
 			t.Fatal(err)
 		}
-		m.auditCall(context.Background(), rpc.Answered{Method: "/dfs.v1.Master/" + name, Request: request})
-		m.auditCall(context.Background(), rpc.Answered{Method: "/dfs.v1.Master/" + name, Request: request, Err: dfserr.ErrNoAccess})
+		m.audit.Call(context.Background(), rpc.Answered{Method: "/dfs.v1.Master/" + name, Request: request}, nil)
+		m.audit.Call(context.Background(), rpc.Answered{Method: "/dfs.v1.Master/" + name, Request: request, Err: dfserr.ErrNoAccess}, nil)
 		if err := m.audit.Close(); err != nil {
 			t.Fatal(err)
 		}

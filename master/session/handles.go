@@ -1,4 +1,4 @@
-package master
+package session
 
 import (
 	"slices"
@@ -36,8 +36,8 @@ type openAs struct {
 	write bool
 }
 
-// openNamed is open for a handle with a number. The caller must call endOpen afterwards.
-func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) error {
+// OpenHandle is open for a handle with a number. The caller must call EndOpen afterwards.
+func (t *Table) OpenHandle(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) error {
 	if name == 0 {
 		return t.open(id, ino, write)
 	}
@@ -47,7 +47,7 @@ func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, 
 	if s == nil || s.ending {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
 	}
-	if _, dying := t.reaping[ino]; dying {
+	if _, dying := t.reclaiming[ino]; dying {
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d", ino)
 	}
 	h := s.named.get(name)
@@ -62,24 +62,24 @@ func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, 
 	return nil
 }
 
-// openedBefore counts the read handles that a session has opened locally, under cache leases that
+// OpenedLocally counts the read handles that a session has opened locally, under cache leases that
 // it still holds.
-func (t *sessionTable) openedBefore(id dfs.SessionID, opened []*dfsv1.OpenedHandle) {
+func (t *Table) OpenedLocally(id dfs.SessionID, opened []*dfsv1.OpenedHandle) {
 	if len(opened) == 0 {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
-		t.openedBeforeLocked(s, opened)
+		t.openedLocallyLocked(s, opened)
 	}
 }
 
-func (t *sessionTable) openedBeforeLocked(s *session, opened []*dfsv1.OpenedHandle) {
+func (t *Table) openedLocallyLocked(s *session, opened []*dfsv1.OpenedHandle) {
 	for _, o := range opened {
 		ino := dfs.InodeID(o.GetInode())
 		h := s.named.get(o.GetHandle())
-		if _, dying := t.reaping[ino]; dying || h.ended || len(h.opens) > 0 {
+		if _, dying := t.reclaiming[ino]; dying || h.ended || len(h.opens) > 0 {
 			continue
 		}
 		h.opens, h.done = []openAs{{inode: ino}}, true
@@ -100,9 +100,9 @@ func (n *namedHandles) get(name uint64) *namedHandle {
 	return h
 }
 
-// endOpen completes a counted open. It uncounts a failed open, unless a duplicate of it has
+// EndOpen completes a counted open. It uncounts a failed open, unless a duplicate of it has
 // succeeded or is in progress.
-func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64, ok bool) {
+func (t *Table) EndOpen(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64, ok bool) {
 	if name == 0 {
 		if !ok {
 			t.close(id, ino, write)
@@ -127,10 +127,10 @@ func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, na
 	t.notifyClosed(writersGone, gone)
 }
 
-// closeNamed is close for a handle with a number. An unknown number belongs to a handle that was
+// CloseHandle is close for a handle with a number. An unknown number belongs to a handle that was
 // announced after a restart, or to one that was never opened (then ino is 0). A repeated close does
 // nothing.
-func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) {
+func (t *Table) CloseHandle(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) {
 	if name == 0 {
 		t.close(id, ino, write)
 		return
@@ -166,7 +166,7 @@ func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool,
 }
 
 // dropNamedLocked uncounts all opens of a handle.
-func (t *sessionTable) dropNamedLocked(s *session, h *namedHandle) (writersGone, gone []dfs.InodeID) {
+func (t *Table) dropNamedLocked(s *session, h *namedHandle) (writersGone, gone []dfs.InodeID) {
 	for _, as := range h.opens {
 		if s.opens[as.inode] == nil {
 			continue // dropped when the session announced its handles without it

@@ -1,4 +1,4 @@
-package master
+package audit
 
 import (
 	"strconv"
@@ -6,18 +6,18 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/master/audit"
 )
 
 // unauthenticatedLogEvery is the minimum time between audit lines about unauthenticated peers.
 const unauthenticatedLogEvery = time.Minute
 
-// auditRejectedConn counts a rejected connection to the Raft port as a refused call.
-func (m *Master) auditRejectedConn(host string) {
-	if m.audit != nil {
-		e := audit.Event{At: time.Now(), Addr: host}
+// RejectedConn counts a rejected connection to the Raft port as a refused call. It does nothing
+// on a nil Log.
+func (l *Log) RejectedConn(host string) {
+	if l != nil {
+		e := Event{At: time.Now(), Addr: host}
 		setOutcome(&e, dfserr.ErrNoAccess)
-		m.unauthenticated.record(m.audit, e)
+		l.unauthenticated.record(l, e)
 	}
 }
 
@@ -27,11 +27,11 @@ func (m *Master) auditRejectedConn(host string) {
 type unauthenticatedCalls struct {
 	mu    sync.Mutex
 	calls int         // guarded by mu: not logged yet
-	last  audit.Event // guarded by mu: the last one of them
+	last  Event       // guarded by mu: the last one of them
 	timer *time.Timer // guarded by mu: until the next line; nil: the next call is logged immediately
 }
 
-func (s *unauthenticatedCalls) record(log *audit.Log, e audit.Event) {
+func (s *unauthenticatedCalls) record(log *Log, e Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.calls, s.last = s.calls+1, e
@@ -41,16 +41,23 @@ func (s *unauthenticatedCalls) record(log *audit.Log, e audit.Event) {
 }
 
 // flushLocked logs the counted calls, if there are any.
-func (s *unauthenticatedCalls) flushLocked(log *audit.Log) {
+func (s *unauthenticatedCalls) flushLocked(log *Log) {
 	if s.timer = nil; s.calls == 0 {
 		return
 	}
 	e := s.last
-	e.Op, e.Src, s.calls = "strangers", audit.Text(strconv.Itoa(s.calls)), 0
+	e.Op, e.Src, s.calls = "strangers", Text(strconv.Itoa(s.calls)), 0
 	log.Add(e)
 	s.timer = time.AfterFunc(unauthenticatedLogEvery, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.flushLocked(log)
 	})
+}
+
+// Unlogged returns the number of refused calls of unauthenticated peers that no line covers yet.
+func (l *Log) Unlogged() int {
+	l.unauthenticated.mu.Lock()
+	defer l.unauthenticated.mu.Unlock()
+	return l.unauthenticated.calls
 }

@@ -1,4 +1,4 @@
-package master
+package session
 
 import (
 	"context"
@@ -12,22 +12,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// sessionTable is the leader's soft state about sessions: their deadlines and their open inodes. At
+// Table is the leader's soft state about sessions: their deadlines and their open inodes. At
 // the start of a term every session gets a full TTL and announces its handles again. Until all have
-// done so or expired, allAnnounced is false and no code may conclude that an inode is not open.
+// done so or expired, AllAnnounced is false and no code may conclude that an inode is not open.
 //
 // Memory: one entry per session and one per inode open in it.
-type sessionTable struct {
+type Table struct {
 	ttl        time.Duration
 	memberOpen int // maxMemberOpen, except in tests
 
 	mu            sync.Mutex
 	sessions      map[dfs.SessionID]*session            // guarded by mu
 	inodes        map[dfs.InodeID]*handles              // guarded by mu; totals over sessions, never zero
-	reaping       map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
-	closing       map[dfs.InodeID]chan struct{}         // guarded by mu; tails being finalized; closed when done
+	reclaiming    map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
+	finalizing    map[dfs.InodeID]chan struct{}         // guarded by mu; tails being finalized; closed when done
 	using         map[dfs.InodeID]int                   // guarded by mu; calls in progress that return write locations
-	sole          map[dfs.InodeID]*soleClaim            // guarded by mu; at most maxSole; see sole_writer.go
+	sole          map[dfs.InodeID]*SoleClaim            // guarded by mu; at most maxSole; see sole_writer.go
 	recentWriters writerRing                            // guarded by mu
 	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
 	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open their file
@@ -75,16 +75,18 @@ func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
 // than the reply to an open can be in flight.
 const staleOpenAfter = time.Minute
 
-func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *sessionTable {
-	return &sessionTable{
+// NewTable returns an empty table. It calls left, without its lock, with the inodes that have lost
+// their last writer or their last handle.
+func NewTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *Table {
+	return &Table{
 		ttl:         ttl,
 		memberOpen:  maxMemberOpen,
 		sessions:    map[dfs.SessionID]*session{},
 		inodes:      map[dfs.InodeID]*handles{},
-		reaping:     map[dfs.InodeID]struct{}{},
-		closing:     map[dfs.InodeID]chan struct{}{},
+		reclaiming:  map[dfs.InodeID]struct{}{},
+		finalizing:  map[dfs.InodeID]chan struct{}{},
 		using:       map[dfs.InodeID]int{},
-		sole:        map[dfs.InodeID]*soleClaim{},
+		sole:        map[dfs.InodeID]*SoleClaim{},
 		unannounced: map[dfs.SessionID]struct{}{},
 		creates:     map[uint64]struct{}{},
 		members:     map[string]*memberUsage{},
@@ -93,9 +95,9 @@ func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeI
 	}
 }
 
-// load adds the sessions from the state, with their owners, at the start of a term. Each gets a
+// Load adds the sessions from the state, with their owners, at the start of a term. Each gets a
 // full TTL.
-func (t *sessionTable) load(members map[dfs.SessionID]string) {
+func (t *Table) Load(members map[dfs.SessionID]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
@@ -105,8 +107,8 @@ func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	}
 }
 
-// add registers a session that has just been opened, or renews an existing one.
-func (t *sessionTable) add(id dfs.SessionID, member string) {
+// Add registers a session that has just been opened, or renews an existing one.
+func (t *Table) Add(id dfs.SessionID, member string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
@@ -116,7 +118,7 @@ func (t *sessionTable) add(id dfs.SessionID, member string) {
 	s.deadline = time.Now().Add(t.ttl)
 }
 
-func (t *sessionTable) beginLocked(id dfs.SessionID, member string) *session {
+func (t *Table) beginLocked(id dfs.SessionID, member string) *session {
 	if t.members[member] == nil {
 		t.members[member] = &memberUsage{}
 	}
@@ -126,9 +128,9 @@ func (t *sessionTable) beginLocked(id dfs.SessionID, member string) *session {
 	return s
 }
 
-// mayBegin returns ErrTooManyOpen if a member has reached its limit of sessions. Without
+// MayBegin returns ErrTooManyOpen if a member has reached its limit of sessions. Without
 // certificates there is no limit.
-func (t *sessionTable) mayBegin(member string) error {
+func (t *Table) MayBegin(member string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if all := t.members[member]; member != "" && all != nil && all.sessions >= maxSessions {
@@ -137,9 +139,9 @@ func (t *sessionTable) mayBegin(member string) error {
 	return nil
 }
 
-// mayOpen returns ErrTooManyOpen if a session or its member has reached its limit of handles.
+// MayOpen returns ErrTooManyOpen if a session or its member has reached its limit of handles.
 // Handles that the client opened locally count towards the limit, but are never refused.
-func (t *sessionTable) mayOpen(id dfs.SessionID) error {
+func (t *Table) MayOpen(id dfs.SessionID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch s := t.sessions[id]; {
@@ -152,18 +154,18 @@ func (t *sessionTable) mayOpen(id dfs.SessionID) error {
 	return nil
 }
 
-// adopt is add, but does not renew a known session.
-func (t *sessionTable) adopt(id dfs.SessionID, member string) {
+// Adopt is add, but does not renew a known session.
+func (t *Table) Adopt(id dfs.SessionID, member string) {
 	t.mu.Lock()
 	known := t.sessions[id] != nil
 	t.mu.Unlock()
 	if !known {
-		t.add(id, member)
+		t.Add(id, member)
 	}
 }
 
-// renew gives the session another TTL; ErrUnknownSession when it has ended.
-func (t *sessionTable) renew(id dfs.SessionID) error {
+// Renew gives the session another TTL; ErrUnknownSession when it has ended.
+func (t *Table) Renew(id dfs.SessionID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
@@ -174,17 +176,17 @@ func (t *sessionTable) renew(id dfs.SessionID) error {
 	return nil
 }
 
-// belongs reports false only if a session is known to belong to another member. A member that has
+// BelongsTo reports false only if a session is known to belong to another member. A member that has
 // logged in again keeps its sessions.
-func (t *sessionTable) belongs(id dfs.SessionID, member string) bool {
+func (t *Table) BelongsTo(id dfs.SessionID, member string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s == nil || s.member == "" || auth.SamePerson(s.member, member)
 }
 
-// memberOf returns a session's owner, or "" if it has none or is unknown.
-func (t *sessionTable) memberOf(id dfs.SessionID) string {
+// MemberOf returns a session's owner, or "" if it has none or is unknown.
+func (t *Table) MemberOf(id dfs.SessionID) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
@@ -193,16 +195,16 @@ func (t *sessionTable) memberOf(id dfs.SessionID) string {
 	return ""
 }
 
-// alive reports whether a session is known and not ending.
-func (t *sessionTable) alive(id dfs.SessionID) bool {
+// Alive reports whether a session is known and not ending.
+func (t *Table) Alive(id dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && !s.ending
 }
 
-// setKnowsACLs records whether a session's client enforces ACLs and flags.
-func (t *sessionTable) setKnowsACLs(id dfs.SessionID, knows bool) {
+// SetKnowsACLs records whether a session's client enforces ACLs and flags.
+func (t *Table) SetKnowsACLs(id dfs.SessionID, knows bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
@@ -210,18 +212,19 @@ func (t *sessionTable) setKnowsACLs(id dfs.SessionID, knows bool) {
 	}
 }
 
-func (t *sessionTable) knowsACLs(id dfs.SessionID) bool {
+// KnowsACLs reports what SetKnowsACLs has recorded.
+func (t *Table) KnowsACLs(id dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && s.acls
 }
 
-// announce takes the full list of a session's handles; an inode that is listed n times has n
+// Announce takes the full list of a session's handles; an inode that is listed n times has n
 // handles. New handles count as writers, because the list has no modes. Known handles that are not
 // listed are dropped, unless they are too recent to be in the list. opened lists further read
 // handles that the client has opened locally.
-func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
+func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
@@ -239,14 +242,14 @@ func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened [
 		if h != nil {
 			known = h.readers + h.writers
 		}
-		if _, dying := t.reaping[ino]; dying {
+		if _, dying := t.reclaiming[ino]; dying {
 			continue
 		}
 		for ; known < n; known++ {
 			t.countLocked(s, ino, true, now)
 		}
 	}
-	t.openedBeforeLocked(s, opened)
+	t.openedLocallyLocked(s, opened)
 	for _, o := range opened {
 		counts[dfs.InodeID(o.GetInode())]++
 	}
@@ -262,21 +265,21 @@ func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened [
 // open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode
 // is being reclaimed. The caller then reads the state again: an inode that still exists stays until
 // the handle closes.
-func (t *sessionTable) open(id dfs.SessionID, ino dfs.InodeID, write bool) error {
+func (t *Table) open(id dfs.SessionID, ino dfs.InodeID, write bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	if s == nil || s.ending {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
 	}
-	if _, dying := t.reaping[ino]; dying {
+	if _, dying := t.reclaiming[ino]; dying {
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d", ino)
 	}
 	t.countLocked(s, ino, write, time.Now())
 	return nil
 }
 
-func (t *sessionTable) countLocked(s *session, ino dfs.InodeID, write bool, now time.Time) {
+func (t *Table) countLocked(s *session, ino dfs.InodeID, write bool, now time.Time) {
 	h, total := s.opens[ino], t.inodes[ino]
 	if h == nil {
 		h = &handles{}
@@ -299,8 +302,8 @@ func (t *sessionTable) countLocked(s *session, ino dfs.InodeID, write bool, now 
 	}
 }
 
-// allow records the access that was checked when a session opened an inode.
-func (t *sessionTable) allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) {
+// Allow records the access that was checked when a session opened an inode.
+func (t *Table) Allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil && s.opens[ino] != nil {
@@ -308,8 +311,8 @@ func (t *sessionTable) allow(id dfs.SessionID, ino dfs.InodeID, want namespace.A
 	}
 }
 
-// allowed reports whether a session still has an inode open with a checked access in want.
-func (t *sessionTable) allowed(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) bool {
+// Allowed reports whether a session still has an inode open with a checked access in want.
+func (t *Table) Allowed(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
@@ -318,7 +321,7 @@ func (t *sessionTable) allowed(id dfs.SessionID, ino dfs.InodeID, want namespace
 
 // close uncounts one handle. It ignores a handle that is not counted, so a repeated close is
 // harmless.
-func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
+func (t *Table) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	t.mu.Lock()
 	s := t.sessions[id]
 	if s == nil || s.opens[ino] == nil {
@@ -332,7 +335,7 @@ func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 
 // uncountLocked uncounts one of a session's handles on an inode, which must have one. It returns
 // the inode in writersGone if that was its last writer, and in gone if it was its last handle.
-func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (writersGone, gone []dfs.InodeID) {
+func (t *Table) uncountLocked(s *session, ino dfs.InodeID, write bool) (writersGone, gone []dfs.InodeID) {
 	h, total := s.opens[ino], t.inodes[ino]
 	h.at = time.Now()
 	s.count--
@@ -360,14 +363,14 @@ func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (w
 }
 
 // notifyClosed reports the inodes that have lost their last writer or handle. mu must not be held.
-func (t *sessionTable) notifyClosed(writersGone, gone []dfs.InodeID) {
+func (t *Table) notifyClosed(writersGone, gone []dfs.InodeID) {
 	if writersGone != nil || gone != nil {
 		t.onClosed(writersGone, gone)
 	}
 }
 
 // dropLocked forgets all handles of one session on one inode.
-func (t *sessionTable) dropLocked(s *session, ino dfs.InodeID) (writersGone, gone bool) {
+func (t *Table) dropLocked(s *session, ino dfs.InodeID) (writersGone, gone bool) {
 	h, total := s.opens[ino], t.inodes[ino]
 	delete(s.opens, ino)
 	s.count -= h.readers + h.writers
@@ -380,8 +383,8 @@ func (t *sessionTable) dropLocked(s *session, ino dfs.InodeID) (writersGone, gon
 	return h.writers > 0 && total.writers == 0, total.zero()
 }
 
-// end forgets a session and everything it had open.
-func (t *sessionTable) end(id dfs.SessionID) {
+// End forgets a session and everything it had open.
+func (t *Table) End(id dfs.SessionID) {
 	t.mu.Lock()
 	s := t.sessions[id]
 	if s == nil {
@@ -410,18 +413,18 @@ func (t *sessionTable) end(id dfs.SessionID) {
 	}
 }
 
-// checkEvery returns how often expired must be called.
-func (t *sessionTable) checkEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
+// CheckEvery returns how often expired must be called.
+func (t *Table) CheckEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
 
-// expired marks the expired sessions as ending and returns them. The caller proposes their ends,
+// Expired marks the expired sessions as ending and returns them. The caller proposes their ends,
 // and then calls end, or revive if that failed.
 //
 // Time in which this process did not run does not count, because no client could renew while a busy
 // disk or a suspend stalled it. A late call therefore extends every deadline by the delay.
-func (t *sessionTable) expired(now time.Time) []dfs.SessionID {
+func (t *Table) Expired(now time.Time) []dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if late := now.Sub(t.checkedAt) - t.checkEvery(); !t.checkedAt.IsZero() && late > t.checkEvery() {
+	if late := now.Sub(t.checkedAt) - t.CheckEvery(); !t.checkedAt.IsZero() && late > t.CheckEvery() {
 		for _, s := range t.sessions {
 			s.deadline = s.deadline.Add(late)
 		}
@@ -437,8 +440,8 @@ func (t *sessionTable) expired(now time.Time) []dfs.SessionID {
 	return ids
 }
 
-// revive undoes expired's mark.
-func (t *sessionTable) revive(id dfs.SessionID) {
+// Revive undoes expired's mark.
+func (t *Table) Revive(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
@@ -446,17 +449,17 @@ func (t *sessionTable) revive(id dfs.SessionID) {
 	}
 }
 
-// allAnnounced reports whether every session from an earlier term has announced its handles or
+// AllAnnounced reports whether every session from an earlier term has announced its handles or
 // ended.
-func (t *sessionTable) allAnnounced() bool {
+func (t *Table) AllAnnounced() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.unannounced) == 0
 }
 
-// beginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
-// is reclaimed before endCreate.
-func (t *sessionTable) beginCreate() uint64 {
+// BeginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
+// is reclaimed before EndCreate.
+func (t *Table) BeginCreate() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ticket++
@@ -464,16 +467,17 @@ func (t *sessionTable) beginCreate() uint64 {
 	return t.ticket
 }
 
-func (t *sessionTable) endCreate(ticket uint64) {
+// EndCreate completes the create that got a ticket from BeginCreate.
+func (t *Table) EndCreate(ticket uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.creates, ticket)
 }
 
-// claim returns the orphans that no session has open or can be about to open, and marks them so
+// ClaimOrphans returns the orphans that no session has open or can be about to open, and marks them so
 // that open rejects them. An orphan is claimed only after all creates have finished that were in
 // progress when it was first seen. again reports that some orphans must wait for that.
-func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
+func (t *Table) ClaimOrphans(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	oldest := t.ticket + 1
@@ -495,38 +499,38 @@ func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, agai
 			continue
 		}
 		delete(t.orphans, ino)
-		t.reaping[ino] = struct{}{}
+		t.reclaiming[ino] = struct{}{}
 		claimed = append(claimed, ino)
 	}
 	return claimed, again
 }
 
-// adopted forgets that an inode was seen as an orphan, because it has been linked or freed.
-func (t *sessionTable) adopted(ino dfs.InodeID) {
+// ForgetOrphan forgets that an inode was seen as an orphan, because it has been linked or freed.
+func (t *Table) ForgetOrphan(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.orphans, ino)
 }
 
-// isReaping reports whether an inode is being reclaimed.
-func (t *sessionTable) isReaping(ino dfs.InodeID) bool {
+// IsReclaiming reports whether an inode is being reclaimed.
+func (t *Table) IsReclaiming(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_, dying := t.reaping[ino]
+	_, dying := t.reclaiming[ino]
 	return dying
 }
 
-// release removes claim's marks, after the inodes were freed or could not be.
-func (t *sessionTable) release(inodes []dfs.InodeID) {
+// ReleaseOrphans removes claim's marks, after the inodes were freed or could not be.
+func (t *Table) ReleaseOrphans(inodes []dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, ino := range inodes {
-		delete(t.reaping, ino)
+		delete(t.reclaiming, ino)
 	}
 }
 
-// writers returns how many handles open for writing an inode has.
-func (t *sessionTable) writers(ino dfs.InodeID) int {
+// Writers returns how many handles open for writing an inode has.
+func (t *Table) Writers(ino dfs.InodeID) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if h := t.inodes[ino]; h != nil {
@@ -535,17 +539,17 @@ func (t *sessionTable) writers(ino dfs.InodeID) int {
 	return 0
 }
 
-// writes reports whether a session has the inode open for writing.
-func (t *sessionTable) writes(id dfs.SessionID, ino dfs.InodeID) bool {
+// Writes reports whether a session has the inode open for writing.
+func (t *Table) Writes(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && s.opens[ino] != nil && s.opens[ino].writers > 0
 }
 
-// onlyOpener reports whether a session has the inode open for writing, and no other session has it
+// OnlyOpener reports whether a session has the inode open for writing, and no other session has it
 // open at all.
-func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
+func (t *Table) OnlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, total := t.sessions[id], t.inodes[ino]
@@ -556,16 +560,22 @@ func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	return own.writers > 0 && own.writers == total.writers && own.readers == total.readers
 }
 
-// othersWrite reports whether a session other than the one named has the inode open for writing, or
+// OthersWrite reports whether a session other than the one named has the inode open for writing, or
 // may have: right after a restart that is not known yet.
-func (t *sessionTable) othersWrite(id dfs.SessionID, ino dfs.InodeID) bool {
-	others, known := t.othersOpen(id, ino)
+func (t *Table) OthersWrite(id dfs.SessionID, ino dfs.InodeID) bool {
+	others, known := t.otherHandles(id, ino)
 	return !known || others.writers > 0
 }
 
-// othersOpen counts the handles that sessions other than the one named have on an inode. Right
+// OthersOpen is OthersWrite for handles of any mode.
+func (t *Table) OthersOpen(id dfs.SessionID, ino dfs.InodeID) bool {
+	others, known := t.otherHandles(id, ino)
+	return !known || !others.zero()
+}
+
+// otherHandles counts the handles that sessions other than the one named have on an inode. Right
 // after a restart they are not known yet.
-func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others handles, known bool) {
+func (t *Table) otherHandles(id dfs.SessionID, ino dfs.InodeID) (others handles, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.unannounced) > 0 {
@@ -581,24 +591,24 @@ func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others han
 	return others, true
 }
 
-// beginClosing reserves the finalizing of the tail of an inode that no session has open for
-// writing. Until the caller calls done, once, beginUse blocks.
-func (t *sessionTable) beginClosing(ino dfs.InodeID) (done func(), ok bool) {
-	return t.claimClosing(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
+// BeginFinalize reserves the finalizing of the tail of an inode that no session has open for
+// writing. Until the caller calls done, once, BeginUse blocks.
+func (t *Table) BeginFinalize(ino dfs.InodeID) (done func(), ok bool) {
+	return t.claimFinalize(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
 }
 
-// beginClosingBy is beginClosing for a session that is about to close the only write handle. No
+// BeginFinalizeBy is BeginFinalize for a session that is about to close the only write handle. No
 // other session may have written since the tail was last finalized: a session that has ended may
 // still have writes in flight, and only finalizeTail fences them.
-func (t *sessionTable) beginClosingBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
-	return t.claimClosing(ino, func(total *handles) bool {
+func (t *Table) BeginFinalizeBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
+	return t.claimFinalize(ino, func(total *handles) bool {
 		s := t.sessions[id]
 		return s != nil && s.opens[ino] != nil && s.opens[ino].writers == 1 && total.writers == 1 && t.soleWriterLocked(ino) == id
 	})
 }
 
-// claimClosing calls alone with mu held.
-func (t *sessionTable) claimClosing(ino dfs.InodeID, alone func(total *handles) bool) (done func(), ok bool) {
+// claimFinalize calls alone with mu held.
+func (t *Table) claimFinalize(ino dfs.InodeID, alone func(total *handles) bool) (done func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.unannounced) > 0 || !alone(t.inodes[ino]) {
@@ -607,35 +617,35 @@ func (t *sessionTable) claimClosing(ino dfs.InodeID, alone func(total *handles) 
 	return t.stopUseLocked(ino)
 }
 
-// beginTrimming is beginClosing for a caller that removes a chunk, regardless of open handles.
-func (t *sessionTable) beginTrimming(ino dfs.InodeID) (done func(), ok bool) {
+// BeginTrimming is BeginFinalize for a caller that removes a chunk, regardless of open handles.
+func (t *Table) BeginTrimming(ino dfs.InodeID) (done func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stopUseLocked(ino)
 }
 
-// stopUseLocked blocks beginUse until done is called. It fails if the tail is in use or already
+// stopUseLocked blocks BeginUse until done is called. It fails if the tail is in use or already
 // blocked.
-func (t *sessionTable) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
-	if t.closing[ino] != nil || t.using[ino] > 0 {
+func (t *Table) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
+	if t.finalizing[ino] != nil || t.using[ino] > 0 {
 		return nil, false
 	}
 	ch := make(chan struct{})
-	t.closing[ino] = ch
+	t.finalizing[ino] = ch
 	return func() {
 		t.mu.Lock()
-		delete(t.closing, ino)
+		delete(t.finalizing, ino)
 		t.mu.Unlock()
 		close(ch)
 	}, true
 }
 
-// beginUse waits until the inode's tail is not being finalized, and prevents that until done is
+// BeginUse waits until the inode's tail is not being finalized, and prevents that until done is
 // called. So the write locations in a reply are still valid when it is sent.
-func (t *sessionTable) beginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
+func (t *Table) BeginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
 	for {
 		t.mu.Lock()
-		ch := t.closing[ino]
+		ch := t.finalizing[ino]
 		if ch == nil {
 			t.using[ino]++
 			t.mu.Unlock()
@@ -650,7 +660,7 @@ func (t *sessionTable) beginUse(ctx context.Context, ino dfs.InodeID) (done func
 	}
 }
 
-func (t *sessionTable) endUse(ino dfs.InodeID) {
+func (t *Table) endUse(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.using[ino]--; t.using[ino] == 0 {
@@ -658,8 +668,8 @@ func (t *sessionTable) endUse(ino dfs.InodeID) {
 	}
 }
 
-// counts returns how many sessions and open inodes there are.
-func (t *sessionTable) counts() (sessions, inodes int) {
+// Counts returns how many sessions and open inodes there are.
+func (t *Table) Counts() (sessions, inodes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.sessions), len(t.inodes)

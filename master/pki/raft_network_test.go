@@ -1,4 +1,4 @@
-package master
+package pki
 
 import (
 	"crypto/tls"
@@ -29,9 +29,9 @@ func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 		holder, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Master, ID: "0000000000000001", Admission: 1}, time.Now(), time.Hour)
 		must(err)
 		var turnedAway atomic.Int64
-		g := &authority{holder: holder, guard: auth.NewGuard(holder, false), onRejected: func(string) { turnedAway.Add(1) }}
+		g := &Authority{Holder: holder, Guard: auth.NewGuard(holder, false), cfg: Config{OnRejected: func(string) { turnedAway.Add(1) }}}
 		mem := rpc.NewMem()
-		ln, err := g.raftNetwork(mem.Host("m1")).Listen(t.Context(), "m1:7401")
+		ln, err := g.RaftNetwork(mem.Host("m1")).Listen(t.Context(), "m1:7401")
 		must(err)
 		defer ln.Close()
 		dial := func(from string) net.Conn {
@@ -79,3 +79,5 @@ func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 		}
 	})
 }
+
+func second[R any](_ R, err error) error { return err }

@@ -1,4 +1,4 @@
-package master
+package pki
 
 import (
 	"context"
@@ -14,18 +14,18 @@ import (
 	"dfs/master/raftlog"
 )
 
-// raftNetwork returns the network for Raft traffic. In a cluster with certificates it is encrypted
+// RaftNetwork returns the network for Raft traffic. In a cluster with certificates it is encrypted
 // and accepts only masters.
-func (g *authority) raftNetwork(n rpc.Network) raftlog.Network {
-	if g == nil {
+func (a *Authority) RaftNetwork(n rpc.Network) raftlog.Network {
+	if a == nil {
 		return n
 	}
-	return tlsNetwork{n, g}
+	return tlsNetwork{n, a}
 }
 
 type tlsNetwork struct {
 	rpc.Network
-	authority *authority
+	authority *Authority
 }
 
 func (s tlsNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
@@ -33,9 +33,9 @@ func (s tlsNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 	if err != nil {
 		return nil, err
 	}
-	c := s.authority.holder.Server()
-	c.VerifyConnection = func(state tls.ConnectionState) error { return s.authority.guard.Master(&state) }
-	l := &raftListener{Listener: ln, config: c, onRejected: s.authority.onRejected, next: make(chan accepted), closed: make(chan struct{})}
+	c := s.authority.Holder.Server()
+	c.VerifyConnection = func(state tls.ConnectionState) error { return s.authority.Guard.Master(&state) }
+	l := &raftListener{Listener: ln, config: c, onRejected: s.authority.cfg.OnRejected, next: make(chan accepted), closed: make(chan struct{})}
 	l.wg.Go(l.run)
 	return l, nil
 }
@@ -45,7 +45,7 @@ func (s tlsNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := tls.Client(plain, s.authority.holder.Client(auth.MasterName))
+	conn := tls.Client(plain, s.authority.Holder.Client(auth.MasterName))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(err, plain.Close())
 	}

@@ -1,4 +1,4 @@
-package master
+package lockwait
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"dfs/master/locks"
 )
 
-// lockQueues holds the waiters for locks. Held locks are in the Raft state, but waiters are soft
+// Queues holds the waiters for locks. Held locks are in the Raft state, but waiters are soft
 // state: after a change of leaders the clients queue up again.
 //
 // A file's waiters are in order of arrival. A waiter is woken when its request conflicts with no
@@ -20,33 +20,33 @@ import (
 //
 // Queue order must not cause a deadlock, so a waiter passes an earlier one that waits for it,
 // directly or indirectly (mayPassLocked). That is decided by lock owners and processes. A client
-// may not know the process, for example as a mount in a container. After passUnseen, all unknown
+// may not know the process, for example as a mount in a container. After PassUnseen, all unknown
 // processes of one client count as the same. Some dependencies stay invisible (a descriptor passed
 // to another process), so after passAfter a waiter passes regardless.
 //
-// There is one waiter per waiting call, bounded per file. lockQueues.mu is held while the state is
+// There is one waiter per waiting call, bounded per file. Queues.mu is held while the state is
 // read, so each waiter sees a state at least as new as the previous waiter did. Of two owners that
 // start to wait for each other, the second therefore detects the deadlock.
-type lockQueues struct {
+type Queues struct {
 	// readLocks returns the locks held on a file in the latest applied state.
 	readLocks func(inode dfs.InodeID) (locks.Record, error)
 
-	queries lockQueries
+	Queries Queries
 
 	mu     sync.Mutex
-	files  map[dfs.InodeID][]*lockWaiter // guarded by mu; none is empty
-	places map[lockPlace]*lockWaiter     // guarded by mu
+	files  map[dfs.InodeID][]*Waiter // guarded by mu; none is empty
+	places map[Place]*Waiter         // guarded by mu
 }
 
-// lockPlace identifies a place in a queue by a session and its number for the wait.
-type lockPlace struct {
-	session dfs.SessionID
-	wait    uint64
+// Place identifies a place in a queue by a session and its number for the wait.
+type Place struct {
+	Session dfs.SessionID
+	Wait    uint64
 }
 
-// lockWaiter is a queued lock request. lockQueues.mu guards all fields but the first four.
-type lockWaiter struct {
-	place        lockPlace
+// Waiter is a queued lock request. Queues.mu guards all fields but the first four.
+type Waiter struct {
+	place        Place
 	inode        dfs.InodeID
 	kind         locks.Kind
 	want         locks.Lock
@@ -60,36 +60,37 @@ type lockWaiter struct {
 
 // Times and bounds of waiting.
 const (
-	lockHold      = 8 * time.Second  // how long one call waits
-	lockGrace     = 3 * time.Second  // how long a place is kept between calls
-	passUnseen    = time.Second      // after this wait, a client's unknown processes count as one
-	passAfter     = 30 * time.Second // after this wait, a waiter may pass earlier ones
-	maxLockQueue  = 4096             // waiters on one file
-	lockSweepTime = time.Second
+	Hold         = 8 * time.Second  // how long one call waits
+	Grace        = 3 * time.Second  // how long a place is kept between calls
+	PassUnseen   = time.Second      // after this wait, a client's unknown processes count as one
+	passAfter    = 30 * time.Second // after this wait, a waiter may pass earlier ones
+	maxLockQueue = 4096             // waiters on one file
+	SweepEvery   = time.Second
 )
 
-func newLockQueues(look func(dfs.InodeID) (locks.Record, error)) *lockQueues {
-	return &lockQueues{
-		readLocks: look, queries: lockQueries{sessions: map[dfs.SessionID]*queriedSession{}},
-		files: map[dfs.InodeID][]*lockWaiter{}, places: map[lockPlace]*lockWaiter{},
+// NewQueues returns empty queues. look returns the locks on a file in the latest applied state.
+func NewQueues(look func(dfs.InodeID) (locks.Record, error)) *Queues {
+	return &Queues{
+		readLocks: look, Queries: Queries{sessions: map[dfs.SessionID]*queriedSession{}},
+		files: map[dfs.InodeID][]*Waiter{}, places: map[Place]*Waiter{},
 	}
 }
 
-// join queues a waiter, or finds its existing place, for one call. The call must end with part.
+// Join queues a waiter, or finds its existing place, for one call. The call must end with part.
 // news is closed when the waiter is woken or its session ends. join returns ErrDeadlock if the
 // owner would wait for itself, and ErrNoLocks if the queue is full.
-func (q *lockQueues) join(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock) (w *lockWaiter, news <-chan struct{}, err error) {
+func (q *Queues) Join(place Place, inode dfs.InodeID, k locks.Kind, want locks.Lock) (w *Waiter, news <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w = q.places[place]
 	if w != nil && (w.inode != inode || w.kind != k || w.want != want) {
-		return nil, nil, dfserr.Errorf(dfserr.ErrInvalid, "place %d of session %d is for another lock", place.wait, place.session)
+		return nil, nil, dfserr.Errorf(dfserr.ErrInvalid, "place %d of session %d is for another lock", place.Wait, place.Session)
 	}
 	if w == nil {
 		if len(q.files[inode]) >= maxLockQueue {
 			return nil, nil, dfserr.Errorf(dfserr.ErrNoLocks, "%d wait for locks on inode %d, the limit", maxLockQueue, inode)
 		}
-		w = &lockWaiter{place: place, inode: inode, kind: k, want: want, arrived: time.Now(), news: make(chan struct{})}
+		w = &Waiter{place: place, inode: inode, kind: k, want: want, arrived: time.Now(), news: make(chan struct{})}
 		q.files[inode] = append(q.files[inode], w)
 		q.places[place] = w
 	}
@@ -109,9 +110,9 @@ func (q *lockQueues) join(place lockPlace, inode dfs.InodeID, k locks.Kind, want
 	return w, w.news, nil
 }
 
-// part ends a call that waited; the place is kept for lockGrace. It reports whether the waiter may
+// EndCall ends a call that waited; the place is kept for Grace. It reports whether the waiter may
 // try now, and whether its session has ended.
-func (q *lockQueues) part(w *lockWaiter) (called, over bool) {
+func (q *Queues) EndCall(w *Waiter) (called, over bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w.calls--
@@ -119,8 +120,8 @@ func (q *lockQueues) part(w *lockWaiter) (called, over bool) {
 	return w.woken, w.sessionEnded
 }
 
-// leave gives up a place. It ignores an unknown one.
-func (q *lockQueues) leave(place lockPlace) {
+// Leave gives up a place. It ignores an unknown one.
+func (q *Queues) Leave(place Place) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if w := q.places[place]; w != nil {
@@ -129,9 +130,9 @@ func (q *lockQueues) leave(place lockPlace) {
 	}
 }
 
-// tried records the outcome of a woken waiter's attempt. On success the waiter leaves the queue;
+// Tried records the outcome of a woken waiter's attempt. On success the waiter leaves the queue;
 // otherwise it waits again.
-func (q *lockQueues) tried(place lockPlace, granted bool) {
+func (q *Queues) Tried(place Place, granted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w := q.places[place]
@@ -147,20 +148,20 @@ func (q *lockQueues) tried(place lockPlace, granted bool) {
 	}
 }
 
-// changed wakes waiters after locks on a file were released or downgraded.
-func (q *lockQueues) changed(inode dfs.InodeID) {
+// Changed wakes waiters after locks on a file were released or downgraded.
+func (q *Queues) Changed(inode dfs.InodeID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.tryAdvanceLocked(inode)
 }
 
-// endSession drops a session's waiters. Its locks are already gone from the state.
-func (q *lockQueues) endSession(id dfs.SessionID) {
-	q.queries.endSession(id)
+// EndSession drops a session's waiters. Its locks are already gone from the state.
+func (q *Queues) EndSession(id dfs.SessionID) {
+	q.Queries.endSession(id)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, w := range q.places {
-		if w.place.session == id {
+		if w.place.Session == id {
 			q.removeLocked(w)
 			w.sessionEnded = true
 			if !w.woken {
@@ -173,13 +174,13 @@ func (q *lockQueues) endSession(id dfs.SessionID) {
 	}
 }
 
-// sweep drops the places that no call has used recently, and lets waiters pass that have waited
+// Sweep drops the places that no call has used recently, and lets waiters pass that have waited
 // long enough.
-func (q *lockQueues) sweep(now time.Time) {
+func (q *Queues) Sweep(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, w := range q.places {
-		if w.calls == 0 && now.Sub(w.seen) > lockGrace {
+		if w.calls == 0 && now.Sub(w.seen) > Grace {
 			q.removeLocked(w)
 		}
 	}
@@ -188,9 +189,9 @@ func (q *lockQueues) sweep(now time.Time) {
 	}
 }
 
-func (q *lockQueues) removeLocked(w *lockWaiter) {
+func (q *Queues) removeLocked(w *Waiter) {
 	delete(q.places, w.place)
-	rest := slices.DeleteFunc(q.files[w.inode], func(o *lockWaiter) bool { return o == w })
+	rest := slices.DeleteFunc(q.files[w.inode], func(o *Waiter) bool { return o == w })
 	if len(rest) == 0 {
 		delete(q.files, w.inode)
 		return
@@ -200,10 +201,10 @@ func (q *lockQueues) removeLocked(w *lockWaiter) {
 
 // tryAdvanceLocked is advanceLocked without the error. If the state cannot be read the waiters keep
 // waiting, and the failure stops the process elsewhere.
-func (q *lockQueues) tryAdvanceLocked(inode dfs.InodeID) { _ = q.advanceLocked(inode) }
+func (q *Queues) tryAdvanceLocked(inode dfs.InodeID) { _ = q.advanceLocked(inode) }
 
 // advanceLocked wakes the waiters of a file that may now try their locks.
-func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
+func (q *Queues) advanceLocked(inode dfs.InodeID) error {
 	queue := q.files[inode]
 	if len(queue) == 0 {
 		return nil
@@ -229,10 +230,10 @@ func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 	return nil
 }
 
-// isReserved reports whether a lock must be refused even if no held lock conflicts with it. That is
+// IsReserved reports whether a lock must be refused even if no held lock conflicts with it. That is
 // so if it is reserved for a woken waiter or, for a caller that is prepared to wait, if an earlier
 // waiter wants it.
-func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
+func (q *Queues) IsReserved(place Place, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	queue := q.files[inode]
@@ -242,12 +243,12 @@ func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind
 	now := time.Now()
 	w := q.places[place]
 	if w == nil || w.inode != inode {
-		w = &lockWaiter{place: place, inode: inode, kind: k, want: want, arrived: now}
+		w = &Waiter{place: place, inode: inode, kind: k, want: want, arrived: now}
 	}
 	if w.woken {
 		return false, nil
 	}
-	var before []*lockWaiter
+	var before []*Waiter
 	if patient {
 		before = queue
 		if i := slices.Index(queue, w); i >= 0 {
@@ -258,7 +259,7 @@ func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind
 }
 
 // heldBackLocked reports whether w must yield to a woken waiter or to one in before.
-func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now time.Time) (bool, error) {
+func (q *Queues) heldBackLocked(w *Waiter, before []*Waiter, now time.Time) (bool, error) {
 	for _, o := range q.files[w.inode] {
 		if o.woken && o != w && o.kind == w.kind && o.want.Conflicts(&w.want) {
 			return true, nil
@@ -279,14 +280,14 @@ func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now tim
 // mayPassLocked reports whether w may pass the earlier waiter o. It may if it has waited long
 // enough, or if o waits directly or indirectly for w's owner or process, so that waiting would
 // deadlock.
-func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error) {
+func (q *Queues) mayPassLocked(w, o *Waiter, now time.Time) (bool, error) {
 	waited := now.Sub(w.arrived)
 	if waited > passAfter {
 		return true, nil
 	}
 	// same reports whether two locks belong to one process, as far as is known.
 	same := func(a, b *locks.Lock) bool {
-		return a.PID == b.PID && a.Owner.Session == b.Owner.Session && (a.PID != 0 || waited > passUnseen)
+		return a.PID == b.PID && a.Owner.Session == b.Owner.Session && (a.PID != 0 || waited > PassUnseen)
 	}
 	return q.reachesLocked(o, func(k locks.Kind, l *locks.Lock) bool {
 		return k == w.kind && l.Owner == w.want.Owner || same(l, &w.want)
@@ -295,7 +296,7 @@ func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error
 
 // deadlockLocked reports whether a waiter is on a cycle in the wait-for graph of lock owners. As in
 // fcntl(2), only POSIX locks have deadlock detection.
-func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
+func (q *Queues) deadlockLocked(w *Waiter) (bool, error) {
 	if w.kind != locks.Posix {
 		return false, nil
 	}
@@ -306,10 +307,10 @@ func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
 // reserved lock that satisfies is. If same is not nil, it identifies the locks of one process. The
 // walk then covers both kinds of locks, treats all owners of a process as one, and also follows
 // waits for earlier waiters.
-func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.Lock) bool, same func(a, b *locks.Lock) bool) (bool, error) {
+func (q *Queues) reachesLocked(from *Waiter, is func(locks.Kind, *locks.Lock) bool, same func(a, b *locks.Lock) bool) (bool, error) {
 	wide := same != nil
-	seen := map[*lockWaiter]bool{from: true}
-	for todo := []*lockWaiter{from}; len(todo) > 0; {
+	seen := map[*Waiter]bool{from: true}
+	for todo := []*Waiter{from}; len(todo) > 0; {
 		w := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
 		blockers, err := q.blockersLocked(w, wide)
@@ -335,7 +336,7 @@ func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.
 
 // blockersLocked returns the held or reserved locks that a waiter waits for. With wide it adds the
 // requests of earlier waiters.
-func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, error) {
+func (q *Queues) blockersLocked(w *Waiter, wide bool) ([]locks.Lock, error) {
 	r, err := q.readLocks(w.inode)
 	if err != nil {
 		return nil, err
@@ -359,18 +360,18 @@ func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, err
 	return out, nil
 }
 
-// queryHolders waits until each session with a conflicting lock has released the locks that none of
+// QueryHolders waits until each session with a conflicting lock has released the locks that none of
 // its programs holds any more. A non-blocking attempt needs this, so that a program that has seen a
 // file's last close return finds the file unlocked. Waiters are woken anyway. asked lists the locks
 // that conflicted.
-func (q *lockQueues) queryHolders(ctx context.Context, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
+func (q *Queues) QueryHolders(ctx context.Context, place Place, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
 	asked, err = q.conflicts(place, inode, k, want)
 	if err != nil || len(asked) == 0 {
 		return nil, err
 	}
 	timeout := time.NewTimer(lockQueryTimeout)
 	defer timeout.Stop()
-	for _, over := range q.queries.ask(inode, asked) {
+	for _, over := range q.Queries.ask(inode, asked) {
 		select {
 		case <-over:
 		case <-timeout.C:
@@ -383,7 +384,7 @@ func (q *lockQueues) queryHolders(ctx context.Context, place lockPlace, inode df
 }
 
 // conflicts returns the held or reserved locks that would block a request now.
-func (q *lockQueues) conflicts(place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (list []locks.Lock, err error) {
+func (q *Queues) conflicts(place Place, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (list []locks.Lock, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r, err := q.readLocks(inode)
@@ -403,10 +404,10 @@ func (q *lockQueues) conflicts(place lockPlace, inode dfs.InodeID, k locks.Kind,
 	return list, nil
 }
 
-// refused reports whether a refusal is final, because one of the queried locks still conflicts.
+// StillConflicts reports whether a refusal is final, because one of the queried locks still conflicts.
 // Otherwise the conflicting lock appeared after the query and may have no holder, for example after
 // a late request from a killed process.
-func (q *lockQueues) refused(asked []locks.Lock, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
+func (q *Queues) StillConflicts(asked []locks.Lock, place Place, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
 	now, err := q.conflicts(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err
 }

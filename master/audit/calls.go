@@ -1,4 +1,4 @@
-package master
+package audit
 
 import (
 	"bytes"
@@ -19,62 +19,30 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/rpc"
-	"dfs/master/audit"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Calls become audit events here (docs/adr/0041-audit-log.md). The RPC server reports each answered
 // or rejected call before it sends the reply (rpc.ServerOptions.Answered).
 
-// openAudit opens the audit log, if one is configured.
-func (m *Master) openAudit() (err error) {
-	if m.cfg.AuditLog != "" {
-		m.audit, err = audit.Open(audit.Config{File: m.cfg.AuditLog, Tree: directories{m}, Logger: m.log.Named("audit")})
-	}
-	return err
-}
-
-// directories looks up the names of directories for the audit log.
-type directories struct{ m *Master }
-
-// NameOf implements audit.Tree.
-func (d directories) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool) {
-	v, err := d.m.fsm.View()
-	if err != nil {
-		return 0, "", 0, false
-	}
-	defer v.Close()
-	n, ok, err := v.Inode(dir)
-	if err != nil || !ok || !n.IsDir() || n.Nlink == 0 {
-		return 0, "", 0, false
-	}
-	ok = false
-	err = v.Dentries(n.Parent, nil, func(candidate []byte, e namespace.Dentry) bool {
-		if looked++; e.Inode == dir {
-			name, ok = string(candidate), true
-		}
-		return !ok && looked < limit
-	})
-	return n.Parent, name, looked, ok && err == nil
-}
-
-// auditCall adds a call and its outcome to the audit log.
-func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
+// Call logs a call and its outcome. authority is nil in a cluster without certificates.
+func (l *Log) Call(ctx context.Context, a rpc.Answered, authority *pki.Authority) {
 	refused := errors.Is(a.Err, fs.ErrPermission)
 	if !refused && dfserr.ClassOf(a.Err) == dfserr.Backoff {
 		return // the client will retry
 	}
-	e := audit.Event{At: time.Now(), Addr: rpc.CallerAddr(ctx)}
-	v := peerOf(ctx)
+	e := Event{At: time.Now(), Addr: rpc.CallerAddr(ctx)}
+	v := pki.PeerOf(ctx)
 	if v != nil && v.Identity.Role != "" {
 		e.Member = string(v.Identity.Role) + "/" + v.Identity.ID
 	}
 	claim.Callers(a.Request, func(c *dfsv1.Caller) { e.Key = c.GetKey()[:min(len(c.GetKey()), dfs.KeyIDLen)] })
-	if v != nil && a.Err != nil && !m.authority.guard.Knows(v) {
+	if v != nil && a.Err != nil && !authority.Guard.Knows(v) {
 		if _, joins := a.Request.(*dfsv1.JoinRequest); joins || refused {
 			setOutcome(&e, a.Err)
-			m.unauthenticated.record(m.audit, e)
+			l.unauthenticated.record(l, e)
 		}
 		return
 	}
@@ -83,12 +51,12 @@ func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 			return // intents are logged when they are committed
 		}
 		if changes := writeBackEvents(e, r, a); len(changes) > 0 {
-			m.audit.Add(changes...)
+			l.Add(changes...)
 			return
 		}
 	}
 	if r, ok := a.Request.(*dfsv1.BatchRequest); ok && len(r.GetChanges()) > 0 {
-		m.audit.Add(batchEvents(e, r, a.Err)...)
+		l.Add(batchEvents(e, r, a.Err)...)
 		return
 	}
 	if describe(&e, a.Request, a.Reply); e.Op == "" && refused {
@@ -96,38 +64,38 @@ func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 	}
 	if e.Op != "" {
 		setOutcome(&e, a.Err)
-		m.audit.Add(e)
+		l.Add(e)
 	}
 }
 
-// auditIntents logs the intents that the leader committed for a member's session, with their
-// outcomes.
-func (m *Master) auditIntents(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) {
-	if m.audit != nil {
-		m.audit.Add(writeBackEvents(audit.Event{At: time.Now(), Member: member}, r,
+// Intents logs the intents that the leader committed for a member's session, with their
+// outcomes. It does nothing on a nil Log.
+func (l *Log) Intents(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) {
+	if l != nil {
+		l.Add(writeBackEvents(Event{At: time.Now(), Member: member}, r,
 			rpc.Answered{Reply: &dfsv1.ChangeNamesReply{Refused: res.GetRefused()}, Err: fsm.ResultError(res)})...)
 	}
 }
 
 // setOutcome records a call's error in its event.
-func setOutcome(e *audit.Event, err error) {
+func setOutcome(e *Event, err error) {
 	if err == nil {
 		return
 	}
 	e.Refused, e.Error = errors.Is(err, fs.ErrPermission), dfserr.Reason(err)
-	moves := e.Effect == audit.Moved || e.Effect == audit.Unsure
-	if e.Effect = audit.Nothing; moves && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) {
-		e.Effect = audit.Unsure // the rename may have happened anyway
+	moves := e.Effect == Moved || e.Effect == Unsure
+	if e.Effect = Nothing; moves && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) {
+		e.Effect = Unsure // the rename may have happened anyway
 	}
 }
 
 // writeBackEvents returns an event for each write-back change of a mount, with its own user, time
 // and outcome. from holds the common fields.
-func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) []audit.Event {
+func writeBackEvents(from Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) []Event {
 	reply, _ := a.Reply.(*dfsv1.ChangeNamesReply)
 	refused, changes := reply.GetRefused(), r.GetChanges()
 	changes = changes[:min(len(changes), fsm.MaxNameChanges)] // a longer request was rejected
-	events := make([]audit.Event, 0, len(changes))
+	events := make([]Event, 0, len(changes))
 	for i, c := range changes {
 		err := a.Err
 		if len(refused) > 0 && int(refused[0].GetAt()) == i {
@@ -144,7 +112,7 @@ func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answer
 			e.At = at
 		}
 		if made := c.GetCreate(); made != nil {
-			e.Effect, e.Inode = audit.Found, dfs.InodeID(c.GetInode())
+			e.Effect, e.Inode = Found, dfs.InodeID(c.GetInode())
 			uid, gid := c.GetCaller().GetUid(), c.GetCaller().GetGid()
 			e.Perm = permOf(&uid, &gid, &made.Mode)
 		}
@@ -155,7 +123,7 @@ func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answer
 }
 
 // batchEvents returns the events of a batch, which all have the same outcome.
-func batchEvents(from audit.Event, r *dfsv1.BatchRequest, err error) (events []audit.Event) {
+func batchEvents(from Event, r *dfsv1.BatchRequest, err error) (events []Event) {
 	from.User = userOf(r.GetHeader().GetCaller())
 	for _, c := range r.GetChanges()[:min(len(r.GetChanges()), dfs.BatchMax)] {
 		e := from
@@ -169,7 +137,7 @@ func batchEvents(from audit.Event, r *dfsv1.BatchRequest, err error) (events []a
 
 // describe fills in an event from a request. It leaves Op empty for a request that is not audited.
 // reply may be nil.
-func describe(e *audit.Event, request, reply any) {
+func describe(e *Event, request, reply any) {
 	switch r := request.(type) {
 	case interface{ GetHeader() *dfsv1.MutationHeader }:
 		e.User = userOf(r.GetHeader().GetCaller())
@@ -183,7 +151,7 @@ func describe(e *audit.Event, request, reply any) {
 }
 
 // describeRead is describe for calls that do not change the namespace.
-func describeRead(e *audit.Event, request, reply any) {
+func describeRead(e *Event, request, reply any) {
 	switch r := request.(type) {
 	case *dfsv1.GetAttrRequest:
 		if len(r.GetRef().GetPath()) == 0 {
@@ -195,7 +163,7 @@ func describeRead(e *audit.Event, request, reply any) {
 			e.Error = dfserr.Reason(dfserr.ErrNotExist)
 		}
 		if r.GetRef().GetNoFollow() {
-			e.Effect, e.Inode = audit.Found, dfs.InodeID(found.GetAttr().GetInode())
+			e.Effect, e.Inode = Found, dfs.InodeID(found.GetAttr().GetInode())
 		}
 	case *dfsv1.ReadDirRequest:
 		e.Op, e.Src = "readdir", pathOf(r.GetRef(), nil)
@@ -234,9 +202,9 @@ func describeRead(e *audit.Event, request, reply any) {
 }
 
 // describeKey describes an operation on a key or token. k is nil if the operation failed.
-func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
+func describeKey(e *Event, op string, k *dfsv1.KeyInfo) {
 	if e.Op = op; k != nil {
-		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), audit.Text(k.GetId()), audit.Text(string(k.GetPath())), k.GetOf()
+		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), Text(k.GetId()), Text(string(k.GetPath())), k.GetOf()
 	}
 	if k.GetProxy() {
 		e.Perm, _, _ = strings.Cut(k.GetUsers(), ";")
@@ -244,7 +212,7 @@ func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
 }
 
 // describeChange is describe for calls that change the namespace.
-func describeChange(e *audit.Event, request, reply any) {
+func describeChange(e *Event, request, reply any) {
 	var left *dfsv1.Attr
 	if r, ok := reply.(interface{ GetAttr() *dfsv1.Attr }); ok {
 		left = r.GetAttr()
@@ -253,13 +221,13 @@ func describeChange(e *audit.Event, request, reply any) {
 	case *dfsv1.CreateRequest:
 		e.Op, e.Src = createOp(r, reply), pathOf(r.GetParent(), r.GetName())
 		if target := r.GetSymlinkTarget(); len(target) > 0 {
-			e.Dst = audit.Path{Below: target}
+			e.Dst = Path{Below: target}
 		}
 		if made, _ := reply.(*dfsv1.OpenReply); made.GetCreated() && !r.GetUnnamed() {
-			e.Effect, e.Inode = audit.Found, dfs.InodeID(left.GetInode())
+			e.Effect, e.Inode = Found, dfs.InodeID(left.GetInode())
 		}
 	case *dfsv1.RemoveRequest:
-		e.Op, e.Src, e.Effect = "remove", pathOf(r.GetParent(), r.GetName()), audit.Removed
+		e.Op, e.Src, e.Effect = "remove", pathOf(r.GetParent(), r.GetName()), Removed
 		switch r.GetWhat() {
 		case dfsv1.RemoveRequest_DIRECTORY:
 			e.Op = "rmdir"
@@ -267,10 +235,10 @@ func describeChange(e *audit.Event, request, reply any) {
 			e.Op = "removeall"
 		}
 	case *dfsv1.RenameRequest:
-		e.Op, e.Effect, e.Inode = "rename", audit.Moved, dfs.InodeID(left.GetInode())
+		e.Op, e.Effect, e.Inode = "rename", Moved, dfs.InodeID(left.GetInode())
 		e.Src, e.Dst = pathOf(r.GetOldParent(), r.GetOldName()), pathOf(r.GetNewParent(), r.GetNewName())
 		if r.GetExchange() {
-			e.Op, e.Effect = "exchange", audit.Unsure
+			e.Op, e.Effect = "exchange", Unsure
 		}
 	case *dfsv1.CommitLengthRequest:
 		if r.GetRename() == nil {
@@ -335,7 +303,7 @@ func setAttrOp(r *dfsv1.SetAttrRequest) string {
 const notDone = "NOT_DONE"
 
 // describeAdmin is describe for calls that administer the cluster. Queries are not audited.
-func describeAdmin(e *audit.Event, request, reply any) {
+func describeAdmin(e *Event, request, reply any) {
 	refusal := ""
 	switch r := request.(type) {
 	case *dfsv1.BackupRequest:
@@ -343,32 +311,32 @@ func describeAdmin(e *audit.Event, request, reply any) {
 			e.Op = "backup"
 		}
 	case *dfsv1.MakeTokenRequest:
-		e.Op, e.Src, e.Dst = "token", audit.Text(member(r.GetRole(), r.GetName())), audit.Text(r.GetUsers())
+		e.Op, e.Src, e.Dst = "token", Text(dfs.MemberName(r.GetRole(), r.GetName())), Text(r.GetUsers())
 	case *dfsv1.RevokeTokenRequest:
-		e.Op, e.Src = "revoke", audit.Text(r.GetId())
+		e.Op, e.Src = "revoke", Text(r.GetId())
 	case *dfsv1.ExpelRequest:
-		e.Op, e.Src = "expel", audit.Text(member(r.GetRole(), r.GetName()))
+		e.Op, e.Src = "expel", Text(dfs.MemberName(r.GetRole(), r.GetName()))
 	case *dfsv1.JoinRequest:
-		e.Op, e.Src = "join", audit.Text(joined(r, reply))
+		e.Op, e.Src = "join", Text(joined(r, reply))
 	case *dfsv1.ForgetServerRequest:
 		if r.GetPlan() {
 			return
 		}
-		e.Op, e.Src = "forget", audit.Text(chunkserver(r.GetServer()))
+		e.Op, e.Src = "forget", Text(chunkserver(r.GetServer()))
 		done, _ := reply.(*dfsv1.ForgetServerReply)
 		refusal = done.GetRefusal()
 	case *dfsv1.DrainServerRequest:
-		e.Op, e.Src = moveOp("drain", r), audit.Text(chunkserver(r.GetServer()))
+		e.Op, e.Src = moveOp("drain", r), Text(chunkserver(r.GetServer()))
 		done, _ := reply.(*dfsv1.DrainServerReply)
 		refusal = done.GetRefusal()
 	case *dfsv1.RebalanceRequest:
 		e.Op = moveOp("rebalance", r)
 	case *dfsv1.RemoveMasterRequest:
-		e.Op, e.Src = "removemaster", audit.Text(r.GetMaster())
+		e.Op, e.Src = "removemaster", Text(r.GetMaster())
 		done, _ := reply.(*dfsv1.RemoveMasterReply)
 		refusal = done.GetRefusal()
 	case *dfsv1.HandOverRequest:
-		e.Op, e.Src = "handover", audit.Text(r.GetMaster())
+		e.Op, e.Src = "handover", Text(r.GetMaster())
 		done, _ := reply.(*dfsv1.HandOverReply)
 		refusal = done.GetRefusal()
 	case *dfsv1.SetSettingsRequest:
@@ -376,7 +344,7 @@ func describeAdmin(e *audit.Event, request, reply any) {
 		for _, v := range r.GetValues() {
 			values = append(values, v.GetName()+"="+v.GetValue())
 		}
-		e.Op, e.Src = "settings", audit.Text(strings.Join(values, " "))
+		e.Op, e.Src = "settings", Text(strings.Join(values, " "))
 		done, _ := reply.(*dfsv1.SetSettingsReply)
 		refusal = done.GetRefusal()
 	}
@@ -400,16 +368,8 @@ func moveOp(op string, r interface {
 	return op
 }
 
-// member returns a member's display name. A token for chunkservers has no name.
-func member(role, name string) string {
-	if name == "" {
-		return role
-	}
-	return role + "/" + name
-}
-
 func chunkserver(id uint64) string {
-	return member(string(auth.Chunkserver), dfs.ServerID(id).String())
+	return dfs.MemberName(string(auth.Chunkserver), dfs.ServerID(id).String())
 }
 
 // joined returns the member that has joined. It prefers the name in the new certificate, because
@@ -418,15 +378,15 @@ func joined(r *dfsv1.JoinRequest, reply any) string {
 	if made, _ := reply.(*dfsv1.JoinReply); made != nil {
 		if cert, err := x509.ParseCertificate(made.GetCertificate()); err == nil {
 			if who, err := auth.IdentityOf(cert); err == nil {
-				return member(string(who.Role), who.ID)
+				return dfs.MemberName(string(who.Role), who.ID)
 			}
 		}
 	}
-	return member(r.GetRole(), r.GetName())
+	return dfs.MemberName(r.GetRole(), r.GetName())
 }
 
 // describeOther describes calls that are audited only when they are refused.
-func describeOther(e *audit.Event, a rpc.Answered) {
+func describeOther(e *Event, a rpc.Answered) {
 	service, method, _ := strings.Cut(strings.TrimPrefix(a.Method, "/"), "/")
 	if service == dfsv1.Cluster_ServiceDesc.ServiceName {
 		return // chunkservers retry indefinitely
@@ -436,13 +396,13 @@ func describeOther(e *audit.Event, a rpc.Answered) {
 	case interface{ GetRef() *dfsv1.Ref }:
 		e.Src = pathOf(r.GetRef(), nil)
 	case interface{ GetInode() uint64 }:
-		e.Src = audit.Path{Inode: dfs.InodeID(r.GetInode())}
+		e.Src = Path{Inode: dfs.InodeID(r.GetInode())}
 	}
 }
 
 // pathOf returns the path of a reference, extended by name if that is not empty.
-func pathOf(r *dfsv1.Ref, name []byte) audit.Path {
-	return audit.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
+func pathOf(r *dfsv1.Ref, name []byte) Path {
+	return Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
 }
 
 // userOf returns the effective user of a request, which may differ from the one that the client
@@ -468,12 +428,12 @@ func permOf(uid, gid, mode *uint32) string {
 }
 
 // listOf returns the names in a page of a directory.
-func listOf(page *dfsv1.ReadDirReply) *audit.List {
+func listOf(page *dfsv1.ReadDirReply) *List {
 	entries := page.GetEntries()
 	if len(entries.GetInode()) == 0 {
 		return nil
 	}
-	return &audit.List{
+	return &List{
 		Dir: dfs.InodeID(page.GetDir().GetInode()), Bytes: len(entries.GetNames()) + 128*len(entries.GetInode()),
 		Each: func(fn func(name []byte, inode dfs.InodeID)) {
 			names := entries.GetNames()

@@ -1,0 +1,37 @@
+package pki
+
+import (
+	"context"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+)
+
+// Authorization of members (docs/adr/0040-users-and-permits.md). authorize checks a request before
+// its handler runs, and addPermits adds permits to the reply afterwards, so handlers need to know
+// neither. Package namespace checks the POSIX permissions of the resulting user.
+
+// PeerOf returns the sender of a call, or nil in a cluster without certificates.
+func PeerOf(ctx context.Context) *auth.Peer {
+	v, _ := rpc.Caller(ctx).(*auth.Peer)
+	return v
+}
+
+// CheckServerIdentity returns an error if the caller uses the id of a chunkserver that it is not.
+func CheckServerIdentity(ctx context.Context, id dfs.ServerID) error {
+	v := PeerOf(ctx)
+	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver && v.Identity.ID == id.String() {
+		return nil
+	}
+	return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s speaks for chunkserver %s", v.Identity.Role, v.Identity.ID, id)
+}
+
+// PeerUsers returns the users for which the sender of a call may act, and its limits.
+func PeerUsers(ctx context.Context) auth.Users {
+	if v := PeerOf(ctx); v != nil {
+		return v.Users
+	}
+	return auth.Users{}
+}
