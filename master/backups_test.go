@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
+	"dfs/master/admin"
 	"dfs/master/backup"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -82,7 +83,7 @@ func TestBackupCutShort(t *testing.T) {
 			want string
 		}{
 			// A stalled receiver keeps the store from dropping its history.
-			{"nobody takes it", func() { time.Sleep(2 * backupSendTimeout) }, "nothing of it was taken"},
+			{"nobody takes it", func() { time.Sleep(2 * admin.BackupSendTimeout) }, "nothing of it was taken"},
 			{"the connection breaks", func() { w.net.Kill("operator") }, "in the middle of the backup"},
 			{"the master is restarted", func() { w.restart(true) }, "in the middle of the backup"},
 		} {
@@ -124,7 +125,7 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		dir := t.TempDir()
 		warned := func() bool { return w.report().GetBackup().GetBeside() }
 		w.m.KeepBackups(dir)
-		w.eventually("backup", 2*backupCheckEvery, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
+		w.eventually("backup", 2*admin.BackupCheckEvery, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
 		if !warned() {
 			t.Error("nobody is told")
 		}
@@ -133,13 +134,13 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		if err := from.Stored(w.ctx(), 1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * backupEvery) // another is made here meanwhile
+		time.Sleep(2 * admin.BackupEvery) // another is made here meanwhile
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count")
 		}
 		w.restart(false)
 		w.m.KeepBackups(dir)
-		time.Sleep(backupCheckEvery)
+		time.Sleep(admin.BackupCheckEvery)
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count after a restart")
 		}

@@ -20,6 +20,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/datadir"
+	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -46,20 +47,20 @@ func TestAnswerOfAnEarlierTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)
 		_, c := w.newChunk("f", 10)
-		reign, err := w.m.lead()
+		current, err := w.m.lead()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer w.m.leader.Store(reign)
+		defer w.m.leader.Store(current)
 		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}},
-			func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
-				reply, err := l.getAttr(ctx, r)
+			metaOf, func(files *meta.Service, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
+				reply, err := files.GetAttr(ctx, r)
 				w.m.leader.Store(&leader{})
 				return reply, err
 			})
-		wantErr(t, "stat across reigns", err, dfserr.ErrUnavailable)
+		wantErr(t, "stat across terms", err, dfserr.ErrUnavailable)
 
-		w.m.leader.Store(reign)
+		w.m.leader.Store(current)
 		away := w.server(ids(c)[2])
 		away.setBroken(dfserr.Errorf(dfserr.ErrUnavailable, "broken by the test"))
 		w.reportFailure(c, away.id, away.id, false) // the lease waits until it has fenced its replica
@@ -71,7 +72,7 @@ func TestAnswerOfAnEarlierTerm(t *testing.T) {
 		synctest.Wait()
 		w.m.leader.Store(&leader{})
 		away.setBroken(nil)
-		wantErr(t, "lease across reigns", <-asked, dfserr.ErrNotLeader)
+		wantErr(t, "lease across terms", <-asked, dfserr.ErrNotLeader)
 	})
 }
 
@@ -551,7 +552,7 @@ func TestWrongCluster(t *testing.T) {
 		wantErr(t, "server without an address", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1}), dfserr.ErrInvalid)
 		w.addServers(1)
 		wantErr(t, "two servers with one id", hello(&dfsv1.HeartbeatRequest{Server: 1, Incarnation: 999, Addr: "stranger:1"}), dfserr.ErrServerConflict)
-		v, err := w.m.leader.Load().view()
+		v, err := w.m.leader.Load().View()
 		if err != nil {
 			t.Fatal(err)
 		}

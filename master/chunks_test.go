@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
+	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -702,7 +703,7 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if err != nil || !reply.GetAttr().GetLengthIsBound() || reply.GetAttr().GetLength() > 99 {
 			t.Fatalf("stat that is content with a lower bound: %v, %v", reply, err)
 		}
-		if took := time.Since(begun); took > 3*exactLengthTimeout {
+		if took := time.Since(begun); took > 3*meta.ExactLengthTimeout {
 			t.Fatalf("they took %v", took)
 		}
 	})
@@ -1042,12 +1043,12 @@ func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 			} else {
 				w.net.Heal("master", w.server(1).host)
 			}
-		}, 3 * finalizeParallel, time.Second},
+		}, 3 * meta.FinalizeParallel, time.Second},
 		"stuck": {func(w *world, yes bool) {
 			w.server(1).mu.Lock()
 			defer w.server(1).mu.Unlock()
 			w.server(1).stuck = yes
-		}, finalizeParallel / 2, finalizeTimeout + time.Second},
+		}, meta.FinalizeParallel / 2, meta.FinalizeTimeout + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
@@ -1075,11 +1076,11 @@ func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 				for _, ino := range far {
 					w.closeFile(ino, true)
 				}
-				time.Sleep(2 * finalizeEvery) // they are being tried
+				time.Sleep(2 * meta.FinalizeEvery) // they are being tried
 				w.closeFile(near, true)
 				begun := time.Now()
 				w.eventually("the tail is settled", time.Minute, func() bool { return !w.mustStat("/near").GetTailOpen() })
-				if took := time.Since(begun); took > 3*finalizeEvery {
+				if took := time.Since(begun); took > 3*meta.FinalizeEvery {
 					t.Errorf("settling the tail of a file that can be reached took %v", took)
 				}
 				begun = time.Now()
@@ -1181,7 +1182,7 @@ func TestTruncationWhileATailIsFinalized(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.eventually("the tail is being settled", 2*finalizeEvery, func() bool {
+		w.eventually("the tail is being settled", 2*meta.FinalizeEvery, func() bool {
 			ended, cancel := context.WithCancel(t.Context())
 			cancel()
 			done, err := l.sessions.BeginUse(ended, dfs.InodeID(ino)) // fails only if it has to wait
@@ -1213,12 +1214,12 @@ func TestNoTailIsFinalizedDuringATruncation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		truncated, err := l.ends.move(w.ctx(), dfs.InodeID(ino))
+		truncated, err := l.meta.LockEnd(w.ctx(), dfs.InodeID(ino))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w.closeFile(ino, true)
-		time.Sleep(2*finalizeEvery + finalizeTimeout)
+		time.Sleep(2*meta.FinalizeEvery + meta.FinalizeTimeout)
 		if !w.mustStat("/f").GetTailOpen() {
 			t.Error("the tail was settled meanwhile")
 		}

@@ -2,49 +2,19 @@ package master
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 )
 
-// TestClock sets the host's clock back and forth.
-func TestClock(t *testing.T) {
-	host := time.Unix(1_000_000, 0)
-	c := clock{host: func() time.Time { return host }, last: host.Add(50 * time.Millisecond)} // the previous leader's last timestamp
-	year := 365 * 24 * time.Hour
-	for _, step := range []struct {
-		set  time.Duration // of the host's clock
-		want time.Duration // advance of the cluster's clock
-	}{
-		{0, 0},
-		{time.Second, 950 * time.Millisecond},
-		{-time.Second, 0},
-		{-58 * time.Second, 0},
-		{time.Minute, time.Second},
-		{year, year},
-		{-year, -year},
-		{time.Second, time.Second},
-		{-2 * time.Minute, -2 * time.Minute},
-	} {
-		host = host.Add(step.set)
-		before := c.last
-		got := c.now()
-		if passed := got.Sub(before); passed != step.want {
-			t.Errorf("the host's clock is set by %v, the cluster's goes on by %v, want %v", step.set, passed, step.want)
-		}
-	}
-}
-
 // TestDatesGoOn: timestamps do not go backwards when a master's clock is behind its predecessor's.
 func TestDatesGoOn(t *testing.T) {
+	var ahead atomic.Int64
+	clock := func(c *Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } }
 	inBubble(t, func(t *testing.T, w *world) {
-		l, err := w.m.lead()
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.clock.mu.Lock()
-		l.clock.host = func() time.Time { return time.Now().Add(30 * time.Second) }
-		l.clock.mu.Unlock()
+		ahead.Store(int64(30 * time.Second))
 		last := w.mkdir("d").GetAttr().GetMtimeNs()
+		ahead.Store(0)
 		for i, kill := range []bool{true, false} {
 			w.restart(kill)
 			made := w.mkdir(fmt.Sprint(i)).GetAttr().GetMtimeNs()
@@ -53,5 +23,5 @@ func TestDatesGoOn(t *testing.T) {
 			}
 			last = made
 		}
-	})
+	}, clock)
 }

@@ -2,9 +2,13 @@ package master
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/group"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -17,17 +21,17 @@ type clusterService struct {
 
 func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	ctx := stream.Context()
-	defer s.legacy.track(ctx)()
+	defer s.group.TrackLegacy(ctx)()
 	l, err := s.lead()
 	if err != nil {
 		return err
 	}
-	if err := s.checkDeployment(ctx); err != nil {
+	if err := s.group.CheckDeployment(ctx); err != nil {
 		return err
 	}
-	all, err := s.masters()
+	all, err := s.group.Masters()
 	if err == nil {
-		err = l.learnFromChunkserver(ctx, all)
+		err = l.group.LearnFromChunkserver(ctx, all)
 	}
 	if err == nil {
 		err = l.replicas.Heartbeat(stream)
@@ -61,11 +65,31 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	if err != nil {
 		return nil, l.confirmRefusal(ctx, err)
 	}
-	if reply.AppendFrom, reply.NoAppend, err = l.appendsAt(&record); err != nil {
+	if reply.AppendFrom, reply.NoAppend, err = l.meta.AppendsAt(&record); err != nil {
 		return nil, err
 	}
-	if _, err := l.node.ReadBarrier(ctx); err != nil {
+	if _, err := l.ReadBarrier(ctx); err != nil {
 		return nil, l.unlessFailed(err)
 	}
 	return reply, s.leads(l) // a later term would not know of the lease
+}
+
+// How a master handles another master's announcement (announce.go).
+
+func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
+	switch {
+	case r.GetRecord() == nil || r.GetMaster() == 0:
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a master announces itself without an id, or a record")
+	case dfs.ClusterID(r.GetClusterId()) != s.ClusterID():
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "a master of cluster %s wants to join cluster %s", dfs.ClusterID(r.GetClusterId()), s.ClusterID())
+	}
+	if err := s.group.CheckDeployment(ctx); err != nil {
+		return nil, err
+	}
+	r.Record.Addr, r.Record.RaftAddr = group.AtHost(r.GetRecord().GetAddr(), group.CallerAddr(ctx)), group.AtHost(r.GetRecord().GetRaftAddr(), group.CallerAddr(ctx))
+	reply, err := forwardDirect(ctx, s.Master, r, groupOf, (*group.Leader).Admit)
+	if errors.Is(err, dfserr.ErrNotLeader) {
+		err = s.group.AnswerAnnouncement(group.FormatID(r.GetMaster()), r.GetRecord())
+	}
+	return reply, err
 }

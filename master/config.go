@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
+	"dfs/master/group"
 	"dfs/master/settings"
 )
 
@@ -160,3 +161,6 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
+
+// RaftPort is the default port for Raft traffic of masters that other machines can join.
+const RaftPort = group.DefaultPort

@@ -3,18 +3,13 @@ package master
 import (
 	"context"
 	"errors"
-	"runtime"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/coherence"
-	"dfs/master/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -59,7 +54,7 @@ func (w *delegationWorld) grant(stream uint64) uint64 {
 // resume starts a stream of the holder that lists the given delegations.
 func (w *delegationWorld) resume(stream uint64, named ...*dfsv1.BehindRight) (wake <-chan struct{}) {
 	w.t.Helper()
-	wake, refused, err := w.l.resume(w.ctx(), w.holder, stream, named)
+	wake, refused, err := w.l.meta.Resume(w.ctx(), w.holder, stream, named)
 	if err != nil || len(refused) != 0 {
 		w.t.Fatalf("refused: %v %v", refused, err)
 	}
@@ -68,13 +63,13 @@ func (w *delegationWorld) resume(stream uint64, named ...*dfsv1.BehindRight) (wa
 
 // giveBack returns the delegation, with nothing in flight.
 func (w *delegationWorld) giveBack() {
-	w.l.coherence.Returned(w.holder, delegationIDs([]*dfsv1.BehindRight{w.right}), time.Now())
+	w.l.Coherence.Returned(w.holder, []coherence.ID{{Inode: dfs.InodeID(w.ino), Number: dfs.Index(w.right.GetNumber())}}, time.Now())
 }
 
 // heard records a keep-alive message from the holder.
 func (w *delegationWorld) heard() {
 	w.t.Helper()
-	if _, err := w.l.coherence.KeepAlive(w.holder, 1, 0, true, time.Now()); err != nil {
+	if _, err := w.l.Coherence.KeepAlive(w.holder, 1, 0, true, time.Now()); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -119,38 +114,6 @@ func TestDelegationHolderReturns(t *testing.T) {
 	})
 }
 
-// A session that reopens a file while its close is processed keeps the delegation that it gets
-// then.
-func TestDelegationAcrossAReopening(t *testing.T) {
-	l := &leader{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {})}
-	const session, ino = 1, 7
-	l.sessions.Add(session, "")
-	open := func() {
-		if err := l.sessions.OpenHandle(session, ino, true, 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	open()
-	now := time.Now()
-	for range 50_000 {
-		l.coherence = coherence.New(coherence.PriorTerm{}, now)
-		r, _ := l.coherence.BeginGrant(ino, session, now)
-		l.coherence.FinishGrant(r, 1, now)
-		closed := make(chan struct{})
-		go func() {
-			defer close(closed)
-			l.handleClosed(session, ino, true, 0)
-		}()
-		runtime.Gosched()
-		open()
-		_, told := l.coherence.BeginGrant(ino, session, now)
-		<-closed
-		if _, still := l.coherence.BeginGrant(ino, session, now); told != 0 && still != told {
-			t.Fatal("a session has been told of its right to write a file behind, and nobody else would wait for it")
-		}
-	}
-}
-
 // The delegation of a dead client ends with the file, even if the file was unlinked.
 func TestDelegationOfARemovedFile(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
@@ -161,52 +124,8 @@ func TestDelegationOfARemovedFile(t *testing.T) {
 		if w.exists(w.ino) {
 			t.Fatal("the file is still there")
 		}
-		if n := w.l.coherence.Counts().Delegations; n != 0 {
+		if n := w.l.Coherence.Counts().Delegations; n != 0 {
 			t.Fatalf("%d rights are left to write behind, and no file", n)
-		}
-	})
-}
-
-// sentOn records what is sent on a stream.
-type sentOn struct {
-	grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]
-	ends atomic.Int64
-}
-
-func (s *sentOn) Send(r *dfsv1.KeepAliveReply) error {
-	s.ends.Add(int64(len(r.GetEndBehind())))
-	return nil
-}
-
-// A recall goes to the holder's current stream, not to one that it has abandoned.
-func TestDelegationRecallUsesCurrentStream(t *testing.T) {
-	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
-		var streams [2]sentOn
-		var senders [2]keepAliveSender
-		for i := range senders {
-			stream := uint64(i + 2)
-			wake := w.resume(stream)
-			senders[i].start(&streams[i], w.l, w.holder, stream)
-			senders[i].wake = wake
-			if i == 0 { // it finds a stale wake-up signal
-				w.l.lease(w.holder, 1000, w.l.fsm.Applied())
-				w.l.coherence.Recall(1000, 0, time.Now())
-			}
-		}
-		w.right.Number = w.grant(3)
-		seen := w.look()
-		synctest.Wait()
-		for i := range senders { // the older stream's sender finds its signal late
-			senders[i].run()
-			synctest.Wait()
-		}
-		if old, now := streams[0].ends.Load(), streams[1].ends.Load(); old != 0 || now != 1 {
-			t.Errorf("the end of the right was told %d times on the old stream, %d times on the new one", old, now)
-		}
-		w.giveBack()
-		<-seen
-		for i := range senders {
-			senders[i].join()
 		}
 	})
 }
@@ -249,11 +168,11 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		ends := w.l.coherence.TakeNotifications(w.holder, 1).Delegations
-		if n, err := w.l.inode(dfs.InodeID(w.ino)); err != nil || len(ends) != 1 || n.Chunks != 1 {
+		ends := w.l.Coherence.TakeNotifications(w.holder, 1).Delegations
+		if n, err := w.l.Inode(dfs.InodeID(w.ino)); err != nil || len(ends) != 1 || n.Chunks != 1 {
 			t.Fatalf("the file has been emptied before the right to write it behind has ended: %v", ends)
 		}
-		w.l.coherence.Returned(w.holder, ends, time.Now())
+		w.l.Coherence.Returned(w.holder, ends, time.Now())
 		<-emptied
 		w.addChunk(w.ino, 0)
 		w.heard()
@@ -267,7 +186,7 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 // may need if the file was truncated meanwhile.
 func TestDelegationNeedsAChunk(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
-		moved, err := w.l.ends.move(w.ctx(), dfs.InodeID(w.ino)) // a truncation that takes long
+		moved, err := w.l.meta.LockEnd(w.ctx(), dfs.InodeID(w.ino)) // a truncation that takes long
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,8 +1,14 @@
 package master
 
 import (
+	"context"
+	"io"
+
 	"dfs/internal/dfs"
+	"dfs/master/backup"
 	"dfs/master/datadir"
+	"dfs/master/group"
+	"dfs/master/restore"
 )
 
 // ClusterIn returns the cluster that a master's data directory belongs to. The error wraps
@@ -13,4 +19,39 @@ func ClusterIn(path string) (dfs.ClusterID, error) { return datadir.ClusterIn(pa
 // one.
 func Join(path string, cluster dfs.ClusterID, id uint64) error {
 	return datadir.Join(path, cluster, id)
+}
+
+// Salvage writes a backup of what is intact in the data directory of a master that no longer
+// starts. It copies the materialised state into scratch, or the last checkpoint if the state is
+// damaged, and applies all log entries to the copy, committed or not. The backup is dated at its
+// last change. lacks explains why the backup may miss the master's latest changes. The directory's
+// content is preserved. Errors name the directory and give advice.
+func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
+	return restore.Salvage(ctx, dir, scratch, software, w)
+}
+
+// RestoreConfig configures Restore.
+type RestoreConfig struct {
+	// Dir is the master's data directory. It must be empty or hold an unfinished restore, which
+	// then starts again.
+	Dir string
+	// File is the backup.
+	File string
+	// Without lists chunkservers that are permanently lost. The master waits for all others in the
+	// backup before it serves.
+	Without []dfs.ServerID
+}
+
+// Restore puts a backup into the data directory of a stopped master. The next Start waits for the
+// chunkservers and learns from them what has happened since the backup. Until then nothing else has
+// changed, and emptying the directory abandons the restore. Errors name the file or the directory
+// and give advice; they wrap ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt or ErrNoSpace.
+func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error) {
+	return restore.Prepare(ctx, cfg.Dir, cfg.File, cfg.Without)
+}
+
+// Addresses returns the addresses of the masters that a data directory has recorded for a
+// deployment. A single master records none.
+func Addresses(dir string, deployment dfs.Deployment) []string {
+	return group.SavedAddresses(dir, deployment)
 }

@@ -57,11 +57,11 @@ func TestKeysOfAnOpenClusterEnd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			v, err := l.view()
+			v, err := l.View()
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, why, err := l.liveKey(v, id)
+			_, why, err := l.keys.Lookup(v, id)
 			v.Close()
 			if err != nil || strings.Contains(why, "without a certificate") == insecure {
 				t.Errorf("insecure %v: %q, %v", insecure, why, err)

@@ -9,16 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
 	"dfs/internal/rpc"
-	"dfs/master/cluster"
 	dfsv1 "dfs/proto/dfs/v1"
-)
-
-// Metering of calls, and the load section of the cluster report.
-
-// How many clients and copies a report lists.
-const (
-	reportedClients = 20
-	reportedCopies  = 50
 )
 
 // answered is called for each call before its reply is sent.
@@ -103,37 +94,10 @@ func (m *Master) sampleLoop() {
 	}
 }
 
-// reportLoad adds the load of the master and the chunkservers, and the replica moves, to a report.
-// servers must be in the order of reply.Servers.
-func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
-	loads, moving := l.replicas.Loads(), l.replicas.Moving(reportedCopies)
-	all := []*dfsv1.Load{l.meter.Load(now, 0)}
-	reply.Moves = &dfsv1.Moves{RepairBytes: moving.Repair, RebalanceBytes: moving.Rebalance}
-	for i, s := range servers {
-		r := reply.Servers[i]
-		r.BytesLeft = moving.Drain[s.ID]
-		reply.Moves.DrainBytes += r.BytesLeft
-		if !s.CertificateEnds.IsZero() {
-			r.CertificateEndsNs = s.CertificateEnds.UnixNano()
-		}
-		for _, d := range s.Disks {
-			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
-				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.SyncLatency.Microseconds(),
-			})
-		}
-		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
-			all = append(all, t)
-			r.Load = &dfsv1.Load{
-				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(),
-				SmallWrites: t.GetSmallWrites(), SmallWriteMedianNs: t.GetSmallWriteMedianNs(), SmallWriteP99Ns: t.GetSmallWriteP99Ns(),
-			}
-		}
+// acquireSlot tracks legacy callers, and waits for an admission slot.
+func (m *Master) acquireSlot(ctx context.Context, method string) (over func(), err error) {
+	if l := m.leader.Load(); l == nil || l.MultiMaster.Load() {
+		m.group.TrackLegacy(ctx)()
 	}
-	reply.Load = meter.Sum(all, reportedClients)
-	reply.Load.SmallWriteBuckets = nil
-	for _, c := range moving.Copies {
-		reply.Moves.Copies = append(reply.Moves.Copies, &dfsv1.Moves_Copy{
-			Chunk: uint64(c.Chunk), Source: uint64(c.Source), Target: uint64(c.Target), Bytes: c.Size, RunningMs: max(0, now.Sub(c.BeganAt).Milliseconds()),
-		})
-	}
+	return m.limiter.Acquire(ctx, method)
 }

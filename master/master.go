@@ -1,21 +1,24 @@
 // Package master is the metadata server. It serves dfs.v1.Master to clients and dfs.v1.Cluster to
 // chunkservers on top of a replicated state machine, and runs the background work.
 //
-// Only commands in the Raft log change the metadata (packages raftlog, fsm, kv), and reads are
-// linearizable. A call is authorized (authorize.go), and its handler checks limits and then
-// proposes a command or takes a read barrier. The reply is held until no client's cache can
-// contradict it (service.go, deps.go). Everything outside the log is the leader's soft state:
-// chunkservers and their replicas (package replicas), session deadlines and open handles
-// (sessions.go), cache leases and the recall of delegations (package coherence, delegation.go), and
-// lock waiters (lockqueue.go). It starts empty in each term and is rebuilt from heartbeats and from
-// what clients announce again.
+// This package starts and stops the process and passes calls on (service.go). The packages below it
+// do the work, and are implementation. A call gets an admission slot (admission) and is authorized
+// (authz). Its handler is in meta for the file system, and otherwise in admin, group, members or
+// keys. The reply is held until no client's cache can contradict it.
+//
+// Only commands in the Raft log change the metadata (raftlog, fsm, kv), and reads are linearizable.
+// Everything outside the log is the leader's soft state: chunkservers and their replicas
+// (replicas), session deadlines and open handles (session), cache leases and delegations
+// (coherence), and lock waiters (lockwait). It starts empty in each term and is rebuilt from
+// heartbeats and from what clients announce again.
 //
 // File data does not pass through the master, except for inline files.
 //
 // # Terms
 //
-// One *leader exists while this node leads. Losing the leadership cancels its context, joins its
-// goroutines and drops it. Without a leader, every call fails with ErrNotLeader.
+// One *leader exists while this node leads. It holds the services, which share a term.Term
+// (leader.go). Losing the leadership cancels the term's context, joins its goroutines and drops the
+// services. Without a leader, every call fails with ErrNotLeader.
 //
 // # Failure model
 //
@@ -26,15 +29,13 @@
 //
 // # Locks
 //
-// A call that moves a file's end holds the file's lock (fileEnds.locks) across proposals and calls
-// to chunkservers. sessionTable.mu, openTails.mu and deps.mu come below it; they are leaves and are
-// never held while blocking. leader.group and leader.setting are also held across proposals.
-// Packages replicas and coherence have their own locks and take none of these.
+// This package holds no locks. Each service describes its own, and holds them only while it calls
+// packages below it, with one exception: group ends the intents of meta under the group lock.
 //
 // # Goroutines
 //
 // Server.Stop joins gRPC's goroutines, and Raft and Badger join theirs when they are closed. Close
-// joins those started through Master.wg, leader.background and in package replicas.
+// joins those started through Master.wg, Term.Go and in package replicas.
 package master
 
 import (
@@ -43,7 +44,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,10 +59,13 @@ import (
 	"dfs/master/audit"
 	"dfs/master/datadir"
 	"dfs/master/fsm"
+	"dfs/master/group"
 	"dfs/master/intents"
 	"dfs/master/kv"
+	"dfs/master/meta"
 	"dfs/master/pki"
 	"dfs/master/raftlog"
+	"dfs/master/restore"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -86,11 +89,8 @@ type Master struct {
 	meter    *meter.Meter
 	counters counters
 
-	limiter  *admission.Limiter
-	legacy   legacyCallers
-	moves    moves
-	ownAddrs ownAddresses
-	book     atomic.Pointer[addressBook]
+	limiter *admission.Limiter
+	group   *group.Node
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
 	cancel context.CancelFunc
@@ -149,7 +149,6 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.Identity.Cluster.String(), "new", m.dir.Fresh)
-	m.book.Store(readAddressBook(m.cfg.Dir, m.cfg.Deployment))
 	ca := pki.Config{
 		KeyDir: m.cfg.KeyDir, Cluster: m.ClusterID(), Node: m.dir.Identity.Node,
 		Insecure: m.cfg.Insecure, OnRejected: m.audit.RejectedConn,
@@ -161,7 +160,9 @@ func (m *Master) start(ctx context.Context) error {
 		if m.cfg.KeyDir != "" && m.authority == nil { // chunkservers trust only the old CA, and the master must not listen without one
 			return ca.MissingKey()
 		}
-		if err := finishRestore(ctx, &m.cfg, m.dir, m.authority); err != nil {
+		if err := restore.Finish(ctx, &restore.Host{
+			Logger: m.log, Listen: m.cfg.Listen, Network: m.cfg.Network, Faults: m.cfg.Faults, Deployment: m.cfg.Deployment, LogFS: m.cfg.LogFS,
+		}, m.dir, m.authority); err != nil {
 			return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 		}
 	}
@@ -195,7 +196,12 @@ func (m *Master) start(ctx context.Context) error {
 	if m.lis, err = m.cfg.Network.Listen(ctx, m.cfg.Listen); err != nil {
 		return fmt.Errorf("master cannot listen on %s: %w", m.cfg.Listen, err)
 	}
-	if err := m.checkRefused(); err != nil {
+	m.group = group.NewNode(m.ctx, group.Config{
+		Log: m.log, Dir: m.dir, DB: m.db, FSM: m.fsm, Space: m.space, Pool: m.pool, Authority: m.authority,
+		Addr: m.Addr(), Listen: m.cfg.Listen, RaftListen: m.cfg.RaftListen, Seeds: m.cfg.Masters,
+		Deployment: m.cfg.Deployment, Software: m.cfg.Software, Clock: m.cfg.Clock, Leads: m.Leads, Fail: m.fail,
+	})
+	if err := m.group.CheckRefused(); err != nil {
 		return err
 	}
 	if err := m.openIntents(); err != nil { // before this master can lead
@@ -229,9 +235,9 @@ func (m *Master) start(ctx context.Context) error {
 		case <-m.ctx.Done():
 		}
 	})
-	m.wg.Go(m.announceLoop)
+	m.wg.Go(m.group.AnnounceLoop)
 	m.wg.Go(m.sampleLoop)
-	if !m.isSingleMaster() {
+	if !m.group.IsSingleMaster() {
 		return nil // an election may need other masters, whose start may wait for this one
 	}
 	select {
@@ -347,8 +353,8 @@ func (m *Master) openLog(ctx context.Context) error {
 		}
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: datadir.LogDir, ID: masterID(m.dir.Identity.Node), Cluster: m.groupName(), Bind: m.raftListen(),
-		Network: m.authority.RaftNetwork(m.cfg.Network), Address: m.raftAddr, KnownIndex: m.recordedIndex,
+		FS: logFS, Dir: datadir.LogDir, ID: group.FormatID(m.dir.Identity.Node), Cluster: m.groupName(), Bind: m.group.RaftCandidates(),
+		Network: m.authority.RaftNetwork(m.cfg.Network), Address: m.group.RaftAddr, KnownIndex: m.group.RecordedIndex,
 		Bootstrap: !m.dir.Identity.Joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
 		CheckSpace: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
@@ -356,6 +362,7 @@ func (m *Master) openLog(ctx context.Context) error {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}
 	m.node = node
+	m.group.Attach(node)
 	close(m.opened)
 	return nil
 }
@@ -407,14 +414,10 @@ func (m *Master) runTerm(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	if !m.moves.welcome.Load() && !m.atRecordedAddress() && !m.isSingleMaster() { // the only voter elects itself
-		m.fail(dfserr.Errorf(dfserr.ErrServerConflict,
-			"this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice))
+	if err := m.group.Elected(); err != nil {
+		m.fail(err)
 		return
 	}
-	m.moves.welcome.Store(true)
-	m.moves.setLeaderKnown(true)
-	m.legacy.setHandedOver(false)
 	l, err := m.beginTerm(ctx)
 	if err != nil {
 		// A loss of leadership can fail a proposal before ctx ends.
@@ -433,7 +436,7 @@ func (m *Master) runTerm(ctx context.Context) {
 
 // beginTerm commits what this release needs in the state, and creates the term's leader.
 func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
-	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.ensureLevel, m.forgetOldAddresses, m.ensureRecord, m.ensureSettings} {
+	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.group.PrepareTerm, m.ensureSettings} {
 		if err := ensure(ctx); err != nil {
 			return nil, err
 		}
@@ -483,7 +486,7 @@ func (m *Master) lead() (*leader, error) {
 	}
 	l := m.leader.Load()
 	if l == nil {
-		return nil, m.notLeading()
+		return nil, m.group.NotLeader()
 	}
 	return l, nil
 }
@@ -526,9 +529,7 @@ func (m *Master) Addr() string { return m.lis.Addr().String() }
 func (m *Master) Leads() bool { return m.leader.Load() != nil }
 
 // Votes reports whether this master is a voter.
-func (m *Master) Votes() bool {
-	return slices.ContainsFunc(m.node.Members(), func(n raftlog.Member) bool { return n.Voter && n.ID == m.node.ID() })
-}
+func (m *Master) Votes() bool { return m.group.Votes() }
 
 // ClusterID returns the cluster's id; valid after Start.
 func (m *Master) ClusterID() dfs.ClusterID { return m.dir.Identity.Cluster }
@@ -617,4 +618,45 @@ func (m *Master) shut() error {
 		errs = append(errs, m.dir.Close())
 	}
 	return errors.Join(errs...)
+}
+
+// openIntents opens the intent log, which may hold intents from before a restart.
+func (m *Master) openIntents() error {
+	disk, err := m.logFS()
+	if err == nil {
+		m.intents, err = intents.Open(disk, meta.IntentsFile)
+	}
+	return err
+}
+
+// superseded stops a master whose chunkservers have seen a later master, and prevents its restart.
+func (m *Master) superseded(why error) {
+	m.retireOnce.Do(func() { m.fail(m.dir.RetireSuperseded(why)) })
+}
+
+// mistaken stops a master that has just created a cluster although its chunkservers hold another
+// cluster's data, and prevents its restart.
+func (m *Master) mistaken(why error) {
+	m.retireOnce.Do(func() { m.fail(m.dir.RetireMistaken(why)) })
+}
+
+// discardForResync discards the log and the state if they must be copied from other masters. The
+// old state is kept aside while there is free space.
+func (m *Master) discardForResync() error {
+	if !m.dir.Identity.Resync {
+		return nil
+	}
+	m.log.Warn("the state differs from that of the other masters: it is set aside, and theirs is copied",
+		"aside", filepath.Join(m.dir.StatePath(), kv.SetAside))
+	logFS, err := m.logFS()
+	if err != nil {
+		return err
+	}
+	if err := kv.Discard(m.dir.StatePath()); err != nil {
+		return err
+	}
+	if err := raftlog.Discard(logFS, datadir.LogDir); err != nil {
+		return err
+	}
+	return m.dir.MarkEmptied()
 }

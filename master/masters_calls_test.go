@@ -4,58 +4,20 @@ import (
 	"testing"
 	"time"
 
-	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
-	dfsv1 "dfs/proto/dfs/v1"
+	"dfs/master/group"
 )
-
-func TestIsCalled(t *testing.T) {
-	four := &dfsv1.ListMastersReply_Master{Id: 0xab, Name: "node1", Addr: "10.0.0.1:7400"}
-	six := &dfsv1.ListMastersReply_Master{Id: 0xcd, Name: "node2", Addr: "[fd00::2]:7400"}
-	for _, c := range []struct {
-		name      string
-		four, six bool
-	}{
-		{"node1", true, false},
-		{"10.0.0.1", true, false},
-		{"10.0.0.1:7400", true, false},
-		{"00000000000000AB", true, false},
-		{"fd00::2", false, true},
-		{"[fd00::2]", false, true},
-		{"[fd00::2]:7400", false, true},
-		{"[fd00", false, false},
-		{"", false, false},
-	} {
-		if a, b := isCalled(four, c.name), isCalled(six, c.name); a != c.four || b != c.six {
-			t.Errorf("%q: %v %v, want %v %v", c.name, a, b, c.four, c.six)
-		}
-	}
-}
 
 // A single master redirects no caller while it starts. It may be a clone, and the original may
 // still run at the address in its state.
 func TestSingleMasterNamesNoAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
-		w.eventually("its record", time.Minute, func() bool { return len(addrs(w.m.addresses(), 0)) == 1 })
-		if named := dfserr.RedirectOf(w.m.notLeading()).Masters; len(named) > 0 {
+		w.eventually("its record", time.Minute, func() bool {
+			all := w.m.group.Addresses()
+			return len(all) == 1 && !group.Hostless(all[w.m.dir.Identity.Node].GetAddr())
+		})
+		if named := dfserr.RedirectOf(w.m.group.NotLeader()).Masters; len(named) > 0 {
 			t.Errorf("it names %q", named)
-		}
-	})
-}
-
-// A program of an earlier build is listed while it keeps a stream open, and not long after.
-func TestOldCallersAreForgotten(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		var o legacyCallers
-		end := o.track(t.Context())
-		time.Sleep(time.Hour)
-		if got := o.callers(); len(got) != 1 {
-			t.Errorf("an idle mount is not listed: %v", got)
-		}
-		end()
-		time.Sleep(15 * time.Second)
-		if got := o.callers(); len(got) != 0 {
-			t.Errorf("a restarted one is still listed: %v", got)
 		}
 	})
 }

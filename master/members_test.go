@@ -18,6 +18,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/master/backup"
+	"dfs/master/members"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -473,7 +474,7 @@ func TestExpelledAdministratorsTokens(t *testing.T) {
 	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.member(auth.Admin, "boss", auth.Users{})
 	made, err := g.master(eve).MakeToken(t.Context(),
-		&dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
+		&dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: members.MaxTokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -593,7 +594,7 @@ func TestGroupsOfARange(t *testing.T) {
 	some := auth.Users{First: 1000, Last: 1999}
 	old := auth.NewToken(auth.Client, g.authority.CA.KeyHash(), time.Now().Add(time.Hour))
 	hash := old.SecretHash()
-	if _, err := l.propose(t.Context(), &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{
+	if _, err := l.Propose(t.Context(), &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{
 		SecretHash: hash[:], Token: &dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: old.Ends.UnixNano(), Joins: 1, Users: some.String()},
 	}}}); err != nil {
 		t.Fatal(err)

@@ -76,13 +76,13 @@ func (m *Master) Figures() (Figures, error) {
 		return Figures{}, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
 	}
 	l, err := m.lead()
-	if errors.Is(err, dfserr.ErrNotLeader) && m.leaderKnown() {
+	if errors.Is(err, dfserr.ErrNotLeader) && m.group.LeaderKnown() {
 		return Figures{Applied: m.node.Applied()}, nil
 	}
 	if err != nil {
 		return Figures{}, err
 	}
-	v, err := l.view()
+	v, err := l.View()
 	if err != nil {
 		return Figures{}, err
 	}

@@ -1,14 +1,13 @@
 package master
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
+	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -45,7 +44,7 @@ func TestAnswersAfterARestart(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
 				w.create("f")
 				w.openCaching()
-				time.Sleep(2 * recalledEvery)
+				time.Sleep(2 * meta.RecalledEvery)
 				w.restart(kill)
 				if d := after(func() { w.mustStat("/f") }); d > atOnce {
 					t.Errorf("the first stat took %v", d)
@@ -81,10 +80,10 @@ func TestLateChangeAfterARestart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := l.coherence.Attach(mount, 1, nil, time.Now()); err != nil {
+		if _, _, err := l.Coherence.Attach(mount, 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		if !l.lease(mount, id, l.fsm.Applied()) {
+		if !l.meta.Lease(mount, id, l.FSM.Applied()) {
 			t.Fatal("the script is wrong: no lease")
 		}
 		mode, h := uint32(0o600), w.header()
@@ -100,7 +99,7 @@ func TestLateChangeAfterARestart(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		time.Sleep(2 * recalledEvery)
+		time.Sleep(2 * meta.RecalledEvery)
 		w.restart(true)
 		<-failed
 		if d := after(func() { w.mustStat("/g") }); d > atOnce {
@@ -121,36 +120,4 @@ func TestLateChangeAfterARestart(t *testing.T) {
 			t.Errorf("the repetition took %v", d)
 		}
 	})
-}
-
-func TestRecalledFile(t *testing.T) {
-	file := filepath.Join(t.TempDir(), recalledFile)
-	read := func(cluster dfs.ClusterID, want dfs.Index) {
-		t.Helper()
-		if got, err := readRecalled(file, cluster); got != want || err != nil {
-			t.Errorf("read %d, %v, want %d", got, err, want)
-		}
-	}
-	read(7, 0)
-	for _, index := range []dfs.Index{1 << 40, 5} { // a shorter one after a longer
-		if err := writeRecalled(file, 7, index); err != nil {
-			t.Fatal(err)
-		}
-		read(7, index)
-	}
-	read(8, 0) // of another cluster
-	whole, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range whole {
-		damaged := append([]byte(nil), whole...)
-		damaged[i] ^= 1
-		for _, content := range [][]byte{damaged, whole[:i]} {
-			if err := os.WriteFile(file, content, 0o600); err != nil {
-				t.Fatal(err)
-			}
-			read(7, 0)
-		}
-	}
 }

@@ -3,7 +3,6 @@ package master
 import (
 	"errors"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -11,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
-	"dfs/master/kv"
+	"dfs/master/gc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -50,7 +49,7 @@ func TestFileThatIsBeingRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		for more := true; more; {
-			res, err := l.propose(w.ctx(), reclaimCommand(30, []dfs.InodeID{dfs.InodeID(f)}, nil))
+			res, err := l.Propose(w.ctx(), reclaimCommand(30, []dfs.InodeID{dfs.InodeID(f)}, nil))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,15 +79,15 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := l.coherence.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
+		if _, _, err := l.Coherence.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
-		v, err := l.view()
+		r := gc.New(l.Term, l.sessions)
+		v, err := l.View()
 		if err != nil {
 			t.Fatal(err)
 		}
-		below, err := r.below(v, []dfs.InodeID{dfs.InodeID(dir)})
+		below, err := r.ClaimBelow(v, []dfs.InodeID{dfs.InodeID(dir)})
 		v.Close()
 		if err != nil || len(below) != 1 {
 			t.Fatalf("below the directory: %v, %v", below, err)
@@ -108,114 +107,6 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 		l.sessions.ReleaseOrphans(below)
 		if !look() {
 			t.Error("a file that stays was not leased")
-		}
-	})
-}
-
-// TestRemovalWithoutCommands: while nothing can be committed, the reclaimer queues each orphan
-// once.
-func TestRemovalWithoutCommands(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *world) {
-		l, err := w.m.lead()
-		if err != nil {
-			t.Fatal(err)
-		}
-		full, err := kv.NewSpace(t.TempDir(), kv.SpaceOptions{Ballast: -1, MinFree: 1 << 20, Usage: func() (int64, int64, error) { return 1 << 30, 0, nil }})
-		if err != nil {
-			t.Fatal(err)
-		}
-		const files = 50
-		for i := range files {
-			w.create(fmt.Sprint(i), func(r *dfsv1.CreateRequest) { r.Open = false })
-		}
-		for i := range files {
-			if err := w.remove(fmt.Sprint(i)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
-		if err := r.find(); err != nil {
-			t.Fatal(err)
-		}
-		good := l.space
-		l.space = full
-		for round := range 5 {
-			if _, err := r.round(w.ctx()); err == nil {
-				t.Fatal("a command was committed")
-			}
-			r.releaseAll()
-			if n := len(r.todo) + len(r.later); n != files {
-				t.Errorf("after round %d it remembers %d orphans of %d", round, n, files)
-			}
-		}
-		l.space = good
-	})
-}
-
-// TestLookAhead: the entries that the next command may delete have been prefetched, whatever the
-// step size.
-func TestLookAhead(t *testing.T) {
-	suite.Long(t)
-	inBubble(t, func(t *testing.T, w *world) {
-		l, err := w.m.lead()
-		if err != nil {
-			t.Fatal(err)
-		}
-		const files = 2*lookaheadNames + 10
-		dir := w.mkdir("d").GetAttr().GetInode()
-		var made sync.WaitGroup
-		for first := range 16 {
-			made.Go(func() {
-				for i := first; i < files; i += 16 {
-					create := &dfsv1.CreateRequest{Parent: inode(dir), Name: fmt.Appendf(nil, "%05d", i), Mode: 0o100644}
-					if _, err := l.propose(w.ctx(), &dfsv1.Command{
-						Header: &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}},
-						Op:     &dfsv1.Command_Create{Create: create},
-					}); err != nil {
-						t.Error(err)
-						return
-					}
-				}
-			})
-		}
-		made.Wait()
-		r := &reclaimer{leader: l, limit: reclaimFirstKeys}
-		defer r.ahead.end()
-		var gone []byte
-		for taken := 0; taken < files; {
-			r.lookAhead(dfs.InodeID(dir), gone)
-			if len(r.ahead.names) < min(r.batch(), files-taken) {
-				t.Fatalf("%d names after %d are read, a command may take %d", len(r.ahead.names), taken, r.batch())
-			}
-			for i, name := range r.ahead.names {
-				if want := fmt.Sprintf("%05d", taken+i); string(name) != want {
-					t.Fatalf("%s is read in place of %s", name, want)
-				}
-			}
-			taken = min(files, taken+1+taken%r.batch())
-			gone = fmt.Appendf(nil, "%05d", taken-1)
-			r.limit = min(reclaimMaxKeys, r.limit+taken%100)
-		}
-	})
-}
-
-// TestPace: a step that had little to do says nothing about how long a full one takes.
-func TestPace(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *world) {
-		l, err := w.m.lead()
-		if err != nil {
-			t.Fatal(err)
-		}
-		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
-		w.create("f", func(r *dfsv1.CreateRequest) { r.Open = false })
-		if err := w.remove("f"); err != nil {
-			t.Fatal(err)
-		}
-		if err := r.find(); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := r.round(w.ctx()); err != nil || r.limit != reclaimFirstKeys {
-			t.Errorf("after one small file the next command may change %d keys, %v", r.limit, err)
 		}
 	})
 }
@@ -299,7 +190,7 @@ func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 			Header: w.header(), Ref: path("/d"),
 			Name: []byte(namespace.DefaultACLName), Value: []byte(acl),
 		}); err == nil {
-			_, _, err = l.coherence.Attach(session, 1, nil, time.Now())
+			_, _, err = l.Coherence.Attach(session, 1, nil, time.Now())
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -48,7 +48,7 @@ func TestRevertGoesOn(t *testing.T) {
 						if servers == nil {
 							cmd.Op = &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: now.GetChunk(), InStepVersion: now.GetVersion()}}
 						}
-						if _, err := (metadata{l}).Propose(w.ctx(), cmd); err != nil {
+						if _, err := l.Propose(w.ctx(), cmd); err != nil {
 							t.Fatal(err)
 						}
 					}

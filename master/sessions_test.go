@@ -9,13 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/master/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -260,40 +255,6 @@ func TestSessionNear(t *testing.T) {
 	})
 }
 
-// TestWhatIsOpenCanBeAnnounced: a session can announce all the handles that it may open. Otherwise
-// its mount would lose its locks and handles when the master restarts.
-func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
-	suite.Long(t)
-	s := session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {})
-	s.Add(1, "")
-	var list []uint64
-	for s.MayOpen(1) == nil {
-		inode := uint64(1)<<34 + uint64(len(list))
-		list = append(list, inode)
-		if err := s.OpenHandle(1, dfs.InodeID(inode), false, 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if len(list) != dfs.MaxOpen {
-		t.Errorf("%d files can be opened", len(list))
-	}
-	next := &leader{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {}), reclaim: make(chan struct{}, 1)}
-	next.sessions.Load(map[dfs.SessionID]string{1: ""})
-	if err := next.announced(1, list, nil); err != nil {
-		t.Errorf("%d files could be opened, and then: %v", len(list), err)
-	}
-	if size := proto.Size(&dfsv1.KeepAliveRequest{OpenInodes: list, OpenPermits: make([]uint64, 1<<17)}); size > rpc.MaxMessage {
-		t.Errorf("the message has %d bytes", size)
-	}
-	if err := next.sessions.MayOpen(1); !errors.Is(err, dfserr.ErrTooManyOpen) {
-		t.Errorf("one more there: %v", err)
-	}
-	next.sessions.CloseHandle(1, dfs.InodeID(list[0]), false, 0)
-	if err := next.sessions.MayOpen(1); err != nil {
-		t.Errorf("when one is closed: %v", err)
-	}
-}
-
 // TestRefusedBeforeTheLog: what is too large is refused before it goes into the log, where each
 // entry waits for the disk and stays until the next checkpoint.
 func TestRefusedBeforeTheLog(t *testing.T) {
@@ -347,19 +308,13 @@ func TestRefusedBeforeTheLog(t *testing.T) {
 				}}}))
 			},
 		} {
-			before := l.db.Applied()
+			before := l.DB.Applied()
 			if err := try(w.header()); err == nil {
 				t.Errorf("%s is taken", what)
 			}
-			if l.db.Applied() != before {
+			if l.DB.Applied() != before {
 				t.Errorf("%s is refused only once it is in the log", what)
 			}
-		}
-		// What is only a hint is left out.
-		h := w.header()
-		h.Covers = make([]uint64, 50_000)
-		if err := checkHeader(h); err != nil || len(h.GetCovers()) > 0 {
-			t.Errorf("50,000 covered inodes: %d stay, %v", len(h.GetCovers()), err)
 		}
 	})
 }

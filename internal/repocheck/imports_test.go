@@ -65,8 +65,23 @@ func mayImport() map[string][]string {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
 			"proto/…", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
-		"master/backup":  {"proto/…", "internal/…"},
-		"master/restore": {"master/fsm", "proto/…", "internal/…"},
+		"master/backup": {"proto/…", "internal/…"},
+		// The services of a term, from the bottom up.
+		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
+		"master/gc":      {"master/term", "master/chans", "master/fsm", "master/session", "proto/…", "internal/…"},
+		"master/group":   {"master/term", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
+		"master/members": {"master/term", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
+		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
+		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
+		"master/meta": {
+			"master/term", "master/authz", "master/gc", "master/audit", "master/chans", "master/chunks", "master/coherence", "master/fsm", "master/intents",
+			"master/keyed", "master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "internal/…",
+		},
+		"master/admin": {
+			"master/term", "master/backup", "master/chans", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
+			"master/repair", "master/replicas", "master/settings", "proto/…", "internal/…",
+		},
+		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},

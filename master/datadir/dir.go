@@ -120,6 +120,9 @@ func Open(path string, want dfs.ClusterID) (*Dir, error) {
 // Close releases the lock.
 func (d *Dir) Close() error { return d.lock.Close() }
 
+// Path returns the path with which the directory was opened.
+func (d *Dir) Path() string { return d.path }
+
 // StatePath returns the directory of the materialised state.
 func (d *Dir) StatePath() string { return filepath.Join(d.path, StateDir) }
 

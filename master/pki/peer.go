@@ -9,10 +9,6 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Authorization of members (docs/adr/0040-users-and-permits.md). authorize checks a request before
-// its handler runs, and addPermits adds permits to the reply afterwards, so handlers need to know
-// neither. Package namespace checks the POSIX permissions of the resulting user.
-
 // PeerOf returns the sender of a call, or nil in a cluster without certificates.
 func PeerOf(ctx context.Context) *auth.Peer {
 	v, _ := rpc.Caller(ctx).(*auth.Peer)

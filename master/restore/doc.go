@@ -2,6 +2,9 @@
 // chunkservers and compares them with a backup (docs/adr/0037-backup-and-restore.md). Package fsm
 // builds the new state from the result. The package is implementation and may change.
 //
+// Prepare puts a backup into a data directory, and Finish, at the next start, makes the first Raft
+// log of it. Salvage makes a backup of a directory in which no master starts any more.
+//
 // An Inventory talks to chunkservers as a master does, but grants and changes nothing, so a restore
 // can be abandoned until the new state is written. Inventory.mu is the only lock. Take joins the
 // goroutines that it starts.

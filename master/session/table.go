@@ -674,3 +674,14 @@ func (t *Table) Counts() (sessions, inodes int) {
 	defer t.mu.Unlock()
 	return len(t.sessions), len(t.inodes)
 }
+
+// Of returns the session that a request names, or 0.
+func Of(req any) dfs.SessionID {
+	switch r := req.(type) {
+	case interface{ GetHeader() *dfsv1.MutationHeader }:
+		return dfs.SessionID(r.GetHeader().GetSession())
+	case interface{ GetSession() uint64 }:
+		return dfs.SessionID(r.GetSession())
+	}
+	return 0
+}

@@ -44,3 +44,11 @@ func (v Values) OrDefault() Values {
 	}
 	return v
 }
+
+// Display formats a setting's value for the log.
+func Display(value string) string {
+	if value == "" {
+		return "the default"
+	}
+	return value
+}

@@ -1,0 +1,164 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
+	"dfs/master/backup"
+	"dfs/master/chans"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+const (
+	backupPart = 256 << 10 // bytes of a backup in one message
+	// BackupSendTimeout is how long the receiver of a backup may stall. During a backup the store
+	// must retain the old versions of everything that changes.
+	BackupSendTimeout = time.Minute
+)
+
+// SendBackup streams a backup of the current state.
+func (a *Service) SendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	taken, done := make(chan struct{}, 1), make(chan error, 1)
+	a.Go(func(context.Context) { done <- a.writeBackup(ctx, backupSender{stream, taken}) })
+	timeout := time.NewTimer(BackupSendTimeout)
+	defer timeout.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-taken:
+			timeout.Reset(BackupSendTimeout)
+		case <-timeout.C:
+			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: nothing of it was taken for %v", BackupSendTimeout)
+		case <-a.Context().Done():
+			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", a.Addr)
+		}
+	}
+}
+
+// backupSender is a Writer that sends to a Backup stream.
+type backupSender struct {
+	stream grpc.ServerStreamingServer[dfsv1.BackupReply]
+	sent   chan struct{} // signaled after each message
+}
+
+func (s backupSender) Write(p []byte) (int, error) {
+	for at := 0; at < len(p); {
+		part := p[at:min(len(p), at+backupPart)]
+		if err := s.stream.Send(&dfsv1.BackupReply{Data: part}); err != nil {
+			return at, err
+		}
+		at += len(part)
+		chans.Poke(s.sent)
+	}
+	return len(p), nil
+}
+
+// writeBackup writes a backup of everything that was acknowledged before the call. The master keeps
+// serving meanwhile.
+func (a *Service) writeBackup(ctx context.Context, w io.Writer) error {
+	index, err := a.pinState(ctx)
+	if err != nil {
+		return err
+	}
+	defer a.DB.Unpin(index)
+	return backup.Write(w, a.backupHeader(index), func(w io.Writer) error { return a.DB.WriteSnapshot(ctx, index, w) })
+}
+
+// pinState pins the state with everything that was acknowledged before the call.
+func (a *Service) pinState(ctx context.Context) (dfs.Index, error) {
+	if _, err := a.ReadBarrier(ctx); err != nil {
+		return 0, err
+	}
+	return a.DB.PinApplied()
+}
+
+func (a *Service) backupHeader(index dfs.Index) backup.Header {
+	return backup.Header{Cluster: a.Cluster, Index: index, Time: time.Now(), Software: a.cfg.Software}
+}
+
+const (
+	BackupEvery = time.Hour // between periodic backups
+	backupsKept = 24
+	// backupDays is the number of older, daily backups to retain. A user may notice a deletion only
+	// weeks later.
+	backupDays = 28
+	// BackupCheckEvery is how often a master checks whether a backup is due.
+	BackupCheckEvery = time.Minute
+	// BackupRetry is how long it waits after a failure.
+	BackupRetry = 10 * time.Minute
+)
+
+// BackupIfDue writes a backup into dir unless the last one there is less than an hour old. It
+// returns how long to wait before the next check.
+func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Duration, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return BackupRetry, err
+	}
+	disk, err := vfs.OS(dir)
+	if err != nil {
+		return BackupRetry, err
+	}
+	defer func() { err = errors.Join(err, disk.Close()) }()
+	keeper := &backup.Keeper{FS: disk, Cluster: a.Cluster, Keep: backupsKept, Days: backupDays}
+	list, err := keeper.List()
+	if err != nil {
+		return BackupRetry, err
+	}
+	if n := len(list); n > 0 {
+		if age := time.Since(list[n-1].Time); age >= 0 && age < BackupEvery {
+			return min(BackupCheckEvery, BackupEvery-age), nil
+		}
+	}
+	index, err := a.pinState(ctx)
+	if err != nil {
+		return BackupRetry, err
+	}
+	defer a.DB.Unpin(index)
+	checkSpace := func() error { return nil }
+	if SameDisk(a.Dir, dir) {
+		checkSpace = a.Space.Check // a backup must not fill the master's disk
+	}
+	made, err := keeper.Add(a.backupHeader(index), func(w io.Writer) error {
+		return a.DB.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
+	})
+	if made.Name != "" {
+		a.Log.Info("backup made", "file", filepath.Join(dir, made.Name))
+		err = errors.Join(err, a.cfg.DataDir.RecordBackup(made, a.cfg.DataDir.RemoteBackupAt()))
+	}
+	if err != nil {
+		return BackupRetry, err
+	}
+	return BackupCheckEvery, nil
+}
+
+// checkingWriter checks for free space before each write.
+type checkingWriter struct {
+	w          io.Writer
+	checkSpace func() error
+}
+
+func (c checkingWriter) Write(p []byte) (int, error) {
+	if err := c.checkSpace(); err != nil {
+		return 0, err
+	}
+	return c.w.Write(p)
+}
+
+// SameDisk reports whether two directories are on one file system.
+func SameDisk(a, b string) bool {
+	var x, y unix.Stat_t
+	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
+}

@@ -1,0 +1,165 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/meter"
+	"dfs/master/cluster"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// ClusterReport returns the state of the cluster and of each chunkserver.
+func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportRequest) (*dfsv1.ClusterReportReply, error) {
+	v, err := a.Read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	totals, err := a.totals(v)
+	if err != nil {
+		return nil, err
+	}
+	stats, err := v.Stats()
+	if err != nil {
+		return nil, err
+	}
+	st := a.cfg.Replicas.RepairStatus()
+	reply := &dfsv1.ClusterReportReply{
+		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
+		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
+		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
+		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas),
+	}
+	if full := a.CheckSpace(); full != nil {
+		reply.Refuses = full.Error()
+	}
+	if b := a.cfg.Replicas.Balance(); b.Begun {
+		reply.Rebalance = &dfsv1.RebalanceReport{Running: b.Running, Moved: b.Moved, Left: b.Left}
+	}
+	for _, p := range a.cfg.Replicas.Partitions() {
+		reply.Apart = append(reply.Apart, &dfsv1.Apart{Server: uint64(p[0]), Other: uint64(p[1])})
+	}
+	if reply.AnyGroup, err = anyGroup(v); err != nil {
+		return nil, err
+	}
+	masters, err := v.Masters()
+	if err != nil {
+		return nil, err
+	}
+	reply.Backup = a.cfg.DataDir.BackupReport()
+	for _, m := range masters { // another master may have made the latest backup
+		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
+	}
+	if reply.UsedByDay, err = a.usedByDay(v); err != nil {
+		return nil, err
+	}
+	now, servers := time.Now(), a.cfg.Replicas.Servers()
+	for _, s := range servers {
+		state := "away" // heartbeats are overdue, but it is not dead yet
+		switch s.State {
+		case cluster.Live:
+			state = "live"
+		case cluster.Dead:
+			state = "dead"
+		}
+		var slow []*dfsv1.SlowDisk
+		for _, d := range s.SlowDisks {
+			slow = append(slow, &dfsv1.SlowDisk{Dir: d.Dir, TakesUs: d.SyncLatency.Microseconds()})
+		}
+		reply.Servers = append(reply.Servers, &dfsv1.ServerReport{
+			Server: uint64(s.ID), Addr: s.Addr, Rack: s.Rack, State: state, CapacityBytes: s.Capacity, UsedBytes: s.Used, FreeBytes: s.Free,
+			Chunks: s.Chunks, LastHeartbeatMsAgo: now.Sub(s.HeardAt).Milliseconds(), Version: s.Software,
+			ReadOnly: s.State == cluster.Live && s.Full(dfs.MinChunkSize), FailedDisks: uint32(s.FailedDisks),
+			Draining: s.Draining, ChunksLeft: a.cfg.Replicas.ChunksLeft(s.ID),
+			SlowDisks: slow,
+		})
+	}
+	a.reportLoad(reply, servers, now)
+	return reply, nil
+}
+
+// anyGroup returns the clients that were admitted before groups could be limited.
+func anyGroup(v *fsm.View) (list []*dfsv1.AnyGroup, err error) {
+	err = v.Members(func(role, name string, m *dfsv1.MemberRecord) bool {
+		if users, err := auth.ParseUsers(m.GetUsers()); err == nil && users.AnyGroup() && !m.GetExpelled() {
+			list = append(list, &dfsv1.AnyGroup{Name: name, Users: m.GetUsers()})
+		}
+		return true
+	})
+	return list, err
+}
+
+// Metering of calls, and the load section of the cluster report.
+
+// How many clients and copies a report lists.
+const (
+	reportedClients = 20
+	reportedCopies  = 50
+)
+
+// reportLoad adds the load of the master and the chunkservers, and the replica moves, to a report.
+// servers must be in the order of reply.Servers.
+func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
+	loads, moving := a.cfg.Replicas.Loads(), a.cfg.Replicas.Moving(reportedCopies)
+	all := []*dfsv1.Load{a.cfg.Meter.Load(now, 0)}
+	reply.Moves = &dfsv1.Moves{RepairBytes: moving.Repair, RebalanceBytes: moving.Rebalance}
+	for i, s := range servers {
+		r := reply.Servers[i]
+		r.BytesLeft = moving.Drain[s.ID]
+		reply.Moves.DrainBytes += r.BytesLeft
+		if !s.CertificateEnds.IsZero() {
+			r.CertificateEndsNs = s.CertificateEnds.UnixNano()
+		}
+		for _, d := range s.Disks {
+			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
+				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.SyncLatency.Microseconds(),
+			})
+		}
+		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
+			all = append(all, t)
+			r.Load = &dfsv1.Load{
+				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(),
+				SmallWrites: t.GetSmallWrites(), SmallWriteMedianNs: t.GetSmallWriteMedianNs(), SmallWriteP99Ns: t.GetSmallWriteP99Ns(),
+			}
+		}
+	}
+	reply.Load = meter.Sum(all, reportedClients)
+	reply.Load.SmallWriteBuckets = nil
+	for _, c := range moving.Copies {
+		reply.Moves.Copies = append(reply.Moves.Copies, &dfsv1.Moves_Copy{
+			Chunk: uint64(c.Chunk), Source: uint64(c.Source), Target: uint64(c.Target), Bytes: c.Size, RunningMs: max(0, now.Sub(c.BeganAt).Milliseconds()),
+		})
+	}
+}
+
+// StatFs returns the cluster's capacity and usage.
+func (a *Service) StatFs(ctx context.Context, r *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
+	if r.GetAwaitChunkservers() { // clients also use this call to find out whether a master answers
+		if err := a.cfg.Replicas.AwaitRegistrations(ctx); err != nil {
+			return nil, err
+		}
+	}
+	v, err := a.Read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	return a.totals(v)
+}
+
+func (a *Service) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
+	stats, err := v.Stats()
+	if err != nil {
+		return nil, err
+	}
+	t := a.cfg.Replicas.Totals()
+	return &dfsv1.StatFsReply{
+		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes,
+		Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: a.MasterAddrs(), ClusterId: uint64(a.Cluster),
+		Level: a.Level, Acls: stats.ACLs,
+	}, nil
+}

@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// revertFor is how long one call works before it returns its results and leaves the rest to the
+// next.
+const revertFor = 5 * time.Second
+
+// Revert accepts data loss: it rolls a file's chunks back to their best surviving replicas, where
+// no better one will return.
+func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
+	type place struct {
+		index int64
+		chunk dfs.ChunkID
+	}
+	var places []place
+	v, err := a.Read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	id, n, err := v.Resolve(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()))
+	switch {
+	case err != nil:
+	case n.IsDir():
+		err = dfserr.Errorf(dfserr.ErrIsDir, "revert")
+	case n.IsRegular():
+		err = v.FileChunks(id, r.GetFirst(), func(index int64, chunk dfs.ChunkID) bool {
+			places = append(places, place{index, chunk})
+			return true
+		})
+	}
+	v.Close()
+	if err != nil {
+		return nil, err
+	}
+	reply, began := &dfsv1.RevertReply{}, time.Now()
+	for _, p := range places {
+		if time.Since(began) > revertFor {
+			reply.Next = p.index
+			break
+		}
+		taken, refusal, err := a.cfg.Replicas.Revert(ctx, p.chunk, r.GetPlan())
+		if err != nil && len(reply.GetChunks()) > 0 { // report the finished chunks first
+			reply.Next = p.index
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		if taken == nil && refusal == "" {
+			continue
+		}
+		c := &dfsv1.RevertReply_Chunk{Index: p.index, Chunk: uint64(p.chunk), Refusal: refusal}
+		if taken != nil {
+			c.Taken = remnant(*taken)
+		}
+		reply.Chunks = append(reply.Chunks, c)
+	}
+	return reply, nil
+}

@@ -1,0 +1,31 @@
+package admin
+
+import (
+	"sync"
+
+	"dfs/internal/meter"
+	"dfs/master/datadir"
+	"dfs/master/replicas"
+	"dfs/master/settings"
+	"dfs/master/term"
+)
+
+// Config is what a Service needs besides its term. All fields are required.
+type Config struct {
+	Replicas *replicas.Replicas
+	DataDir  *datadir.Dir
+	Meter    *meter.Meter
+	Defaults settings.Values // of the settings that have not been set
+	Software string          // the version that backups name
+}
+
+// Service answers the calls of administrators during one term. It is safe for concurrent use.
+type Service struct {
+	*term.Term
+	cfg Config
+
+	settingsMu sync.Mutex // serializes changes of settings; held across proposals
+}
+
+// New returns the service for a term.
+func New(t *term.Term, cfg Config) *Service { return &Service{Term: t, cfg: cfg} }

@@ -1,0 +1,86 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"dfs/internal/dfs"
+	"dfs/master/admin"
+	"dfs/master/backup"
+	"dfs/master/group"
+	"dfs/master/keys"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+func (s masterService) ForgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest) (*dfsv1.ForgetServerReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).ForgetServer)
+}
+
+func (s masterService) DrainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (*dfsv1.DrainServerReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).DrainServer)
+}
+
+func (s masterService) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*dfsv1.RebalanceReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).Rebalance)
+}
+
+func (s masterService) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
+	return forward(ctx, s.Master, r, adminOf, (*admin.Service).Revert)
+}
+
+func (s masterService) ListSettings(ctx context.Context, r *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).ListSettings)
+}
+
+func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).SetSettings)
+}
+
+// Backup streams a backup of the current state, or records that the caller has stored one.
+func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
+	l, err := s.lead()
+	if err != nil {
+		return err
+	}
+	if r.GetStored() != 0 {
+		now := time.Now()
+		return s.dir.RecordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
+	}
+	return l.admin.SendBackup(stream)
+}
+
+func (s masterService) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).MakeKey)
+}
+
+func (s masterService) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).ListKeys)
+}
+
+func (s masterService) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).RemoveKey)
+}
+
+func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).CheckKey)
+}
+
+func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).KeepKeys)
+}
+
+// Calls with which administrators manage the group of masters.
+
+func (s masterService) ListMasters(ctx context.Context, r *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
+	return forwardDirect(ctx, s.Master, r, groupOf, (*group.Leader).ListMasters)
+}
+
+func (s masterService) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
+	return forwardDirect(ctx, s.Master, r, groupOf, (*group.Leader).RemoveMaster)
+}
+
+func (s masterService) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
+	return forwardDirect(ctx, s.Master, r, groupOf, (*group.Leader).HandOver)
+}

@@ -1,0 +1,9 @@
+// Package authz decides what a member may ask of the master (docs/adr/0040-users-and-permits.md):
+// for which sessions, users and inodes, and in which subtree. It is implementation and may change.
+//
+// Authorize checks a request before its handler runs, and AddPermits adds permits to the reply
+// afterwards, so handlers need to know neither. Package auth has checked the sender's role before,
+// and package namespace checks the POSIX permissions of the resulting user.
+//
+// The package has no locks and starts no goroutines.
+package authz

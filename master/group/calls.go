@@ -1,0 +1,195 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/master/raftlog"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// ListMasters returns the masters, with their roles and how far they lag.
+func (l *Leader) ListMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
+	v, err := l.Read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	records, err := v.Masters()
+	v.Close()
+	if err != nil {
+		return nil, err
+	}
+	reply := &dfsv1.ListMastersReply{}
+	differ := differing(ByName(records))
+	all := l.Raft.Members()
+	last := uint64(0)
+	for _, m := range all {
+		last = max(last, uint64(m.Last))
+	}
+	for _, id := range slices.Sorted(maps.Keys(records)) {
+		r := records[id]
+		if r.GetRemoved() {
+			reply.Removed++
+			continue
+		}
+		one := &dfsv1.ListMastersReply_Master{
+			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(),
+			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)], Only: r.GetOnly(),
+		}
+		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
+		for _, m := range all {
+			if m.ID != FormatID(id) {
+				continue
+			}
+			one.Leads, one.Votes, one.Behind = m.ID == l.Raft.ID(), m.Voter, last-uint64(m.Last)
+			if one.Leads {
+				one.Addr = AtHost(one.GetAddr(), rpc.CalledAt(ctx))
+				one.Full = l.Space.Check() != nil
+				if len(all) > 1 {
+					one.Only = l.self.legacy.callers()
+				}
+			}
+			if !m.LastContact.IsZero() {
+				one.SilentMs = time.Since(m.LastContact).Milliseconds()
+			}
+		}
+		reply.Masters = append(reply.Masters, one)
+	}
+	return reply, nil
+}
+
+// findMaster finds a master by name, id or address.
+func (l *Leader) findMaster(ctx context.Context, name string) (found *dfsv1.ListMastersReply_Master, refusal string, err error) {
+	list, err := l.ListMasters(ctx, nil)
+	if err != nil {
+		return nil, "", err
+	}
+	name = strings.TrimSpace(name)
+	n := 0
+	for _, m := range list.GetMasters() {
+		if isCalled(m, name) {
+			found = m
+			n++
+		}
+	}
+	switch n {
+	case 1:
+		return found, "", nil
+	case 0:
+		return nil, fmt.Sprintf("there is no master %q: 'dfs admin masters' lists them", name), nil
+	}
+	return nil, fmt.Sprintf("%d masters are %q: name one by its id ('dfs admin masters' lists them)", n, name), nil
+}
+
+// isCalled reports whether name is a master's id, host name, address or host.
+func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
+	host, _, err := net.SplitHostPort(m.GetAddr())
+	return strings.EqualFold(name, FormatID(m.GetId())) || name == m.GetName() ||
+		name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
+}
+
+// RemoveMaster removes a master permanently, unless the others would have no quorum.
+func (l *Leader) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	m, refusal, err := l.findMaster(ctx, r.GetMaster())
+	if err != nil || refusal != "" {
+		return &dfsv1.RemoveMasterReply{Refusal: refusal}, err
+	}
+	if m.GetLeads() {
+		return &dfsv1.RemoveMasterReply{Refusal: "it leads. Hand the lead over first: 'dfs admin masters lead OTHER'"}, nil
+	}
+	id, spare := FormatID(m.GetId()), ""
+	left, answer := 0, 0 // remaining voters, and how many of them respond
+	for _, other := range l.Raft.Members() {
+		switch {
+		case other.ID == id:
+		case other.Voter:
+			left++
+			if time.Since(other.LastContact) < upToDateWithin {
+				answer++
+			}
+		case l.keepsUp(other):
+			spare = other.ID
+		}
+	}
+	switch {
+	case answer <= left/2:
+		return &dfsv1.RemoveMasterReply{Refusal: "the others would have no majority that answers"}, nil
+	case r.GetReplace() && spare == "":
+		return &dfsv1.RemoveMasterReply{Refusal: "no master without a vote is up to date, which could take its place. " +
+			"Have one join ('dfs admin token master'), and wait until 'dfs admin masters' shows it so"}, nil
+	}
+	ctx, release := l.Detach(ctx)
+	defer release()
+	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
+		err = l.Raft.Promote(ctx, spare)
+	}
+	return &dfsv1.RemoveMasterReply{}, err
+}
+
+// HandOver transfers the leadership. The only voter of a group first gives the target a vote, and
+// then loses its own in the next leader's adjustVoters.
+func (l *Leader) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	id := ""
+	if r.GetMaster() != "" {
+		m, refusal, err := l.findMaster(ctx, r.GetMaster())
+		if err != nil || refusal != "" || m.GetLeads() {
+			return &dfsv1.HandOverReply{Refusal: refusal}, err
+		}
+		id = FormatID(m.GetId())
+		if refusal, err := l.prepareSuccessor(ctx, id); err != nil || refusal != "" {
+			return &dfsv1.HandOverReply{Refusal: refusal}, err
+		}
+	}
+	l.self.legacy.setHandedOver(true)
+	err = l.Raft.TransferLeadership(ctx, id)
+	l.self.legacy.setHandedOver(err == nil || !l.Raft.IsLeader())
+	if errors.Is(err, dfserr.ErrBusy) {
+		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
+	}
+	return &dfsv1.HandOverReply{}, err
+}
+
+// prepareSuccessor returns why a master cannot become the leader, or gives it the vote that it
+// needs. The caller holds the group lock.
+func (l *Leader) prepareSuccessor(ctx context.Context, id string) (refusal string, err error) {
+	var successor raftlog.Member
+	voters := 0
+	for _, m := range l.Raft.Members() {
+		if m.ID == id {
+			successor = m
+		}
+		if m.Voter {
+			voters++
+		}
+	}
+	switch {
+	case successor.Voter:
+		return "", nil
+	case voters > 1:
+		return "it has no vote. 'dfs admin masters replace OLD' gives it the vote of another master", nil
+	case !l.keepsUp(successor):
+		return "it does not answer, or is not up to date yet; see 'dfs admin masters'", nil
+	}
+	if err := l.endIntents(ctx); err != nil {
+		return "", err
+	}
+	return "", l.Raft.Promote(ctx, id)
+}

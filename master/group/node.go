@@ -1,0 +1,116 @@
+package group
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/master/datadir"
+	"dfs/master/fsm"
+	"dfs/master/kv"
+	"dfs/master/pki"
+	"dfs/master/raftlog"
+	"dfs/master/term"
+)
+
+// Config is what a Node needs of its process. Only Authority, RaftListen, Seeds and Deployment may
+// be zero.
+type Config struct {
+	Log       hclog.Logger
+	Dir       *datadir.Dir
+	DB        *kv.DB
+	FSM       *fsm.FSM
+	Space     *kv.Space
+	Pool      *rpc.Pool
+	Authority *pki.Authority // nil if connections are unencrypted
+
+	Addr               string   // of the listener for clients
+	Listen, RaftListen string   // as configured
+	Seeds              []string // the configured addresses of other masters
+	Deployment         dfs.Deployment
+	Software           string
+	Clock              func() time.Time
+
+	Leads func() bool     // reports whether this master serves a term
+	Fail  func(err error) // stops the process
+}
+
+// Node is one master's place in the group, for as long as its process runs.
+type Node struct {
+	Config
+	ctx  context.Context // ends with the process
+	raft *raftlog.Node   // set by Attach
+
+	legacy   legacyCallers
+	moves    moves
+	ownAddrs ownAddresses
+	book     atomic.Pointer[addressBook]
+}
+
+// NewNode returns a node that lives until ctx ends. Until Attach, only CheckRefused and the methods
+// that Raft itself needs may be called: RaftCandidates, RaftAddr and RecordedIndex.
+func NewNode(ctx context.Context, cfg Config) *Node {
+	n := &Node{Config: cfg, ctx: ctx}
+	n.book.Store(readAddressBook(cfg.Dir.Path(), cfg.Deployment))
+	return n
+}
+
+// Attach gives the node its Raft log.
+func (n *Node) Attach(raft *raftlog.Node) { n.raft = raft }
+
+// PublicAddr returns this master's recorded address or, if that has no host, its listener's.
+func (n *Node) PublicAddr() string {
+	if known := n.Addresses()[n.Dir.Identity.Node].GetAddr(); !Hostless(known) {
+		return known
+	}
+	return n.Addr
+}
+
+// TrackLegacy records the sender of a call or stream if it knows only this master. The caller calls
+// end when the call is over.
+func (n *Node) TrackLegacy(ctx context.Context) (end func()) { return n.legacy.track(ctx) }
+
+// Elected records that this master has won an election. An error means that it may be a clone, and
+// must stop.
+func (n *Node) Elected() error {
+	if !n.moves.welcome.Load() && !n.atRecordedAddress() && !n.IsSingleMaster() { // the only voter elects itself
+		return dfserr.Errorf(dfserr.ErrServerConflict,
+			"this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice)
+	}
+	n.moves.welcome.Store(true)
+	n.moves.setLeaderKnown(true)
+	n.legacy.setHandedOver(false)
+	return nil
+}
+
+// PrepareTerm commits what a new leader changes before it serves: the apply level, outdated
+// addresses and the masters' records.
+func (n *Node) PrepareTerm(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{n.ensureLevel, n.forgetOldAddresses, n.ensureRecord} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Leader manages the group during one term.
+type Leader struct {
+	*term.Term
+	self       *Node
+	endIntents func(context.Context) error
+	lock       chan struct{} // the group lock (lockGroup); held across proposals
+}
+
+// Lead returns the group's manager for a term. It calls endIntents before another master gets a
+// vote.
+func (n *Node) Lead(t *term.Term, endIntents func(context.Context) error) (*Leader, error) {
+	l := &Leader{Term: t, self: n, endIntents: endIntents, lock: make(chan struct{}, 1)}
+	_, err := l.refreshMasters() // the first replies name the masters too
+	return l, err
+}

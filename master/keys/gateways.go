@@ -1,0 +1,90 @@
+package keys
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+)
+
+// gateways tracks the gateways that have called recently, so that users can be given their
+// addresses.
+type gateways struct {
+	mu   sync.Mutex
+	seen map[string]seenGateway // guarded by mu: by address and limits
+}
+
+type seenGateway struct {
+	address string
+	may     auth.Users
+	at      time.Time
+}
+
+const (
+	gatewayTimeout = 15 * time.Second
+	maxGateways    = 100
+	maxAddress     = 500 // bytes
+)
+
+func (g *gateways) record(address string, may auth.Users) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.seen == nil {
+		g.seen = map[string]seenGateway{}
+	}
+	maps.DeleteFunc(g.seen, func(_ string, h seenGateway) bool { return time.Since(h.at) > gatewayTimeout })
+	plain := !strings.ContainsFunc(address, func(r rune) bool { return !unicode.IsGraphic(r) || unicode.IsSpace(r) })
+	if strings.HasPrefix(address, "http") && plain && len(address) <= maxAddress && len(g.seen) < maxGateways {
+		g.seen[address+" "+may.String()] = seenGateway{address, may, time.Now()}
+	}
+}
+
+// serving returns the addresses of the gateways that can serve a key, least restricted first. A
+// sign-in link points to the first one, and should allow as much as its user may do.
+func (g *gateways) serving(k Key) (addresses []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	limits := func(h seenGateway) int {
+		if h.may.ReadOnly {
+			return dfs.PathMax + len(h.may.Path)
+		}
+		return len(h.may.Path)
+	}
+	for _, h := range slices.SortedFunc(maps.Values(g.seen), func(a, b seenGateway) int {
+		return cmp.Or(cmp.Compare(limits(a), limits(b)), cmp.Compare(a.address, b.address))
+	}) {
+		if time.Since(h.at) <= gatewayTimeout && GatewayRefusal(h.may, k) == "" && !slices.Contains(addresses, h.address) {
+			addresses = append(addresses, h.address)
+		}
+	}
+	return addresses
+}
+
+// gatewayReconnectTime is how long gateways take to call a new leader. They call every five
+// seconds.
+const gatewayReconnectTime = 6 * time.Second
+
+// awaitGateways delays a new leader's reply, so that it does not wrongly report that no gateway
+// runs.
+func (s *Service) awaitGateways(ctx context.Context) {
+	for s.MultiMaster.Load() && time.Since(s.Started) < gatewayReconnectTime && !s.gateways.any() {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (g *gateways) any() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.seen) > 0
+}

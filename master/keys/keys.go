@@ -1,0 +1,152 @@
+package keys
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/fsm"
+	"dfs/master/pki"
+	"dfs/master/term"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Service manages keys during one term. It is safe for concurrent use.
+type Service struct {
+	*term.Term
+	authority *pki.Authority // nil if connections are unencrypted
+	insecure  bool
+	gateways  gateways
+}
+
+// New returns the service for a term. insecure means that the master also accepts unencrypted
+// connections.
+func New(t *term.Term, authority *pki.Authority, insecure bool) *Service {
+	return &Service{Term: t, authority: authority, insecure: insecure}
+}
+
+// Key is a valid key, token or code.
+type Key struct {
+	id string
+	*dfsv1.KeyRecord
+	Limits auth.Users
+}
+
+// DisplayID returns the id that users know: for a token, that of the key that it stands for.
+func (k Key) DisplayID() string { return cmp.Or(k.GetOf(), k.id) }
+
+// uids returns the users for which a key may act.
+func (k Key) uids() auth.Range {
+	if k.GetProxy() {
+		return auth.Range{First: k.Limits.First, Last: k.Limits.Last}
+	}
+	return auth.Range{First: k.GetUid(), Last: k.GetUid()}
+}
+
+func (k Key) info(nowNs int64) *dfsv1.KeyInfo {
+	return &dfsv1.KeyInfo{
+		Id: k.id, Kind: k.GetKind(), Uid: k.GetUid(), Gid: k.GetGid(), Path: []byte(k.Limits.Path), ReadOnly: k.Limits.ReadOnly, Name: k.GetName(),
+		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6,
+		Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
+	}
+}
+
+// Lookup returns the key with an id, or the reason why it is not valid.
+func (s *Service) Lookup(v *fsm.View, id string) (k Key, why string, err error) {
+	record, err := v.Key(id)
+	if err == nil {
+		why, err = v.KeyEnded(record, s.Now().UnixNano())
+	}
+	if why == "" && record.GetMaker() == "" && s.authority != nil && !s.insecure {
+		why = "it was made without a certificate, and the cluster takes one now"
+	}
+	if err != nil || why != "" {
+		return Key{}, why, err
+	}
+	may, err := auth.ParseUsers(record.GetUsers())
+	return Key{id, record, may}, "", err
+}
+
+// verifyKey returns the key whose secret a gateway presents, or a refusal for the gateway's user.
+// The refusal does not reveal whether a key exists unless the secret is right.
+func (s *Service) verifyKey(ctx context.Context, v *fsm.View, id, secret string) (k Key, refusal string, err error) {
+	if err := CheckGateway(ctx); err != nil {
+		return Key{}, "", err
+	}
+	record, err := v.Key(id)
+	if hash := sha256.Sum256([]byte(secret)); err != nil || !hmac.Equal(hash[:], record.GetSecretHash()) {
+		return Key{}, "the key or its secret is wrong, or it was removed", err
+	}
+	k, why, err := s.Lookup(v, id)
+	if err != nil || why != "" {
+		return Key{}, "the key does not count: " + why, err
+	}
+	return k, GatewayRefusal(pki.PeerUsers(ctx), k), nil
+}
+
+// CheckGateway returns an error unless the caller may check keys.
+func CheckGateway(ctx context.Context) error {
+	if v := pki.PeerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
+		return dfserr.Errorf(dfserr.ErrNoAccess,
+			"%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
+	}
+	return nil
+}
+
+// GatewayRefusal returns why a gateway cannot use a key, or "" if it can.
+func GatewayRefusal(gateway auth.Users, k Key) string {
+	uids := k.uids()
+	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
+		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", nearest)
+	}
+	if _, ok := dfs.Narrower(gateway.Path, k.Limits.Path); !ok {
+		return fmt.Sprintf("this gateway stays below %q, and the key is for %q", gateway.Path, k.Limits.Path)
+	}
+	return ""
+}
+
+// Run deletes expired keys, which would otherwise stay until their user creates another key.
+func (s *Service) Run(ctx context.Context) {
+	tick := time.NewTicker(time.Hour)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if err := s.forgetEndedKeys(ctx); err != nil && ctx.Err() == nil {
+			s.Log.Debug("keys that have ended stay for another hour", "error", err)
+		}
+	}
+}
+
+func (s *Service) forgetEndedKeys(ctx context.Context) error {
+	v, err := s.View()
+	if err != nil {
+		return err
+	}
+	_, ended, err := v.Keys(nil, s.Now().UnixNano())
+	v.Close()
+	for ids := range slices.Chunk(ended, 1000) {
+		if err == nil {
+			_, err = s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Ids: ids}}})
+		}
+	}
+	return err
+}
+
+// CheckLevel returns ErrUnsupported unless all masters support keys.
+func (s *Service) CheckLevel() error {
+	if s.Level < fsm.LevelGateway {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know keys: upgrade them")
+	}
+	return nil
+}

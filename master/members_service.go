@@ -1,0 +1,94 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/master/members"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// membersService serves dfs.v1.Members.
+type membersService struct {
+	dfsv1.UnimplementedMembersServer
+	*Master
+}
+
+// leadWithCA returns the leader, or an error if the cluster has no CA.
+func (s membersService) leadWithCA() (*leader, error) {
+	if s.authority == nil {
+		return nil, members.NoCA()
+	}
+	return s.lead()
+}
+
+func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
+	l, err := s.leadWithCA()
+	if err != nil {
+		return nil, err
+	}
+	return l.members.Join(ctx, r)
+}
+
+func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
+	l, err := s.leadWithCA()
+	if err != nil {
+		return nil, err
+	}
+	return l.members.Renew(ctx, r)
+}
+
+// TokenOptions describe the members that a token admits.
+type TokenOptions struct {
+	Role  auth.Role
+	Name  string // assigned to the bearer; a chunkserver has its own
+	Life  time.Duration
+	Joins int // how many can join
+	// Users are the users for which a client may act, and its limits. The zero value means all
+	// users. A range of uids gets the same range of gids unless groups are named.
+	Users auth.Users
+}
+
+// MakeToken returns a token with which new machines can join. It is for the process that embeds the
+// master; other processes use the RPC.
+func (m *Master) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, error) {
+	l, err := m.lead()
+	if err != nil {
+		return auth.Token{}, err
+	}
+	return l.members.MakeToken(ctx, members.TokenOptions(o))
+}
+
+// MakeToken is the RPC for Master.MakeToken.
+func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest) (*dfsv1.MakeTokenReply, error) {
+	o := TokenOptions{Role: auth.Role(r.GetRole()), Name: r.GetName(), Life: time.Duration(r.GetLifeMs()) * time.Millisecond, Joins: int(r.GetJoins())}
+	var err error
+	if o.Users, err = auth.ParseUsers(r.GetUsers()); err != nil {
+		return nil, err
+	}
+	if r.GetUsers() == "" && o.Role == auth.Client {
+		o.Users = auth.AllButRoot()
+	}
+	token, err := s.Master.MakeToken(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return &dfsv1.MakeTokenReply{Token: token.String()}, nil
+}
+
+func (s masterService) ListTokens(ctx context.Context, r *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
+	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).ListTokens)
+}
+
+func (s masterService) RevokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (*dfsv1.RevokeTokenReply, error) {
+	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).RevokeToken)
+}
+
+func (s masterService) ListMembers(ctx context.Context, r *dfsv1.ListMembersRequest) (*dfsv1.ListMembersReply, error) {
+	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).ListMembers)
+}
+
+func (s masterService) Expel(ctx context.Context, r *dfsv1.ExpelRequest) (*dfsv1.ExpelReply, error) {
+	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).Expel)
+}

@@ -1,0 +1,56 @@
+package meta
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Batch applies changes atomically (docs/adr/0053-batches.md). Without changes it only checks the
+// conditions, and writes nothing.
+func (s *Service) Batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.BatchReply, error) {
+	if err := checkBatch(r); err != nil {
+		return nil, err
+	}
+	if len(r.GetChanges()) == 0 {
+		v, err := s.Read(ctx, r.GetMinIndex())
+		if err != nil {
+			return nil, err
+		}
+		defer v.Close()
+		return &dfsv1.BatchReply{Index: uint64(v.Index())}, v.Check(r)
+	}
+	res, err := s.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Batch{Batch: r}})
+	if err != nil {
+		return nil, err
+	}
+	s.gc.Wake()
+	return &dfsv1.BatchReply{Index: res.GetIndex()}, nil
+}
+
+// checkBatch bounds what goes into the log, and rejects changes that need more than one command.
+func checkBatch(r *dfsv1.BatchRequest) error {
+	h := r.GetHeader()
+	if err := checkHeader(h); err != nil {
+		return err
+	}
+	h.Names, h.Covers = false, nil
+	if n := max(len(r.GetChanges()), len(r.GetConditions())); n > dfs.BatchMax {
+		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, dfs.BatchMax)
+	}
+	if n := proto.Size(r); n > dfs.BatchBytes {
+		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d bytes, the limit is %d", n, dfs.BatchBytes)
+	}
+	for _, c := range r.GetChanges() {
+		create, set := c.GetCreate(), c.GetSetAttr()
+		if create.GetOpen() || create.GetWantChunk() || create.GetUnnamed() ||
+			create.GetMakeParents() || set != nil && (set.Replication != nil || set.Flags != nil) {
+			return dfserr.Errorf(dfserr.ErrInvalid, "a batch opens no files, makes no parents, and sets neither replication nor flags")
+		}
+	}
+	return nil
+}

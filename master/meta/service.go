@@ -1,0 +1,73 @@
+package meta
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/audit"
+	"dfs/master/authz"
+	"dfs/master/coherence"
+	"dfs/master/fsm"
+	"dfs/master/gc"
+	"dfs/master/intents"
+	"dfs/master/lockwait"
+	"dfs/master/replicas"
+	"dfs/master/session"
+	"dfs/master/term"
+)
+
+// Config is what a Service needs besides its term. Only Audit and Recalled may be zero.
+type Config struct {
+	Replicas   *replicas.Replicas
+	Sessions   *session.Table // its callback must call HandlesGone
+	Authorizer *authz.Authorizer
+	Intents    *intents.Log
+	Audit      *audit.Log
+	SessionTTL time.Duration
+	Recalled   dfs.Index // from ReadRecallHint
+}
+
+// Service answers the file system's calls during one term. It is safe for concurrent use.
+type Service struct {
+	*term.Term
+	replicas   *replicas.Replicas
+	sessions   *session.Table
+	authz      *authz.Authorizer
+	intents    *intents.Log
+	audit      *audit.Log // nil if none is configured
+	gc         *gc.Collector
+	sessionTTL time.Duration
+
+	locks            *lockwait.Queues
+	openTails        openTails
+	ends             fileEnds
+	watchers         watchers
+	formerRecalledAt dfs.Index   // the index in recalledFile when the term began
+	truncations      []dfs.Index // those unfinished when the term began
+}
+
+// New returns the service for a term that begins at the state v.
+func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
+	s := &Service{
+		Term: t, replicas: cfg.Replicas, sessions: cfg.Sessions, authz: cfg.Authorizer, intents: cfg.Intents, audit: cfg.Audit,
+		gc: gc.New(t, cfg.Sessions), sessionTTL: cfg.SessionTTL, formerRecalledAt: cfg.Recalled,
+	}
+	s.locks = lockwait.NewQueues(s.readLocks)
+	s.gc.Wake() // earlier terms may have left orphans
+	return s, v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
+		s.Coherence.Changed(coherence.Change{Index: index, Truncated: inode}, time.Now())
+		s.truncations = append(s.truncations, index)
+		return true
+	})
+}
+
+// Start starts the background loops, which end with the term.
+func (s *Service) Start() {
+	for _, loop := range []func(context.Context){
+		s.waitOutOldLeases, s.recordRecalledLoop, s.waitOutOldTruncations,
+		s.sessionLoop, s.lockLoop, s.finalizeLoop, s.gc.Run, s.intentsLoop,
+	} {
+		s.Go(loop)
+	}
+}

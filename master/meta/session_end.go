@@ -1,0 +1,101 @@
+package meta
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// sessionLoop ends expired sessions.
+func (s *Service) sessionLoop(ctx context.Context) {
+	tick := time.NewTicker(s.sessions.CheckEvery())
+	defer tick.Stop()
+	stray := time.NewTicker(s.sessionTTL)
+	defer stray.Stop()
+	var g errgroup.Group
+	defer func() { _ = g.Wait() }() // its functions return no errors
+	g.SetLimit(endParallel)
+	for {
+		select {
+		case <-tick.C:
+		case <-stray.C:
+			s.adoptSessions()
+		case <-ctx.Done():
+			return
+		}
+		for _, id := range s.sessions.Expired(time.Now()) {
+			// End them concurrently, so that a session whose files cannot be fenced delays no
+			// other.
+			if !g.TryGo(func() error { s.endExpired(ctx, id); return nil }) {
+				s.sessions.Revive(id) // the next check finds it again
+			}
+		}
+	}
+}
+
+// endParallel is how many expired sessions are ended concurrently.
+const endParallel = 64
+
+// endExpired ends an expired session. If that fails, the session may continue.
+func (s *Service) endExpired(ctx context.Context, id dfs.SessionID) {
+	if _, err := s.endSession(ctx, id); err != nil {
+		s.sessions.Revive(id)
+		if ctx.Err() == nil {
+			s.Log.Warn("ending a session failed", "session", uint64(id), "error", err)
+		}
+		return
+	}
+	s.Log.Info("session expired", "session", uint64(id))
+}
+
+// adoptSessions adds the sessions that were committed after their OpenSession call had given up, so
+// that they expire like any other if no client uses them.
+func (s *Service) adoptSessions() {
+	v, err := s.View()
+	if err != nil {
+		return // a failure of the store is handled elsewhere
+	}
+	defer v.Close()
+	_ = v.Sessions(func(id dfs.SessionID, r *dfsv1.SessionRecord) bool {
+		s.sessions.Adopt(id, r.GetMember())
+		return true
+	})
+}
+
+// endSession commits a session's intents and then its end, and forgets its handles. Ending a
+// session releases its locks, so the files that it had locked are fenced first.
+func (s *Service) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, error) {
+	open, err := s.commitIntents(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	defer open()
+	if err := s.fenceLocked(ctx, id); err != nil {
+		return 0, err
+	}
+	res, err := s.proposeAll(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndSession{EndSession: &dfsv1.EndSessionCommand{Session: uint64(id)}}})
+	if err != nil {
+		return 0, err
+	}
+	s.forgetSession(id)
+	return dfs.Index(res.GetIndex()), nil
+}
+
+// forgetSession drops what the leader remembers of a session whose end is committed.
+func (s *Service) forgetSession(id dfs.SessionID) {
+	s.sessions.End(id)
+	s.Coherence.EndSession(id)
+	s.locks.EndSession(id)
+}
+
+// HandlesGone is called with the inodes that have lost their last writer or their last handle.
+func (s *Service) HandlesGone(writersGone, gone []dfs.InodeID) {
+	s.openTails.add(writersGone...)
+	if len(gone) > 0 {
+		s.gc.Wake()
+	}
+}

@@ -1,0 +1,123 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
+	"dfs/master/backup"
+	"dfs/master/datadir"
+	"dfs/master/fsm"
+	"dfs/master/kv"
+	"dfs/master/raftlog"
+)
+
+// salvageState returns the latest state that can be recovered from a directory, which may be empty.
+// done releases it.
+func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.DB, done func() error, lacks, err error) {
+	tmp, err := os.MkdirTemp(scratch, "salvage-")
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("a copy of the state: %w", err)
+	}
+	if db, err = kv.Open(tmp, kv.Options{}); err != nil {
+		return nil, nil, nil, errors.Join(err, os.RemoveAll(tmp))
+	}
+	done = func() error { return errors.Join(db.Close(), os.RemoveAll(tmp)) }
+	f := fsm.New(db, fsm.Config{})
+	stateErr := copyState(ctx, filepath.Join(disk.Dir(), datadir.StateDir), f)
+	if stateErr != nil {
+		stateErr = fmt.Errorf("the state cannot be used: %w", stateErr)
+		_, in, err := raftlog.Checkpoint(ctx, disk, datadir.LogDir)
+		if err == nil {
+			err = f.Restore(in)
+		}
+		if err != nil {
+			stateErr = errors.Join(stateErr, err)
+		}
+	}
+	from := db.Applied()
+	logErr := raftlog.Replay(ctx, disk, datadir.LogDir, from, f)
+	if err := errors.Join(ctx.Err(), f.Err()); err != nil {
+		return nil, nil, nil, errors.Join(err, done())
+	}
+	if logErr != nil {
+		lacks = errors.Join(stateErr, fmt.Errorf("what follows index %d in the log cannot be used: %w", db.Applied(), logErr))
+	} else if db.Applied() == from { // nothing proves that the log ends here
+		lacks = stateErr
+	}
+	return db, done, lacks, nil
+}
+
+// copyState loads the materialised state in a directory into a state machine, if its hash is
+// correct.
+func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) == 0 { // opening it would create a new one
+		return dfserr.Errorf(dfserr.ErrNotExist, "the state in %s", dir)
+	}
+	db, err := kv.Open(dir, kv.Options{})
+	if err != nil {
+		return err
+	}
+	if err = db.VerifyHash(ctx); err == nil {
+		r, w := io.Pipe()
+		var wg sync.WaitGroup
+		wg.Go(func() { w.CloseWithError(db.WriteSnapshot(ctx, db.Applied(), w)) })
+		err = to.Restore(r)
+		wg.Wait()
+	}
+	return errors.Join(err, db.Close())
+}
+
+// salvagedHeader returns the header for a backup of a salvaged state.
+func salvagedHeader(db *kv.DB, software string) (backup.Header, error) {
+	h := backup.Header{Software: software, Index: db.Applied()}
+	v, err := fsm.New(db, fsm.Config{}).View()
+	if err != nil {
+		return h, err
+	}
+	defer v.Close()
+	if h.Cluster, err = v.Cluster(); err != nil {
+		return h, err
+	}
+	if h.Cluster == 0 {
+		return h, dfserr.Errorf(dfserr.ErrCorrupt, "the state at index %d has no cluster", v.Index())
+	}
+	h.Time, err = v.LastChange()
+	return h, err
+}
+
+// Salvage implements master.Salvage, whose comment describes it.
+func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)
+	}
+	disk, err := vfs.OS(dir)
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
+	}
+	defer func() { err = errors.Join(err, disk.Close()) }()
+	lock, err := disk.Lock(datadir.LockFile)
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master: have that make one ('dfs admin backup')", dir)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	db, done, lacks, err := salvageState(ctx, disk, scratch)
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
+	}
+	defer func() { err = errors.Join(err, done()) }()
+	h, err := salvagedHeader(db, software)
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: nothing in it can be used, restore the latest backup: %w", dir, errors.Join(err, lacks))
+	}
+	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
+}
