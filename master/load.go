@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
+	"dfs/internal/method"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -36,48 +37,13 @@ func isClients(a rpc.Answered) bool {
 // useOf returns the usage to meter for a call. Its byte counts are those of inline data.
 func useOf(a rpc.Answered) meter.Use {
 	u := meter.Use{Looks: 1}
-	if changes(a.Request) {
+	if method.Mutates(a.Request) {
 		u = meter.Use{Changes: 1}
 	}
-	if a.Err != nil {
-		return u
-	}
-	switch r := a.Request.(type) {
-	case *dfsv1.CreateRequest:
-		u.Written = int64(len(r.GetData()))
-		return u // the reply echoes the data
-	case *dfsv1.WriteInlineRequest:
-		u.Written = int64(len(r.GetData()))
-	case *dfsv1.BatchRequest:
-		for _, c := range r.GetChanges() {
-			u.Written += int64(len(c.GetCreate().GetData()))
-		}
-	case *dfsv1.ChangeNamesRequest:
-		if r.GetIntents() { // they are counted when the client commits them
-			return u
-		}
-		for _, c := range r.GetChanges() {
-			u.Written += int64(len(c.GetCreate().GetData()) + len(c.GetWrite().GetData()))
-		}
-	}
-	if r, ok := a.Reply.(interface{ GetInlineData() []byte }); ok {
-		u.Read = int64(len(r.GetInlineData()))
+	if a.Err == nil {
+		u.Written, u.Read = method.InlineBytes(a.Request, a.Reply)
 	}
 	return u
-}
-
-// changes reports whether a request changes files, locks or sessions. The few calls with which
-// administrators change the cluster count as reads.
-func changes(request any) bool {
-	switch r := request.(type) {
-	case *dfsv1.BatchRequest:
-		return len(r.GetChanges()) > 0
-	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.AccessedRequest:
-		return true
-	case interface{ GetHeader() *dfsv1.MutationHeader }:
-		return true
-	}
-	return false
 }
 
 // sampleLoop samples the meter, which computes rates from the samples.

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
+	"dfs/internal/method"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -127,7 +128,7 @@ func (p *Permits) learn(req, reply any) {
 
 // attach adds the missing permits to a request.
 func (p *Permits) attach(req any) {
-	claim.Inodes(req, func(inode uint64, permit *uint64) {
+	method.Inodes(req, func(inode uint64, permit *uint64) {
 		if *permit == 0 && dfs.InodeID(inode) != dfs.RootInode {
 			*permit = p.of(dfs.InodeID(inode))
 		}

@@ -19,8 +19,8 @@
 //
 // # Methods
 //
-// One table (methods.go) lists the roles that may call each method. A server does not start if one
-// of its methods is missing from the table (Guard.Covers).
+// The table of package method lists the roles that may call each method. A server does not start if
+// one of its methods is missing from the table (Guard.Covers).
 //
 // # Tokens
 //

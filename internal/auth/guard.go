@@ -227,7 +227,7 @@ func (g *Guard) Covers(services map[string]grpc.ServiceInfo) error {
 	for service, info := range services {
 		for _, m := range info.Methods {
 			if name := "/" + service + "/" + m.Name; methods()[name] == nil {
-				return dfserr.Errorf(dfserr.ErrUnsupported, "who may call %s is not in the table of package auth", name)
+				return dfserr.Errorf(dfserr.ErrUnsupported, "who may call %s is not in the table of package method", name)
 			}
 		}
 	}

@@ -1,7 +1,7 @@
-// Package claim finds the claims in a request to a master: the users for which the sender acts, and
-// the inodes that it names by number. The client fills in these fields and the master checks them
-// through the same functions, so that neither can overlook one. The package also encodes chunk
-// configurations for sealing. It has no state, is implementation and may change.
+// Package claim finds the parts of messages that authorization concerns: the users for which a
+// request acts, the requests nested in it, and the attributes in a reply. Package method finds the
+// inodes that a request names. The package also encodes chunk configurations for sealing. It has no
+// state, is implementation and may change.
 package claim
 
 import (
@@ -44,75 +44,6 @@ func NameCaller(req any, who *dfsv1.Caller) {
 	}); ok && r.GetCaller() == nil {
 		m := r.ProtoReflect()
 		m.Set(m.Descriptor().Fields().ByName("caller"), protoreflect.ValueOfMessage(who.ProtoReflect()))
-	}
-}
-
-// Inodes calls fn with each inode that a request names by number, and a pointer to its permit. A
-// path from the root names no inode, and the root's own number needs no permit.
-func Inodes(req any, fn func(inode uint64, permit *uint64)) {
-	refs := func(list ...*dfsv1.Ref) {
-		for _, r := range list {
-			if r.GetInode() != 0 {
-				fn(r.Inode, &r.Permit)
-			}
-		}
-	}
-	if r, ok := req.(interface{ GetRef() *dfsv1.Ref }); ok {
-		refs(r.GetRef())
-	}
-	if r, ok := req.(interface{ GetParent() *dfsv1.Ref }); ok {
-		refs(r.GetParent())
-	}
-	switch r := req.(type) {
-	case *dfsv1.LinkRequest:
-		refs(r.GetTarget())
-	case *dfsv1.RenameRequest:
-		refs(r.GetOldParent(), r.GetNewParent())
-	case *dfsv1.TruncateRequest:
-		permit := new(uint64)
-		if r.GetRef() != nil {
-			permit = &r.Ref.Permit // of the same inode
-		}
-		if r.GetHandleInode() != 0 {
-			fn(r.HandleInode, permit)
-		}
-	case *dfsv1.ChangeNamesRequest:
-		for _, c := range r.GetChanges() {
-			Inodes(Change(c), fn)
-		}
-	case *dfsv1.BatchRequest:
-		for _, c := range r.GetConditions() {
-			Inodes(c, fn)
-		}
-		for _, c := range r.GetChanges() {
-			Inodes(Batched(c), fn)
-		}
-	case *dfsv1.CommitLengthRequest:
-		fn(r.Inode, &r.Permit)
-		refs(r.GetRename().GetOldParent(), r.GetRename().GetNewParent())
-	case *dfsv1.KeepAliveRequest:
-		for i := range min(len(r.GetOpenInodes()), len(r.GetOpenPermits())) {
-			fn(r.OpenInodes[i], &r.OpenPermits[i])
-		}
-		for _, o := range r.GetOpened() {
-			fn(o.Inode, &o.Permit)
-		}
-	case *dfsv1.AccessedRequest:
-		for _, a := range r.GetAccesses() {
-			fn(a.Inode, &a.Permit)
-		}
-	case *dfsv1.WriteInlineRequest:
-		fn(r.Inode, &r.Permit)
-	case *dfsv1.GetChunksRequest:
-		fn(r.Inode, &r.Permit)
-	case *dfsv1.AddChunkRequest:
-		fn(r.Inode, &r.Permit)
-	case *dfsv1.LockRequest:
-		fn(r.Inode, &r.Permit)
-	case *dfsv1.AwaitLockRequest:
-		fn(r.Inode, &r.Permit)
-	case *dfsv1.GetLockRequest:
-		fn(r.Inode, &r.Permit)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"dfs/internal/claim"
+	"dfs/internal/method"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -84,7 +85,7 @@ func TestNothingIsOverlooked(t *testing.T) {
 	for _, req := range messages(t, protoreflect.MethodDescriptor.Input) {
 		callers, permits := map[*dfsv1.Caller]bool{}, map[*uint64]bool{}
 		claim.Callers(req, func(c *dfsv1.Caller) { callers[c] = true })
-		claim.Inodes(req, func(_ uint64, permit *uint64) {
+		method.Inodes(req, func(_ uint64, permit *uint64) {
 			permits[permit] = true
 			*permit = 99
 		})

@@ -7,8 +7,8 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
+	"dfs/internal/method"
 	"dfs/master/pki"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 const (
@@ -45,8 +45,8 @@ func NewLimiter() *Limiter {
 }
 
 // Acquire waits for a slot. over releases it.
-func (t *Limiter) Acquire(ctx context.Context, method string) (over func(), err error) {
-	if v := pki.PeerOf(ctx); needsSlot(v, method) {
+func (t *Limiter) Acquire(ctx context.Context, name string) (over func(), err error) {
+	if v := pki.PeerOf(ctx); needsSlot(v, name) {
 		return t.acquireAs(ctx, v.Member)
 	}
 	return func() {}, nil
@@ -55,17 +55,12 @@ func (t *Limiter) Acquire(ctx context.Context, method string) (over func(), err 
 // needsSlot reports whether a call is subject to admission control. Exempt are peers without an
 // identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of an
 // idle gateway, which would otherwise keep any member from getting burstSlots.
-func needsSlot(v *auth.Peer, method string) bool {
+func needsSlot(v *auth.Peer, name string) bool {
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
 		return false
 	}
-	switch method {
-	case dfsv1.Master_AwaitLock_FullMethodName, dfsv1.Master_Watch_FullMethodName:
-		return false
-	case dfsv1.Master_KeepKeys_FullMethodName, dfsv1.Master_ClusterReport_FullMethodName, dfsv1.Master_ListMasters_FullMethodName:
-		return !v.Users.Gateway
-	}
-	return true
+	slot := method.SlotOf(name)
+	return slot == method.TakesSlot || slot == method.GatewayPoll && !v.Users.Gateway
 }
 
 func (t *Limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {

@@ -31,6 +31,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/event"
 	"dfs/internal/logfile"
 )
 
@@ -80,7 +81,7 @@ func Open(c Config) (*Log, error) {
 
 // Add queues events in order and does not block. The caller must not modify the data that their
 // fields point to afterwards.
-func (l *Log) Add(events ...Event) { l.queue.add(events) }
+func (l *Log) Add(events ...event.Event) { l.queue.add(events) }
 
 // Close writes the queued events and closes the file. It must be called once. Events that are added
 // afterwards are dropped.
@@ -119,7 +120,7 @@ func (l *Log) write(b batch) {
 	l.paths.begin(now)
 	for _, block := range b.blocks {
 		for i := range block {
-			l.lines = block[i].appendLine(l.lines, &l.paths)
+			l.lines = appendLine(l.lines, &block[i], &l.paths)
 			l.count++
 			if len(l.lines) >= flushBytes {
 				l.flush()

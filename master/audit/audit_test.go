@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/bubble"
+	"dfs/internal/event"
 )
 
 func open(t *testing.T, tree Tree) (l *Log, name string) {
@@ -33,8 +34,8 @@ func TestCloseWritesAll(t *testing.T) {
 	for _, who := range []string{"a", "b", "c", "d"} {
 		wg.Go(func() {
 			for i := range 300 {
-				l.Add(Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))},
-					Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
+				l.Add(event.Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))},
+					event.Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
 			}
 		})
 	}
@@ -42,7 +43,7 @@ func TestCloseWritesAll(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	l.Add(Event{Op: "late"})
+	l.Add(event.Event{Op: "late"})
 	if there, missing := count(t, name); there != 2400 || missing != 0 {
 		t.Errorf("%d lines, %d missing", there, missing)
 	}
@@ -72,19 +73,19 @@ func TestAddNeverBlocks(t *testing.T) {
 		tree.block = make(chan struct{})
 		l, name := open(t, tree)
 		l.queue.limit = 1 << 20
-		l.Add(Event{Src: inode(5)})
+		l.Add(event.Event{Src: inode(5)})
 		time.Sleep(batchDelay)
 		synctest.Wait() // the log waits for the tree now
 		const added = 1000
 		long := strings.Repeat("x", 4000)
 		for range added {
-			l.Add(Event{Op: "stat", Src: path("/" + long)})
+			l.Add(event.Event{Op: "stat", Src: path("/" + long)})
 		}
-		l.Add(Event{Op: "small"}) // it would fit, but would hide the position of the gap
+		l.Add(event.Event{Op: "small"}) // it would fit, but would hide the position of the gap
 		close(tree.block)
 		time.Sleep(batchDelay)
 		synctest.Wait()
-		l.Add(Event{Op: "after", Src: path("/")})
+		l.Add(event.Event{Op: "after", Src: path("/")})
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -110,7 +111,7 @@ func TestWrittenSoon(t *testing.T) {
 		l, name := open(t, newTree())
 		synctest.Wait()
 		for i := range int64(3) {
-			l.Add(Event{Op: "stat"})
+			l.Add(event.Event{Op: "stat"})
 			time.Sleep(batchDelay)
 			synctest.Wait()
 			if there, _ := count(t, name); there != i+1 {
@@ -120,7 +121,7 @@ func TestWrittenSoon(t *testing.T) {
 		if err := errors.Join(os.Remove(name), os.Mkdir(name, 0o700)); err != nil { // the path is not writable now
 			t.Fatal(err)
 		}
-		l.Add(Event{Op: "stat"})
+		l.Add(event.Event{Op: "stat"})
 		time.Sleep(batchDelay)
 		synctest.Wait()
 		if err := os.Remove(name); err != nil {

@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/event"
 )
 
-func ordinary(src Path) Event {
-	return Event{At: time.Now(), User: "1000", Addr: "10.0.0.7", Member: "client/ws1", Op: "stat", Src: src}
+func ordinary(src event.Path) event.Event {
+	return event.Event{At: time.Now(), User: "1000", Addr: "10.0.0.7", Member: "client/ws1", Op: "stat", Src: src}
 }
 
 // BenchmarkAdd is what the log costs a call.
@@ -34,7 +35,7 @@ func BenchmarkLine(b *testing.B) {
 	var line []byte
 	b.ReportAllocs()
 	for b.Loop() {
-		line = e.appendLine(line[:0], &r)
+		line = appendLine(line[:0], &e, &r)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"dfs/internal/dfs"
+	"dfs/internal/event"
 )
 
 // fields reads a line as docs/operations.md says that it can be read: by tabs, "=", quotes and
@@ -52,19 +53,19 @@ func noTree() *resolver {
 
 func TestLine(t *testing.T) {
 	at := time.Date(2027, 3, 1, 9, 30, 0, 1234567, time.FixedZone("", 3600))
-	e := Event{At: at, User: "1000", Addr: "10.0.0.7", Member: "client/ws1", Op: "rename", Src: path("/a"), Dst: path("/b c"), Perm: "1000:100:0644"}
+	e := event.Event{At: at, User: "1000", Addr: "10.0.0.7", Member: "client/ws1", Op: "rename", Src: path("/a"), Dst: path("/b c"), Perm: "1000:100:0644"}
 	const want = "time=2027-03-01T08:30:00.001234Z\tallowed=true\tugi=1000\tip=10.0.0.7\tcmd=rename\tsrc=/a\tdst=\"/b c\"\tperm=1000:100:0644\tmember=client/ws1\terror=null\n"
-	if got := string(e.appendLine(nil, noTree())); got != want {
+	if got := string(appendLine(nil, &e, noTree())); got != want {
 		t.Errorf("line\n%swant\n%s", got, want)
 	}
-	e = Event{At: at, Refused: true, Error: "PERMISSION"}
+	e = event.Event{At: at, Refused: true, Error: "PERMISSION"}
 	const bare = "time=2027-03-01T08:30:00.001234Z\tallowed=false\tugi=null\tip=null\tcmd=null\tsrc=null\tdst=null\tperm=null\tmember=null\terror=PERMISSION\n"
-	if got := string(e.appendLine(nil, noTree())); got != bare {
+	if got := string(appendLine(nil, &e, noTree())); got != bare {
 		t.Errorf("line\n%swant\n%s", got, bare)
 	}
 }
 
-func path(s string) Path { return Path{Inode: dfs.RootInode, Below: []byte(s)} }
+func path(s string) event.Path { return event.Path{Inode: dfs.RootInode, Below: []byte(s)} }
 
 func TestOddNames(t *testing.T) {
 	for _, c := range []struct{ name, want string }{
@@ -84,8 +85,8 @@ func TestOddNames(t *testing.T) {
 		{"/null", `/null`},
 		{`/"`, `/%22`},
 	} {
-		e := Event{Src: path(c.name), Dst: Text(c.name)}
-		line := string(e.appendLine(nil, noTree()))
+		e := event.Event{Src: path(c.name), Dst: event.Text(c.name)}
+		line := string(appendLine(nil, &e, noTree()))
 		if f := fields(t, line); f["src"] != c.name || f["dst"] != c.name {
 			t.Errorf("%q reads back as %q and %q", c.name, f["src"], f["dst"])
 		}
@@ -93,8 +94,8 @@ func TestOddNames(t *testing.T) {
 			t.Errorf("%q is written as %s", c.name, line)
 		}
 	}
-	e := Event{Dst: Text("null")}
-	if line := string(e.appendLine(nil, noTree())); !strings.Contains(line, "src=null\tdst=\"null\"") {
+	e := event.Event{Dst: event.Text("null")}
+	if line := string(appendLine(nil, &e, noTree())); !strings.Contains(line, "src=null\tdst=\"null\"") {
 		t.Errorf("a link to null is like none: %s", line)
 	}
 }
@@ -104,8 +105,8 @@ func FuzzLine(f *testing.F) {
 	f.Add([]byte("/a b"), []byte("x=\"y\"\n"), "client/ws1")
 	f.Add([]byte("null"), []byte{0xff, '%', '4', '1'}, "\t=")
 	f.Fuzz(func(t *testing.T, below, target []byte, member string) {
-		e := Event{Op: "symlink", Src: Path{Inode: dfs.RootInode, Below: below}, Dst: Path{Below: target}, Member: member}
-		got := fields(t, string(e.appendLine(nil, noTree())))
+		e := event.Event{Op: "symlink", Src: event.Path{Inode: dfs.RootInode, Below: below}, Dst: event.Path{Below: target}, Member: member}
+		got := fields(t, string(appendLine(nil, &e, noTree())))
 		src := "/" + strings.TrimPrefix(string(below), "/")
 		if len(got) != 10 || got["cmd"] != "symlink" || got["src"] != src || got["dst"] != string(target) || got["member"] != member {
 			t.Errorf("%q, %q and %q read back as %q", src, target, member, got)

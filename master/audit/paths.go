@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/event"
 )
 
 // Tree looks up the current names of directories.
@@ -50,7 +51,7 @@ func (r *resolver) begin(now time.Time) {
 }
 
 // find returns the text of a path, valid until the next call. It is empty for the zero Path.
-func (r *resolver) find(p *Path) []byte {
+func (r *resolver) find(p *event.Path) []byte {
 	r.text = r.text[:0]
 	if p.Inode != 0 {
 		r.appendDir(p.Inode)
@@ -141,28 +142,28 @@ func (r *resolver) forgetAll() {
 }
 
 // learn updates the cache from an event.
-func (r *resolver) learn(e *Event) {
+func (r *resolver) learn(e *event.Event) {
 	switch e.Effect {
-	case Found:
-		if p, ok := e.Src.dentry(); ok {
+	case event.Found:
+		if p, ok := dentryOf(&e.Src); ok {
 			r.put(e.Inode, p)
 		}
-	case Moved:
+	case event.Moved:
 		id := e.Inode
-		if p, ok := e.Src.dentry(); ok && id == 0 {
+		if p, ok := dentryOf(&e.Src); ok && id == 0 {
 			id = r.names.in(p)
 		}
 		r.forget(id)
-		if p, ok := e.Dst.dentry(); ok {
+		if p, ok := dentryOf(&e.Dst); ok {
 			r.put(id, p)
 		}
-	case Removed:
-		if p, ok := e.Src.dentry(); ok {
+	case event.Removed:
+		if p, ok := dentryOf(&e.Src); ok {
 			r.forget(r.names.in(p))
 		}
-	case Unsure:
+	case event.Unsure:
 		r.forgetAll()
-	case Nothing:
+	case event.Nothing:
 	}
 	if e.List != nil {
 		e.List.Each(func(name []byte, id dfs.InodeID) { r.put(id, dentry{e.List.Dir, string(name)}) })

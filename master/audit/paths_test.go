@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/event"
 )
 
 // fakeTree is a tree as the master has it now.
@@ -62,14 +63,16 @@ func (f *fakeTree) in(p dentry) dfs.InodeID {
 	return 0
 }
 
-func named(dir dfs.InodeID, name string) Path { return Path{Inode: dir, Name: []byte(name)} }
+func named(dir dfs.InodeID, name string) event.Path {
+	return event.Path{Inode: dir, Name: []byte(name)}
+}
 
-func inode(id dfs.InodeID) Path { return Path{Inode: id} }
+func inode(id dfs.InodeID) event.Path { return event.Path{Inode: id} }
 
 // src returns the path that an event's line has.
-func src(t testing.TB, r *resolver, e Event) string {
+func src(t testing.TB, r *resolver, e event.Event) string {
 	t.Helper()
-	return fields(t, string(e.appendLine(nil, r)))["src"]
+	return fields(t, string(appendLine(nil, &e, r)))["src"]
 }
 
 // TestPaths follows one scenario: an inode is logged with the path that it had at the time.
@@ -77,50 +80,50 @@ func TestPaths(t *testing.T) {
 	tree := newTree()
 	tree.at[10] = dentry{1, "old"}
 	r := newResolver(tree)
-	list := &List{Dir: 20, Each: func(fn func([]byte, dfs.InodeID)) {
+	list := &event.List{Dir: 20, Each: func(fn func([]byte, dfs.InodeID)) {
 		fn([]byte("x"), 30)
 		fn([]byte("y"), 31)
 	}}
 	for i, c := range []struct {
-		e    Event
+		e    event.Event
 		want string
 	}{
-		{Event{Src: inode(1)}, "/"},
-		{Event{Src: path("/said/../by//path")}, "/said/../by//path"},
-		{Event{Src: Path{Inode: 1, Below: []byte("/"), Name: []byte("a")}}, "/a"},
-		{Event{Src: Path{Inode: 1, Below: []byte("/a"), Name: []byte("b")}}, "/a/b"},
-		{Event{Src: named(10, "f")}, "/old/f"}, // found in the tree
-		{Event{Src: named(1, "new"), Effect: Found, Inode: 20}, "/new"},
-		{Event{Src: named(20, "f"), Effect: Found, Inode: 21}, "/new/f"},
-		{Event{Src: inode(21)}, "/new/f"},
-		{Event{Src: inode(22)}, "inode:22"}, // a file that no event has named
-		{Event{Src: named(22, "g")}, "inode:22/g"},
+		{event.Event{Src: inode(1)}, "/"},
+		{event.Event{Src: path("/said/../by//path")}, "/said/../by//path"},
+		{event.Event{Src: event.Path{Inode: 1, Below: []byte("/"), Name: []byte("a")}}, "/a"},
+		{event.Event{Src: event.Path{Inode: 1, Below: []byte("/a"), Name: []byte("b")}}, "/a/b"},
+		{event.Event{Src: named(10, "f")}, "/old/f"}, // found in the tree
+		{event.Event{Src: named(1, "new"), Effect: event.Found, Inode: 20}, "/new"},
+		{event.Event{Src: named(20, "f"), Effect: event.Found, Inode: 21}, "/new/f"},
+		{event.Event{Src: inode(21)}, "/new/f"},
+		{event.Event{Src: inode(22)}, "inode:22"}, // a file that no event has named
+		{event.Event{Src: named(22, "g")}, "inode:22/g"},
 		// A directory moves, and what is in it with it.
-		{Event{Src: named(1, "new"), Dst: named(10, "moved"), Effect: Moved, Inode: 20}, "/new"},
-		{Event{Src: inode(21)}, "/old/moved/f"},
+		{event.Event{Src: named(1, "new"), Dst: named(10, "moved"), Effect: event.Moved, Inode: 20}, "/new"},
+		{event.Event{Src: inode(21)}, "/old/moved/f"},
 		// A file moves, and the event has only the names.
-		{Event{Src: named(20, "f"), Dst: named(20, "g"), Effect: Moved}, "/old/moved/f"},
-		{Event{Src: inode(21)}, "/old/moved/g"},
-		{Event{Src: named(20, "f"), Effect: Found, Inode: 23}, "/old/moved/f"},
-		{Event{Src: inode(21)}, "/old/moved/g"},
-		{Event{Src: named(20, "g"), Effect: Removed}, "/old/moved/g"},
-		{Event{Src: inode(21)}, "inode:21"},
+		{event.Event{Src: named(20, "f"), Dst: named(20, "g"), Effect: event.Moved}, "/old/moved/f"},
+		{event.Event{Src: inode(21)}, "/old/moved/g"},
+		{event.Event{Src: named(20, "f"), Effect: event.Found, Inode: 23}, "/old/moved/f"},
+		{event.Event{Src: inode(21)}, "/old/moved/g"},
+		{event.Event{Src: named(20, "g"), Effect: event.Removed}, "/old/moved/g"},
+		{event.Event{Src: inode(21)}, "inode:21"},
 		// Another file has the name now, after a program removed the first one by path.
-		{Event{Src: inode(23)}, "/old/moved/f"},
-		{Event{Src: named(20, "f"), Effect: Found, Inode: 24}, "/old/moved/f"},
-		{Event{Src: inode(23)}, "inode:23"},
-		{Event{Src: inode(24)}, "/old/moved/f"},
+		{event.Event{Src: inode(23)}, "/old/moved/f"},
+		{event.Event{Src: named(20, "f"), Effect: event.Found, Inode: 24}, "/old/moved/f"},
+		{event.Event{Src: inode(23)}, "inode:23"},
+		{event.Event{Src: inode(24)}, "/old/moved/f"},
 		// What is listed is known.
-		{Event{Src: inode(20), List: list}, "/old/moved"},
-		{Event{Src: inode(31)}, "/old/moved/y"},
+		{event.Event{Src: inode(20), List: list}, "/old/moved"},
+		{event.Event{Src: inode(31)}, "/old/moved/y"},
 		// A program moves a directory by path: the tree shows where it is now.
-		{Event{Src: path("/old/moved"), Dst: path("/a/b"), Effect: Moved, Inode: 20}, "/old/moved"},
-		{Event{Src: inode(31)}, "inode:20/y"},
-		{Event{Src: named(1, "b"), Effect: Found, Inode: 20}, "/b"},
-		{Event{Src: inode(31)}, "/b/y"},
+		{event.Event{Src: path("/old/moved"), Dst: path("/a/b"), Effect: event.Moved, Inode: 20}, "/old/moved"},
+		{event.Event{Src: inode(31)}, "inode:20/y"},
+		{event.Event{Src: named(1, "b"), Effect: event.Found, Inode: 20}, "/b"},
+		{event.Event{Src: inode(31)}, "/b/y"},
 		// The outcome of this rename is unknown.
-		{Event{Src: named(1, "b"), Dst: named(1, "c"), Effect: Unsure}, "/b"},
-		{Event{Src: inode(31)}, "inode:31"},
+		{event.Event{Src: named(1, "b"), Dst: named(1, "c"), Effect: event.Unsure}, "/b"},
+		{event.Event{Src: inode(31)}, "inode:31"},
 	} {
 		if got := src(t, &r, c.e); got != c.want {
 			t.Errorf("event %d: %s, want %s", i, got, c.want)
@@ -139,27 +142,27 @@ func TestSearchIsBounded(t *testing.T) {
 	r.begin(now)
 	last := dfs.InodeID(100 + 2*scanPerDir - 1)
 	for range 10 {
-		if got := src(t, &r, Event{Src: named(last, "f")}); got != fmt.Sprintf("inode:%d/f", last) {
+		if got := src(t, &r, event.Event{Src: named(last, "f")}); got != fmt.Sprintf("inode:%d/f", last) {
 			t.Fatalf("the last directory of many is found: %s", got)
 		}
 	}
 	if tree.looked != scanPerDir {
 		t.Errorf("looked at %d names for one directory, the limit is %d", tree.looked, scanPerDir)
 	}
-	if got := src(t, &r, Event{Src: inode(100)}); got != "/00000000" {
+	if got := src(t, &r, event.Event{Src: inode(100)}); got != "/00000000" {
 		t.Errorf("the first directory of many: %s", got)
 	}
 	for id := last - 1; id > last-20; id-- {
-		src(t, &r, Event{Src: inode(id)})
+		src(t, &r, event.Event{Src: inode(id)})
 	}
 	if tree.looked > scanPerSecond {
 		t.Errorf("looked at %d names in a second, the limit is %d", tree.looked, scanPerSecond)
 	}
-	if got := src(t, &r, Event{Src: inode(101)}); got != "inode:101" {
+	if got := src(t, &r, event.Event{Src: inode(101)}); got != "inode:101" {
 		t.Errorf("found with nothing left to look: %s", got)
 	}
 	r.begin(now.Add(time.Second))
-	if got := src(t, &r, Event{Src: inode(101)}); got != "/00000001" {
+	if got := src(t, &r, event.Event{Src: inode(101)}); got != "/00000001" {
 		t.Errorf("not found a second later: %s", got)
 	}
 }
@@ -170,12 +173,12 @@ func TestDeep(t *testing.T) {
 	for id := dfs.InodeID(2); id < 10_000; id++ {
 		r.put(id, dentry{id - 1, "d"})
 	}
-	if got := src(t, &r, Event{Src: inode(9_999)}); len(got) > pathBytes+20 || !strings.HasPrefix(got, "inode:") || !strings.HasSuffix(got, "/d/d") {
+	if got := src(t, &r, event.Event{Src: inode(9_999)}); len(got) > pathBytes+20 || !strings.HasPrefix(got, "inode:") || !strings.HasSuffix(got, "/d/d") {
 		t.Errorf("%d bytes of path: %.40s…", len(got), got)
 	}
 	r.put(2, dentry{3, "x"})
 	r.put(3, dentry{2, "y"})
-	if got := src(t, &r, Event{Src: inode(2)}); !strings.HasPrefix(got, "inode:") {
+	if got := src(t, &r, event.Event{Src: inode(2)}); !strings.HasPrefix(got, "inode:") {
 		t.Errorf("a circle: %.40s…", got)
 	}
 }
@@ -243,26 +246,26 @@ func TestModel(t *testing.T) {
 		for step := range 300 {
 			p := dentry{pick(false), string(rune('a' + rnd.IntN(4)))}
 			r.begin(time.Unix(int64(step), 0))
-			e, there := Event{Src: named(p.dir, p.name)}, tree.in(p)
+			e, there := event.Event{Src: named(p.dir, p.name)}, tree.in(p)
 			want := tree.path(p.dir) + "/" + p.name
 			if rnd.IntN(4) == 0 {
 				e.Src = path(want)
 			}
 			switch what := rnd.IntN(4); {
 			case there == 0 && what > 0:
-				e.Effect, e.Inode = Found, next
+				e.Effect, e.Inode = event.Found, next
 				tree.at[next], tree.files[next] = p, what > 1
 				next++
 			case there != 0 && what == 0 && (tree.files[there] ||
 				!slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c dentry) bool { return c.dir == there })):
-				e.Effect = Removed
+				e.Effect = event.Removed
 				delete(tree.at, there)
 			case there != 0:
 				to := dentry{pick(false), string(rune('e' + rnd.IntN(4)))}
 				if tree.in(to) != 0 || strings.HasPrefix(tree.path(to.dir)+"/", want+"/") {
 					continue
 				}
-				e.Effect, e.Dst = Moved, named(to.dir, to.name)
+				e.Effect, e.Dst = event.Moved, named(to.dir, to.name)
 				if e.Src.Below != nil {
 					e.Dst = path(tree.path(to.dir) + "/" + to.name)
 				}
@@ -275,7 +278,7 @@ func TestModel(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %+v has the path %s, want %s", seed, step, e, got, want)
 			}
 			for id := range tree.at {
-				got, want := string(r.find(&Path{Inode: id})), tree.path(id)
+				got, want := string(r.find(&event.Path{Inode: id})), tree.path(id)
 				if got != want && !(tree.files[id] && got == fmt.Sprintf("inode:%d", id)) {
 					t.Fatalf("seed %d, step %d, after %+v: inode %d is at %s, want %s", seed, step, e, id, got, want)
 				}

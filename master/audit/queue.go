@@ -1,6 +1,10 @@
 package audit
 
-import "sync"
+import (
+	"sync"
+
+	"dfs/internal/event"
+)
 
 const (
 	// queueBytes bounds the memory of queued events. It holds about 50,000 events with typical
@@ -25,15 +29,15 @@ type queue struct {
 
 // batch is what was added between two takes.
 type batch struct {
-	blocks [][]Event // fixed-size blocks, so that no growing slice is copied under the lock
-	lost   int64     // events that came after these and did not fit
-	last   bool      // the queue has ended
+	blocks [][]event.Event // fixed-size blocks, so that no growing slice is copied under the lock
+	lost   int64           // events that came after these and did not fit
+	last   bool            // the queue has ended
 }
 
-func (b *batch) add(e *Event) {
+func (b *batch) add(e *event.Event) {
 	last := len(b.blocks) - 1
 	if last < 0 || len(b.blocks[last]) == blockEvents {
-		b.blocks, last = append(b.blocks, make([]Event, 0, blockEvents)), last+1
+		b.blocks, last = append(b.blocks, make([]event.Event, 0, blockEvents)), last+1
 	}
 	b.blocks[last] = append(b.blocks[last], *e)
 }
@@ -43,7 +47,7 @@ func newQueue(limit int) *queue {
 }
 
 // add appends events, and counts those that do not fit.
-func (q *queue) add(events []Event) {
+func (q *queue) add(events []event.Event) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.next.last {
@@ -51,7 +55,7 @@ func (q *queue) add(events []Event) {
 	}
 	for i := range events {
 		e := &events[i]
-		size := e.size()
+		size := sizeOf(e)
 		if e.List != nil && q.bytes+size+e.List.Bytes > q.limit {
 			e.List = nil // it only helps to find paths
 		}

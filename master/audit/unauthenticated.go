@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/event"
 )
 
 // unauthenticatedLogEvery is the minimum time between audit lines about unauthenticated peers.
@@ -15,7 +16,7 @@ const unauthenticatedLogEvery = time.Minute
 // on a nil Log.
 func (l *Log) RejectedConn(host string) {
 	if l != nil {
-		e := Event{At: time.Now(), Addr: host}
+		e := event.Event{At: time.Now(), Addr: host}
 		setOutcome(&e, dfserr.ErrNoAccess)
 		l.unauthenticated.record(l, e)
 	}
@@ -27,11 +28,11 @@ func (l *Log) RejectedConn(host string) {
 type unauthenticatedCalls struct {
 	mu    sync.Mutex
 	calls int         // guarded by mu: not logged yet
-	last  Event       // guarded by mu: the last one of them
+	last  event.Event // guarded by mu: the last one of them
 	timer *time.Timer // guarded by mu: until the next line; nil: the next call is logged immediately
 }
 
-func (s *unauthenticatedCalls) record(log *Log, e Event) {
+func (s *unauthenticatedCalls) record(log *Log, e event.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.calls, s.last = s.calls+1, e
@@ -46,7 +47,7 @@ func (s *unauthenticatedCalls) flushLocked(log *Log) {
 		return
 	}
 	e := s.last
-	e.Op, e.Src, s.calls = "strangers", Text(strconv.Itoa(s.calls)), 0
+	e.Op, e.Src, s.calls = "strangers", event.Text(strconv.Itoa(s.calls)), 0
 	log.Add(e)
 	s.timer = time.AfterFunc(unauthenticatedLogEvery, func() {
 		s.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/method"
 	"dfs/internal/namespace"
 	"dfs/master/keys"
 	"dfs/master/pki"
@@ -123,40 +124,18 @@ func (az *Authorizer) OnlyReads(ctx context.Context, r *dfsv1.ReportFailureReque
 	return v.Limited() && az.checkPermit(v, r, true) != nil
 }
 
-// refuseChange returns an error unless a read-only client may send the request. Like the client of
-// a read-only NFS export, it may lock the files that it has open for reading, but not exclusively.
+// refuseChange returns an error unless a read-only client may send the request.
 func refuseChange(who string, req any) error {
-	writes, exclusive := true, false
-	switch r := req.(type) {
-	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest,
-		*dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
-		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
-		return nil
-	case *dfsv1.MakeKeyRequest, *dfsv1.ListKeysRequest, *dfsv1.RemoveKeyRequest, *dfsv1.CheckKeyRequest, *dfsv1.KeepKeysRequest:
-		return nil // its keys are read-only too
-	case *dfsv1.AccessedRequest:
+	if r, ok := req.(*dfsv1.AccessedRequest); ok {
 		r.Accesses = nil // dropped silently: no program waits for them
+	}
+	switch method.NeedsOf(req) {
+	case method.NeedsRead:
 		return nil
-	case *dfsv1.ChangeNamesRequest:
-		return nil // each change is refused separately
-	case *dfsv1.BatchRequest:
-		writes = len(r.GetChanges()) > 0
-	case *dfsv1.OpenRequest:
-		writes = r.GetWrite()
-	case *dfsv1.GetChunksRequest:
-		writes = r.GetForWrite()
-	case *dfsv1.LockRequest:
-		writes, exclusive = false, r.GetLock().GetExclusive() && !r.GetUnlock()
-	case *dfsv1.AwaitLockRequest:
-		writes, exclusive = false, r.GetLock().GetExclusive() && !r.GetLeave()
-	}
-	switch {
-	case exclusive:
+	case method.NeedsExclusiveLock:
 		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: %s may only read", who)
-	case writes:
-		return dfserr.Errorf(dfserr.ErrReadOnly, "%s may only read", who)
 	}
-	return nil
+	return dfserr.Errorf(dfserr.ErrReadOnly, "%s may only read", who)
 }
 
 // inodePermitChecker returns a function that fails unless the member has a permit for each inode
@@ -167,12 +146,12 @@ func (az *Authorizer) inodePermitChecker(v *auth.Peer, session dfs.SessionID) fu
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return az.ReservedInodes(session) })
 	return func(req any) error {
 		var unknown []dfs.InodeID
-		claim.Inodes(req, func(inode uint64, permit *uint64) {
+		method.Inodes(req, func(inode uint64, permit *uint64) {
 			if id := dfs.InodeID(inode); id != dfs.RootInode && *permit != permits.Of(id) && *permit != before().Of(id) {
 				unknown = append(unknown, id)
 			}
 		})
-		claim.Inodes(req, func(_ uint64, permit *uint64) { *permit = 0 })
+		method.Inodes(req, func(_ uint64, permit *uint64) { *permit = 0 })
 		if len(unknown) == 0 {
 			return nil
 		}
@@ -221,7 +200,7 @@ func (az *Authorizer) AuthorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRe
 	}
 	has := func(inode, permit uint64) bool {
 		id := dfs.InodeID(inode)
-		return permit == permits.Of(id) || own(id) || az.sessions.Allowed(session, id, anyAccess) || v.Path() == "" && az.peerMay(v, id, anyAccess)
+		return permit == permits.Of(id) || own(id) || az.sessions.Allowed(session, id, method.AnyAccess) || v.Path() == "" && az.peerMay(v, id, method.AnyAccess)
 	}
 	open := make([]uint64, 0, len(r.GetOpenInodes()))
 	for i, inode := range r.GetOpenInodes() {
@@ -244,7 +223,7 @@ func (az *Authorizer) AuthorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRe
 // because the member could name any of them.
 func (az *Authorizer) authorizeCaller(v *auth.Peer, session dfs.SessionID, req any, who *dfsv1.Caller) error {
 	limitCapabilities(v.Users, who)
-	if id, want := openedFor(req); id != 0 {
+	if id, want := method.OpenFile(req); id != 0 {
 		n, err := az.Inode(id)
 		missing := errors.Is(err, dfserr.ErrStaleInode) // or an earlier change in the same request creates it, for this member
 		switch {
@@ -284,45 +263,11 @@ func renames(req any) bool {
 	return ok && r.GetRename() != nil
 }
 
-// anyAccess matches any way of opening a file. A machine must read a file that its user may write
-// or execute.
-const anyAccess = namespace.Read | namespace.Write | namespace.Exec
-
-// openedFor returns the open file that a request concerns, and the access that it needs. It returns
-// 0 for a request that is checked against its caller instead.
-func openedFor(req any) (dfs.InodeID, namespace.Access) {
-	switch r := req.(type) {
-	case *dfsv1.WriteInlineRequest:
-		return dfs.InodeID(r.GetInode()), namespace.Write
-	case *dfsv1.AddChunkRequest:
-		return dfs.InodeID(r.GetInode()), namespace.Write
-	case *dfsv1.CommitLengthRequest:
-		return dfs.InodeID(r.GetInode()), namespace.Write
-	case *dfsv1.TruncateRequest:
-		return dfs.InodeID(r.GetHandleInode()), namespace.Write
-	case *dfsv1.GetChunksRequest:
-		if r.GetForWrite() {
-			return dfs.InodeID(r.GetInode()), namespace.Write
-		}
-		return dfs.InodeID(r.GetInode()), anyAccess
-	case *dfsv1.LockRequest:
-		if r.GetLock().GetGuard() && !r.GetUnlock() {
-			return dfs.InodeID(r.GetInode()), namespace.Write
-		}
-		return dfs.InodeID(r.GetInode()), anyAccess
-	case *dfsv1.AwaitLockRequest:
-		return dfs.InodeID(r.GetInode()), anyAccess
-	case *dfsv1.GetLockRequest:
-		return dfs.InodeID(r.GetInode()), anyAccess
-	}
-	return 0, 0
-}
-
 // anyUserMay reports whether any of users may open an inode with the access want, or in any way if
-// want is anyAccess. The owner always may: it can change the mode, and may have opened the file
+// want is method.AnyAccess. The owner always may: it can change the mode, and may have opened the file
 // earlier.
 func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
-	if want == anyAccess {
+	if want == method.AnyAccess {
 		return anyUserMay(users, n, namespace.Read) || anyUserMay(users, n, namespace.Write) || anyUserMay(users, n, namespace.Exec)
 	}
 	if users.Has(n.UID) || users.Groups == nil && n.UID == auth.Nobody {
@@ -385,7 +330,7 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		if open, ok := req.(*dfsv1.OpenRequest); ok {
 			write, checked = open.GetWrite(), open.GetRead() || open.GetWrite()
 		}
-		want, as := anyAccess, namespace.Read
+		want, as := method.AnyAccess, namespace.Read
 		if write {
 			want, as = namespace.Write, namespace.Write
 		}

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/claim"
 	"dfs/internal/dfserr"
+	"dfs/internal/method"
 	"dfs/master/keys"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -35,7 +36,7 @@ func (az *Authorizer) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Calle
 	}
 	defer v.Close()
 	k, why, err := az.keys.Lookup(v, c.GetKey())
-	if why != "" && closes(req) {
+	if why != "" && method.Closes(req) {
 		return err
 	}
 	if err == nil && why == "" {
@@ -55,16 +56,4 @@ func (az *Authorizer) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Calle
 		return err
 	}
 	return refuseChange("key "+k.DisplayID(), req)
-}
-
-// closes reports whether a request is part of closing a file, which a gateway must be able to do
-// even after the key has expired.
-func closes(req any) bool {
-	switch r := req.(type) {
-	case *dfsv1.CommitLengthRequest:
-		return r.GetRename() == nil
-	case *dfsv1.LockRequest:
-		return r.GetUnlock()
-	}
-	return false
 }

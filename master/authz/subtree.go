@@ -8,6 +8,7 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/method"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
 	"dfs/master/pki"
@@ -80,19 +81,20 @@ func (az *Authorizer) checkWithin(limit string, id dfs.InodeID, passing bool) er
 // checkLock returns an error if a request concerns locks on a directory outside the sender's
 // subtree. Unlocking and leaving a queue are always allowed.
 func (az *Authorizer) checkLock(v *auth.Peer, req any) error {
-	switch r := req.(type) {
-	case *dfsv1.LockRequest:
-		if !r.GetUnlock() {
-			return az.checkWithin(string(r.GetHeader().GetCaller().GetWithin()), dfs.InodeID(r.GetInode()), false)
-		}
-	case *dfsv1.AwaitLockRequest:
-		if !r.GetLeave() {
-			return az.checkWithin(v.Path(), dfs.InodeID(r.GetInode()), false)
-		}
-	case *dfsv1.GetLockRequest:
-		return az.checkWithin(v.Path(), dfs.InodeID(r.GetInode()), false)
+	limit, id := lockTarget(v, req)
+	return az.checkWithin(limit, id, false)
+}
+
+// lockTarget returns the inode whose locks a request concerns, and the subtree that it must be in.
+func lockTarget(v *auth.Peer, req any) (limit string, id dfs.InodeID) {
+	id, ok := method.Locks(req)
+	if !ok {
+		return "", 0
 	}
-	return nil
+	if r, ok := req.(interface{ GetHeader() *dfsv1.MutationHeader }); ok {
+		return string(r.GetHeader().GetCaller().GetWithin()), id
+	}
+	return v.Path(), id
 }
 
 // mayAccess reports whether a limited member may update an inode's access time. Clients of earlier

@@ -54,7 +54,7 @@ func (a *Authority) ServerOptions(o rpc.ServerOptions) rpc.ServerOptions {
 	return o
 }
 
-// Covers returns an error unless every method of the server is in the table of package auth.
+// Covers returns an error unless every method of the server is in the table of package method.
 func (a *Authority) Covers(s *rpc.Server) error {
 	if a == nil {
 		return nil
