@@ -14,6 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// The methods of masterService for administration and keys.
+
 func (s masterService) ForgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest) (*dfsv1.ForgetServerReply, error) {
 	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).ForgetServer)
 }
@@ -70,8 +72,6 @@ func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (
 func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
 	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).KeepKeys)
 }
-
-// Calls with which administrators manage the group of masters.
 
 func (s masterService) ListMasters(ctx context.Context, r *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
 	return forwardDirect(ctx, s.Master, r, groupOf, (*group.Leader).ListMasters)

@@ -74,8 +74,6 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	return reply, s.leads(l) // a later term would not know of the lease
 }
 
-// How a master handles another master's announcement (announce.go).
-
 func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
 	switch {
 	case r.GetRecord() == nil || r.GetMaster() == 0:

@@ -93,8 +93,6 @@ func anyGroup(v *fsm.View) (list []*dfsv1.AnyGroup, err error) {
 	return list, err
 }
 
-// Metering of calls, and the load section of the cluster report.
-
 // How many clients and copies a report lists.
 const (
 	reportedClients = 20

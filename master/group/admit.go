@@ -13,6 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// How a master handles another master's announcement (announce.go).
+
 // CheckDeployment rejects a server of another deployment. A server of an earlier release names
 // none, so only the original accepts it: it may belong to the cluster from which this one was
 // cloned.

@@ -68,19 +68,19 @@ func divergedMaster(records map[string]*dfsv1.MasterRecord) string {
 
 // checkStates takes the vote from a diverged master and returns its id. If the leader itself has
 // diverged, it transfers the leadership first.
-func (l *Leader) checkStates(ctx context.Context, records map[string]*dfsv1.MasterRecord, all []raftlog.Member) (odd string, err error) {
-	if odd = divergedMaster(records); odd == "" {
+func (l *Leader) checkStates(ctx context.Context, records map[string]*dfsv1.MasterRecord, all []raftlog.Member) (diverged string, err error) {
+	if diverged = divergedMaster(records); diverged == "" {
 		return "", nil
 	}
-	if odd == l.Raft.ID() {
+	if diverged == l.Raft.ID() {
 		l.Log.Error("the state of this master differs from that of the two others: another one is to lead")
-		return odd, l.Raft.TransferLeadership(ctx, "")
+		return diverged, l.Raft.TransferLeadership(ctx, "")
 	}
-	if slices.ContainsFunc(all, func(m raftlog.Member) bool { return m.ID == odd && m.Voter }) {
-		l.Log.Error("the state of one master differs from that of the two others: it is to copy theirs", "master", odd, "addr", records[odd].GetAddr())
-		return odd, l.Raft.Demote(ctx, odd)
+	if slices.ContainsFunc(all, func(m raftlog.Member) bool { return m.ID == diverged && m.Voter }) {
+		l.Log.Error("the state of one master differs from that of the two others: it is to copy theirs", "master", diverged, "addr", records[diverged].GetAddr())
+		return diverged, l.Raft.Demote(ctx, diverged)
 	}
-	return odd, nil
+	return diverged, nil
 }
 
 // stopForResync stops this master, whose state has diverged. The next start copies the others'

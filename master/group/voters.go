@@ -355,11 +355,11 @@ func (l *Leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	if err := l.checkDisks(ctx, records, all); err != nil {
 		return err
 	}
-	odd, err := l.checkStates(ctx, records, all)
+	diverged, err := l.checkStates(ctx, records, all)
 	if err != nil {
 		return err
 	}
-	ready := slices.DeleteFunc(seen.update(all, l.keepsUp), func(id string) bool { return id == odd })
+	ready := slices.DeleteFunc(seen.update(all, l.keepsUp), func(id string) bool { return id == diverged })
 	if old := displaced(records, all, ready); old != "" {
 		l.Log.Info("a master has joined at the address of a silent one, and takes its place", "silent", old, "addr", records[old].GetAddr())
 		return l.dismiss(ctx, old)

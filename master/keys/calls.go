@@ -41,7 +41,7 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 	if c == nil || c.GetKey() != "" {
 		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
 	}
-	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // authorize has already mapped the caller
+	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // package authz has already mapped the caller
 	if v := pki.PeerOf(ctx); v != nil && !v.Plain {
 		u.may, u.member, u.admission = v.Users, dfs.MemberName(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()

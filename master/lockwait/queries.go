@@ -41,7 +41,7 @@ type lockQuery struct {
 }
 
 // Attach registers a new stream of a session, on which unanswered queries are sent again. news
-// signals that take has something to return.
+// signals that Take has something to return.
 func (t *Queries) Attach(id dfs.SessionID) (news <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -76,8 +76,8 @@ func NewQueues(look func(dfs.InodeID) (locks.Record, error)) *Queues {
 	}
 }
 
-// Join queues a waiter, or finds its existing place, for one call. The call must end with part.
-// news is closed when the waiter is woken or its session ends. join returns ErrDeadlock if the
+// Join queues a waiter, or finds its existing place, for one call. The call must end with EndCall.
+// news is closed when the waiter is woken or its session ends. Join returns ErrDeadlock if the
 // owner would wait for itself, and ErrNoLocks if the queue is full.
 func (q *Queues) Join(place Place, inode dfs.InodeID, k locks.Kind, want locks.Lock) (w *Waiter, news <-chan struct{}, err error) {
 	q.mu.Lock()

@@ -25,7 +25,7 @@ import (
 //
 // The grant is committed to the inode (DelegatedTo, DelegationIndex) before the holder learns of it, so the
 // next leader knows of it too. In the first message of a keep-alive stream, a holder lists the
-// delegations under which it has writes in flight (resume). A holder that does not reconnect counts
+// delegations under which it has writes in flight (Resume). A holder that does not reconnect counts
 // as unresponsive.
 
 // writeBackMinFree is the free space that every chunkserver must have for write-back. With less,
@@ -260,8 +260,8 @@ func (s *Service) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool
 	for write {
 		// The session keeps the delegation if it reopens the file meanwhile and is granted it
 		// again.
-		told := s.Coherence.GrantCount(id, session)
-		if told == 0 || s.sessions.Writes(session, id) || s.Coherence.Closed(id, session, told, time.Now()) {
+		grants := s.Coherence.GrantCount(id, session)
+		if grants == 0 || s.sessions.Writes(session, id) || s.Coherence.Closed(id, session, grants, time.Now()) {
 			return
 		}
 	}

@@ -30,7 +30,7 @@ func mayUnname(cmd *dfsv1.Command) bool {
 	return cmd.GetRename() != nil || cmd.GetBatch() != nil || cmd.GetCommitLength().GetRename() != nil
 }
 
-// proposeUnnaming is propose for a command that may remove or rename.
+// proposeUnnaming is Propose for a command that may remove or rename.
 func (s *Service) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if !s.asksNames() || !mayUnname(cmd) {
 		return s.Propose(ctx, cmd)

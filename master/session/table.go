@@ -34,7 +34,7 @@ type Table struct {
 	ticket        uint64                                // guarded by mu; last ticket issued
 	orphans       map[dfs.InodeID]uint64                // guarded by mu; last ticket issued when each was first seen
 	members       map[string]*memberUsage               // guarded by mu; of each member that has a session
-	checkedAt     time.Time                             // guarded by mu; of the last call of expired
+	checkedAt     time.Time                             // guarded by mu; of the last call of Expired
 	onClosed      func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
 }
 
@@ -154,7 +154,7 @@ func (t *Table) MayOpen(id dfs.SessionID) error {
 	return nil
 }
 
-// Adopt is add, but does not renew a known session.
+// Adopt is Add, but does not renew a known session.
 func (t *Table) Adopt(id dfs.SessionID, member string) {
 	t.mu.Lock()
 	known := t.sessions[id] != nil
@@ -413,11 +413,11 @@ func (t *Table) End(id dfs.SessionID) {
 	}
 }
 
-// CheckEvery returns how often expired must be called.
+// CheckEvery returns how often Expired must be called.
 func (t *Table) CheckEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
 
 // Expired marks the expired sessions as ending and returns them. The caller proposes their ends,
-// and then calls end, or revive if that failed.
+// and then calls End, or Revive if that failed.
 //
 // Time in which this process did not run does not count, because no client could renew while a busy
 // disk or a suspend stalled it. A late call therefore extends every deadline by the delay.
@@ -440,7 +440,7 @@ func (t *Table) Expired(now time.Time) []dfs.SessionID {
 	return ids
 }
 
-// Revive undoes expired's mark.
+// Revive undoes Expired's mark.
 func (t *Table) Revive(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -520,7 +520,7 @@ func (t *Table) IsReclaiming(ino dfs.InodeID) bool {
 	return dying
 }
 
-// ReleaseOrphans removes claim's marks, after the inodes were freed or could not be.
+// ReleaseOrphans removes the marks of ClaimOrphans, after the inodes were freed or could not be.
 func (t *Table) ReleaseOrphans(inodes []dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
