@@ -15,8 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/mount"
+	"dfs/cmd/dfs/internal/setup"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/accounts"
 	"dfs/internal/join"
 )
@@ -28,63 +34,57 @@ var (
 	date    = "unknown" // of the commit
 )
 
-// processEnviron returns the environ of this process.
-func processEnviron() *environ {
-	env := &environ{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, errIsTerminal: isTerminal(os.Stderr), outIsTerminal: isTerminal(os.Stdout), columns: helpWidth,
-		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK,
+// processEnviron returns the Env of this process.
+func processEnviron() *cli.Env {
+	env := &cli.Env{
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: cli.IsTerminal(os.Stderr), OutIsTerminal: cli.IsTerminal(os.Stdout), Columns: cli.HelpWidth,
+		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: cli.Dial, Version: version,
 	}
-	env.ids = identity{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}
+	env.IDs = cli.Identity{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {
 		for _, g := range groups {
-			env.ids.groups = append(env.ids.groups, uint32(g))
+			env.IDs.Groups = append(env.IDs.Groups, uint32(g))
 		}
 	}
-	env.user = os.Getenv("USER")
-	if env.user == "" {
-		env.user = env.names.User(env.ids.uid)
+	env.User = os.Getenv("USER")
+	if env.User == "" {
+		env.User = env.Names.User(env.IDs.UID)
 	}
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)
-	env.umask = os.FileMode(mask) & 0o777
-	env.configDir, env.runDir, env.daemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), defaultConfigDir)
+	env.Umask = os.FileMode(mask) & 0o777
+	env.ConfigDir, env.RunDir, env.DaemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), config.DefaultConfigDir)
 	return env
 }
 
-// isTerminal reports whether f is a terminal.
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
-}
-
 // run executes one command line and returns the exit status.
-func run(ctx context.Context, env *environ, args []string) int {
+func run(ctx context.Context, env *cli.Env, args []string) int {
 	args, err := normalize(args)
 	if err != nil {
-		fmt.Fprintf(env.err, "dfs: %v\n", err)
-		return exitVerbUsage
+		fmt.Fprintf(env.Err, "dfs: %v\n", err)
+		return cli.ExitVerbUsage
 	}
 	root := newRoot(env)
 	root.SetArgs(args)
-	root.SetIn(env.in)
-	root.SetOut(env.out)
-	root.SetErr(env.err)
+	root.SetIn(env.In)
+	root.SetOut(env.Out)
+	root.SetErr(env.Err)
 	err = root.ExecuteContext(ctx)
-	var exit *exitError
-	var usage *usageError
+	var exit *cli.ExitError
+	var usage *cli.UsageError
 	switch {
 	case err == nil:
-		return exitDone
+		return cli.ExitDone
 	case errors.As(err, &exit):
-		return exit.code
+		return exit.Code
 	case errors.As(err, &usage):
-		printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
-		return exitNativeUsage
-	case interrupted(ctx):
-		return exitInterrupted
+		cli.PrintWrapped(env.Err, "dfs: %s\n", cli.PrintableLines(cli.Sentence(err)))
+		return cli.ExitNativeUsage
+	case cli.Interrupted(ctx):
+		return cli.ExitInterrupted
 	}
-	printWrapped(env.err, "dfs: %s\n", printableLines(sentence(err)))
-	return exitFailed
+	cli.PrintWrapped(env.Err, "dfs: %s\n", cli.PrintableLines(cli.Sentence(err)))
+	return cli.ExitFailed
 }
 
 // normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
@@ -94,12 +94,12 @@ func normalize(args []string) ([]string, error) {
 	var generic []string
 	i := 0
 	for i < len(args) {
-		def, _, hasValue, ok := findFlag(globalFlags(true), args[i])
-		if !ok || def.value == "" && def.name != "--json" {
+		def, _, hasValue, ok := shell.FindFlag(shell.GlobalFlags(true), args[i])
+		if !ok || def.Value == "" && def.Name != "--json" {
 			break
 		}
 		generic = append(generic, args[i])
-		if i++; def.value != "" && !hasValue {
+		if i++; def.Value != "" && !hasValue {
 			if i == len(args) {
 				return nil, fmt.Errorf("option %s needs a value", args[i-1])
 			}
@@ -132,7 +132,7 @@ func normalize(args []string) ([]string, error) {
 	if name == "--version" {
 		name = "version"
 	}
-	if word, dashed := strings.CutPrefix(name, "-"); dashed && (verbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
+	if word, dashed := strings.CutPrefix(name, "-"); dashed && (shell.VerbNamed(shellVerbs(), word) != nil || word == "help" || word == "usage") {
 		name = word
 	} else if dashed && name != "-h" && !strings.HasPrefix(word, "-") {
 		return []string{"--", name}, nil // not a verb; keep cobra from parsing it as one-letter options
@@ -141,7 +141,7 @@ func normalize(args []string) ([]string, error) {
 }
 
 // newRoot builds the command tree.
-func newRoot(env *environ) *cobra.Command {
+func newRoot(env *cli.Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "dfs",
 		Short: "A distributed file system: shell, administration and daemons in one command",
@@ -154,13 +154,13 @@ func newRoot(env *environ) *cobra.Command {
 File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs dfs -ls are the same.`,
 		SilenceErrors: true, SilenceUsage: true,
 	}
-	onlySubcommands(env, root)
+	cli.OnlySubcommands(env, root)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if code := usageStatus(cmd); code == exitVerbUsage {
-			fmt.Fprintf(env.err, "%s: %v\n", cmd.CommandPath(), err)
-			return &exitError{code}
+		if code := cli.UsageStatus(cmd); code == cli.ExitVerbUsage {
+			fmt.Fprintf(env.Err, "%s: %v\n", cmd.CommandPath(), err)
+			return &cli.ExitError{Code: code}
 		}
-		return &usageError{text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
+		return &cli.UsageError{Text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
 	})
 	root.AddGroup(
 		&cobra.Group{ID: "files", Title: "Files:"},
@@ -171,41 +171,41 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	for _, v := range shellVerbs() {
 		root.AddCommand(verbCommand(env, v, "files"))
 	}
-	admin := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
-	onlySubcommands(env, admin)
+	adminGroup := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
+	cli.OnlySubcommands(env, adminGroup)
 	for _, v := range verbsOfAdmin() {
-		admin.AddCommand(verbCommand(env, v, ""))
+		adminGroup.AddCommand(verbCommand(env, v, ""))
 	}
-	admin.AddCommand(restoreCommand(env), salvageCommand(env))
+	adminGroup.AddCommand(setup.RestoreCommand(env), setup.SalvageCommand(env))
 	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Make, list and remove the keys by which programs use a gateway", GroupID: "web"}
-	onlySubcommands(env, key)
-	for _, v := range keyVerbs() {
+	cli.OnlySubcommands(env, key)
+	for _, v := range admin.KeyVerbs() {
 		key.AddCommand(verbCommand(env, v, ""))
 	}
-	root.AddCommand(key, verbCommand(env, webVerb(), "web"))
-	root.AddCommand(admin, usageCommand(env), versionCommand(env), manCommand(env))
+	root.AddCommand(key, verbCommand(env, admin.WebVerb(), "web"))
+	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
 		root.AddCommand(c)
 	}
-	for _, c := range []*cobra.Command{mountCommand(env), umountCommand(env), flushCommand(env)} {
+	for _, c := range []*cobra.Command{mount.Command(env), mount.UmountCommand(env), mount.FlushCommand(env)} {
 		c.GroupID = "files"
 		root.AddCommand(c)
 	}
-	root.AddCommand(configCommand(env))
+	root.AddCommand(daemon.ConfigCommand(env))
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
 		var text strings.Builder
 		c.SetOut(&text)
 		help(c, args)
 		c.SetOut(nil)
-		env.printHelp(text.String())
+		env.PrintHelp(text.String())
 	})
 	root.SetHelpCommand(helpCommand(env))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	if c := childNamed(root, "completion"); c != nil {
-		onlySubcommands(env, c)
+		cli.OnlySubcommands(env, c)
 	}
 	checkArgs(root)
 	return root
@@ -221,9 +221,9 @@ func checkArgs(c *cobra.Command) {
 			}
 			name := strings.TrimPrefix(cmd.CommandPath(), "dfs ")
 			if len(args) == 0 || check(cmd, append(slices.Clone(args), "one more")) == nil {
-				return usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
+				return cli.Usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
 			}
-			return usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
+			return cli.Usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
 		}
 	}
 	for _, sub := range c.Commands() {
@@ -232,14 +232,14 @@ func checkArgs(c *cobra.Command) {
 }
 
 // emptyOption returns an error if a string option has an empty value. It skips the commands that
-// take a daemon's settings, which layeredConfig.check validates for all sources.
+// take a daemon's settings, which Layered.check validates for all sources.
 func emptyOption(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Lookup("config") != nil {
 		return nil
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.Type() == "string" && f.Value.String() == "" {
-			err = usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
+			err = cli.Usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
 		}
 	})
 	return err
@@ -257,7 +257,7 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 
 // helpCommand prints the help of commands. Each operand names a subcommand of the previous operand,
 // or else another top-level command.
-func helpCommand(env *environ) *cobra.Command {
+func helpCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -270,12 +270,12 @@ func helpCommand(env *environ) *cobra.Command {
 				} else if another := childNamed(root, name); another != nil {
 					wanted = append(wanted, another)
 				} else {
-					return unknownCommand(env, last, name)
+					return cli.UnknownCommand(env, last, name)
 				}
 			}
 			for i, c := range wanted {
 				if i > 0 {
-					fmt.Fprintln(env.out)
+					fmt.Fprintln(env.Out)
 				}
 				if err := c.Help(); err != nil {
 					return err
@@ -287,87 +287,51 @@ func helpCommand(env *environ) *cobra.Command {
 }
 
 // verbCommand wraps a verb for cobra; the verb parses its own options.
-func verbCommand(env *environ, v *verb, group string) *cobra.Command {
+func verbCommand(env *cli.Env, v *shell.Verb, group string) *cobra.Command {
 	c := &cobra.Command{
-		Use: v.name + " " + v.usage, Aliases: v.aliases, Short: v.short, GroupID: group,
-		Hidden: v.replaced != "", DisableFlagParsing: true, DisableFlagsInUseLine: true,
+		Use: v.Name + " " + v.Usage, Aliases: v.Aliases, Short: v.Short, GroupID: group,
+		Hidden: v.Replaced != "", DisableFlagParsing: true, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			as := v.name
+			as := v.Name
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
-			if v.parent == "key" { // "new" and "list" alone say little
+			if v.Parent == "key" { // "new" and "list" alone say little
 				as = "key " + as
 			}
-			if code := runVerb(cmd.Context(), env, v, as, args); code != exitDone {
-				return &exitError{code}
+			if code := shell.Run(cmd.Context(), env, v, as, args); code != cli.ExitDone {
+				return &cli.ExitError{Code: code}
 			}
 			return nil
 		},
 	}
-	c.SetHelpFunc(func(*cobra.Command, []string) { printVerbHelp(env, v) })
+	c.SetHelpFunc(func(*cobra.Command, []string) { shell.PrintVerbHelp(env, v) })
 	c.ValidArgsFunction = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-		return v.completion(cmd.Context(), env, args, word)
+		return v.Completion(cmd.Context(), env, args, word)
 	}
 	return c
 }
 
-// onlySubcommands makes c a pure command group. Without a subcommand it prints its help.
-func onlySubcommands(env *environ, c *cobra.Command) {
-	c.Args = cobra.ArbitraryArgs
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 || args[0] == "help" {
-			return cmd.Help()
-		}
-		return unknownCommand(env, cmd, args[0])
-	}
-}
-
-// unknownCommand reports an unknown subcommand in HDFS's words, and suggests similar names.
-func unknownCommand(env *environ, parent *cobra.Command, name string) error {
-	fmt.Fprintf(env.err, "%s: Unknown command\n", name)
-	var known []string
-	for _, c := range parent.Commands() {
-		if !c.Hidden {
-			known = append(known, c.Name())
-		}
-	}
-	if near := nearest(strings.TrimLeft(name, "-"), known); len(near) > 0 {
-		fmt.Fprintf(env.err, "Did you mean %s?\n", strings.Join(near, ", "))
-	}
-	fmt.Fprintf(env.err, "'%s --help' lists the commands.\n", parent.CommandPath())
-	return &exitError{usageStatus(parent)}
-}
-
-// usageStatus returns the exit status for wrong usage of a command group. The root and `dfs admin`
-// have counterparts in HDFS, so they use its status.
-func usageStatus(c *cobra.Command) int {
-	if !c.HasParent() || c.Name() == "admin" {
-		return exitVerbUsage
-	}
-	return exitNativeUsage
-}
-
 // usageCommand prints usage lines, as `hdfs dfs -usage` does.
-func usageCommand(env *environ) *cobra.Command {
+func usageCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "usage [cmd ...]", Short: "Print the usage lines of commands", DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				for _, v := range shellVerbs() {
-					if v.replaced == "" {
-						fmt.Fprintf(env.out, "\t[-%s]\n", strings.TrimSpace(v.name+" "+v.usage))
+					if v.Replaced == "" {
+						fmt.Fprintf(env.Out, "\t[-%s]\n", strings.TrimSpace(v.Name+" "+v.Usage))
 					}
 				}
 				return nil
 			}
 			for _, name := range args {
-				v := verbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
+				v := shell.VerbNamed(shellVerbs(), strings.TrimLeft(name, "-"))
 				if v == nil {
-					fmt.Fprintf(env.err, "%s: Unknown command\n", name)
-					return &exitError{exitVerbUsage}
+					fmt.Fprintf(env.Err, "%s: Unknown command\n", name)
+					return &cli.ExitError{Code: cli.ExitVerbUsage}
 				}
-				fmt.Fprintln(env.out, v.usageLine())
+				fmt.Fprintln(env.Out, v.UsageLine())
 			}
 			return nil
 		},
@@ -400,12 +364,12 @@ func thisBuild() build {
 	return b
 }
 
-func versionCommand(env *environ) *cobra.Command {
+func versionCommand(env *cli.Env) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			printVersion(env.out, asJSON)
+			printVersion(env.Out, asJSON)
 			return nil
 		},
 	}
@@ -416,7 +380,7 @@ func versionCommand(env *environ) *cobra.Command {
 func printVersion(w io.Writer, asJSON bool) {
 	b := thisBuild()
 	if asJSON {
-		encodeJSON(w, b, "")
+		cli.EncodeJSON(w, b, "")
 		return
 	}
 	fmt.Fprintf(w, "dfs %s (commit %s, %s, %s)\n", b.Version, b.Commit, b.Date, b.Go)

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
@@ -32,13 +34,13 @@ func bytesOf(n int) string {
 // noLeftovers fails if a temporary name is left in the cluster or below a local directory.
 func (r *rig) noLeftovers() {
 	r.t.Helper()
-	for _, name := range r.fs.names() {
-		if strings.Contains(name, temporaryMark) {
+	for _, name := range r.names() {
+		if strings.Contains(name, transfer.TemporaryMark) {
 			r.t.Errorf("left in the cluster: %s", name)
 		}
 	}
 	err := filepath.WalkDir(r.dir, func(path string, _ fs.DirEntry, err error) error {
-		if strings.Contains(path, temporaryMark) {
+		if strings.Contains(path, transfer.TemporaryMark) {
 			r.t.Errorf("left here: %s", path)
 		}
 		return err
@@ -51,12 +53,12 @@ func (r *rig) noLeftovers() {
 // interruptedContext is cancelled as a signal cancels it, when fire is called.
 func interruptedContext() (ctx context.Context, fire func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return ctx, func() { cancel(errInterrupted) }
+	return ctx, func() { cancel(cli.ErrInterrupted) }
 }
 
 func TestTreeThereAndBack(t *testing.T) {
 	r := newRig(t)
-	sizes := []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, copyBuffer - 1, copyBuffer, copyBuffer + 1, 3*copyBuffer + 7}
+	sizes := []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, transfer.BufferSize - 1, transfer.BufferSize, transfer.BufferSize + 1, 3*transfer.BufferSize + 7}
 	var want []string
 	for i, n := range sizes {
 		r.local(fmt.Sprintf("tree/d%d/f%d", i%3, n), bytesOf(n))
@@ -156,15 +158,15 @@ func TestPutKeepsOutOfTheWay(t *testing.T) {
 			t.Errorf("dfs %s: exit %d\n%s\nwant\n%s", line, code, got, want)
 		}
 	}
-	if got, _ := r.fs.content("/d/large"); got != bytesOf(10_000) {
+	if got, _ := r.content("/d/large"); got != bytesOf(10_000) {
 		t.Error("the file beside the missing one was not stored")
 	}
 	r.ok("put", "-f", small, "/small")
 	r.ok("put", "-f", large, "/large")
-	if got, _ := r.fs.content("/small"); got != "new" {
+	if got, _ := r.content("/small"); got != "new" {
 		t.Errorf("/small is %q", got)
 	}
-	if got, _ := r.fs.content("/large"); got != bytesOf(10_000) {
+	if got, _ := r.content("/large"); got != bytesOf(10_000) {
 		t.Error("/large was not replaced")
 	}
 	r.noLeftovers()
@@ -172,9 +174,9 @@ func TestPutKeepsOutOfTheWay(t *testing.T) {
 
 func TestStandardStreams(t *testing.T) {
 	r := newRig(t)
-	for _, n := range []int{0, 5, dfs.InlineMax + 1, 2*copyBuffer + 1} {
+	for _, n := range []int{0, 5, dfs.InlineMax + 1, 2*transfer.BufferSize + 1} {
 		path := fmt.Sprintf("/s%d", n)
-		r.env.in = strings.NewReader(bytesOf(n))
+		r.env.In = strings.NewReader(bytesOf(n))
 		r.ok("put", "-", path)
 		if got := r.ok("get", path, "-"); got != bytesOf(n) {
 			t.Errorf("%d bytes came back as %d", n, len(got))
@@ -183,13 +185,13 @@ func TestStandardStreams(t *testing.T) {
 	if got := r.ok("getmerge", "-nl", "/s5", "/s0", "-"); got != bytesOf(5)+"\n\n" {
 		t.Errorf("getmerge printed %q", got)
 	}
-	r.env.in = strings.NewReader("more")
+	r.env.In = strings.NewReader("more")
 	r.ok("append", "-", "/s5")
-	if got, _ := r.fs.content("/s5"); got != bytesOf(5)+"more" {
+	if got, _ := r.content("/s5"); got != bytesOf(5)+"more" {
 		t.Errorf("/s5 is %q", got)
 	}
 	r.ok("-appendToFile", r.local("x", "made"), "/made")
-	if got, _ := r.fs.content("/made"); got != "made" {
+	if got, _ := r.content("/made"); got != "made" {
 		t.Errorf("/made is %q", got)
 	}
 	r.noLeftovers()
@@ -208,11 +210,11 @@ func TestSourceChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
-			path := r.local("big", bytesOf(3*copyBuffer))
-			r.local("other", bytesOf(3*copyBuffer))
+			path := r.local("big", bytesOf(3*transfer.BufferSize))
+			r.local("other", bytesOf(3*transfer.BufferSize))
 			var fired atomic.Bool
-			r.fs.hook = func(op, _ string) error {
-				if op == "write" && !fired.Swap(true) {
+			r.hook = func(op, _ string) error {
+				if op == "Create" && !fired.Swap(true) {
 					return change(path)
 				}
 				return nil
@@ -224,7 +226,7 @@ func TestSourceChanges(t *testing.T) {
 			if code != 1 || !strings.Contains(errOut, "put: `"+path+"': "+name) {
 				t.Errorf("exit %d: %s", code, errOut)
 			}
-			if _, there := r.fs.content("/big"); there {
+			if _, there := r.content("/big"); there {
 				t.Error("a half file is there")
 			}
 			r.noLeftovers()
@@ -237,43 +239,47 @@ func TestSourceChanges(t *testing.T) {
 func TestInterrupt(t *testing.T) {
 	suite.Long(t)
 	prepare := func(r *rig) {
-		r.local("tree/big", bytesOf(2*copyBuffer+9))
+		r.local("tree/big", bytesOf(2*transfer.BufferSize+9))
 		r.local("tree/small", "small")
-		r.local("tree/sub/big", bytesOf(copyBuffer+1))
+		r.local("tree/sub/big", bytesOf(transfer.BufferSize+1))
 		r.place("/src/", "", recordedAt)
-		r.place("/src/big", bytesOf(2*copyBuffer+9), recordedAt)
+		r.place("/src/big", bytesOf(2*transfer.BufferSize+9), recordedAt)
 		r.place("/src/small", "small", recordedAt)
 	}
 	for _, line := range []string{"put -t 1 DIR/tree /dst", "cp -t 1 /src /dst", "get -t 1 /src DIR/dst"} {
 		t.Run(line[:3], func(t *testing.T) {
+			r := newRig(t)
+			prepare(r)
 			for step := 1; ; step++ {
-				r := newRig(t)
-				prepare(r)
+				r.ok("rm", "-rf", "/dst")
+				if err := os.RemoveAll(filepath.Join(r.dir, "dst")); err != nil {
+					t.Fatal(err)
+				}
 				ctx, fire := interruptedContext()
 				var ops atomic.Int64
-				r.fs.hook = func(string, string) error {
+				r.hook = func(string, string) error {
 					if ops.Add(1) == int64(step) {
 						fire()
 					}
 					return nil
 				}
 				code, _, errOut := r.runContext(ctx, strings.Fields(strings.ReplaceAll(line, "DIR", r.dir))...)
-				r.fs.hook = nil
+				r.hook = nil
 				if ops.Load() < int64(step) {
 					if code != 0 || step < 5 {
 						t.Fatalf("without an interrupt: exit %d after %d operations\n%s", code, ops.Load(), errOut)
 					}
 					return
 				}
-				if code != exitInterrupted {
+				if code != cli.ExitInterrupted {
 					t.Errorf("step %d: exit %d\n%s", step, code, errOut)
 				}
 				r.noLeftovers()
 				there := int64(0)
 				for path, want := range map[string]string{
-					"/dst/big": bytesOf(2*copyBuffer + 9), "/dst/small": "small", "/dst/sub/big": bytesOf(copyBuffer + 1),
+					"/dst/big": bytesOf(2*transfer.BufferSize + 9), "/dst/small": "small", "/dst/sub/big": bytesOf(transfer.BufferSize + 1),
 				} {
-					got, stored := r.fs.content(path)
+					got, stored := r.content(path)
 					if b, err := os.ReadFile(filepath.Join(r.dir, path)); err == nil {
 						got, stored = string(b), true
 					}
@@ -296,19 +302,23 @@ func TestInterrupt(t *testing.T) {
 // TestClusterFails makes every operation fail permanently in turn. The copy must stop, report the
 // error and leave no partial file.
 func TestClusterFails(t *testing.T) {
+	r := newRig(t)
+	r.local("tree/big", bytesOf(2*transfer.BufferSize+9))
+	r.local("tree/small", "small")
 	for step := 1; ; step++ {
-		r := newRig(t)
-		r.local("tree/big", bytesOf(2*copyBuffer+9))
-		r.local("tree/small", "small")
+		r.ok("rm", "-rf", "/dst")
 		var ops atomic.Int64
-		r.fs.hook = func(op, path string) error {
-			if n := ops.Add(1); n >= int64(step) && n < int64(step)+3 && op != "remove" {
-				return &fs.PathError{Op: op, Path: path, Err: dfserr.Errorf(dfserr.ErrNoSpace, "every chunkserver is full")}
+		r.hook = func(op, _ string) error {
+			if op == "data" || op == "Close" { // the master cannot refuse these
+				return nil
+			}
+			if n := ops.Add(1); n >= int64(step) && op != "Remove" {
+				return dfserr.Errorf(dfserr.ErrNoSpace, "every chunkserver is full")
 			}
 			return nil
 		}
 		code, _, errOut := r.run("put", "-t", "1", filepath.Join(r.dir, "tree"), "/dst")
-		r.fs.hook = nil
+		r.hook = nil
 		if ops.Load() < int64(step) {
 			if code != 0 || step < 5 {
 				t.Fatalf("without a failure: exit %d after %d operations\n%s", code, ops.Load(), errOut)
@@ -319,7 +329,7 @@ func TestClusterFails(t *testing.T) {
 			t.Errorf("step %d: exit %d\n%s", step, code, errOut)
 		}
 		r.noLeftovers()
-		if got, there := r.fs.content("/dst/big"); there && got != bytesOf(2*copyBuffer+9) {
+		if got, there := r.content("/dst/big"); there && got != bytesOf(2*transfer.BufferSize+9) {
 			t.Errorf("step %d: half a file", step)
 		}
 	}
@@ -330,7 +340,7 @@ func TestGetIntoFullDisk(t *testing.T) {
 		t.Skip("no /dev/full")
 	}
 	r := newRig(t)
-	r.place("/big", bytesOf(2*copyBuffer), recordedAt)
+	r.place("/big", bytesOf(2*transfer.BufferSize), recordedAt)
 	code, _, errOut := r.run("get", "/big", "/dev/full")
 	if code != 1 || errOut != "get: `/dev/full': No space left on device\n" {
 		t.Errorf("exit %d: %s", code, errOut)
@@ -340,12 +350,12 @@ func TestGetIntoFullDisk(t *testing.T) {
 // TestGetMeetsFullDisk simulates a full file system in the middle of a get, with a file size limit.
 func TestGetMeetsFullDisk(t *testing.T) {
 	r := newRig(t)
-	r.place("/big", bytesOf(4*copyBuffer), recordedAt)
+	r.place("/big", bytesOf(4*transfer.BufferSize), recordedAt)
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was); err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: copyBuffer + 1, Max: was.Max}); err != nil {
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: transfer.BufferSize + 1, Max: was.Max}); err != nil {
 		t.Skip(err)
 	}
 	path := filepath.Join(r.dir, "big")
@@ -377,15 +387,15 @@ func TestMoveFromLocal(t *testing.T) {
 	if _, err := os.Stat(a); err == nil {
 		t.Error("the local file is still there")
 	}
-	if got := r.fs.names(); !slices.Equal(got, []string{"/d", "/d/a", "/d/b"}) {
+	if got := r.names(); !slices.Equal(got, []string{"/d", "/d/a", "/d/b"}) {
 		t.Errorf("the cluster holds %q", got)
 	}
 }
 
 func TestTemporaryName(t *testing.T) {
 	long := strings.Repeat("x", dfs.NameMax)
-	a, b := temporaryName(long), temporaryName(long)
-	if len(a) > dfs.NameMax || a == b || !strings.Contains(a, temporaryMark) {
+	a, b := transfer.TemporaryName(long), transfer.TemporaryName(long)
+	if len(a) > dfs.NameMax || a == b || !strings.Contains(a, transfer.TemporaryMark) {
 		t.Errorf("temporary names %q and %q", a, b)
 	}
 }
@@ -401,7 +411,7 @@ func TestLinks(t *testing.T) {
 	if got := r.ok("cat", "/sym", "/hard"); got != "contentcontent" {
 		t.Errorf("cat printed %q", got)
 	}
-	if got := r.ok("ls", "-d", "/sym"); !strings.HasPrefix(got, "lrwxrwxrwx   - root supergroup          0 ") || !strings.HasSuffix(got, " /sym -> /f\n") {
+	if got := r.ok("ls", "-d", "/sym"); !strings.HasPrefix(got, "lrwxrwxrwx   - root supergroup          2 ") || !strings.HasSuffix(got, " /sym -> /f\n") {
 		t.Errorf("ls printed %q", got)
 	}
 	if got := r.ok("count", "/"); got != "           1            2                  7 /\n" {
@@ -411,7 +421,7 @@ func TestLinks(t *testing.T) {
 		t.Errorf("readlink of a file: exit %d %s", code, errOut)
 	}
 	r.ok("rm", "/sym")
-	if got := strings.Join(r.fs.names(), " "); got != "/f /hard" {
+	if got := strings.Join(r.names(), " "); got != "/f /hard" {
 		t.Errorf("after rm: %s", got)
 	}
 	if code, _, errOut := r.run("rm", "-r", "/"); code != 1 || !strings.HasPrefix(errOut, "rm: `/': Operation not permitted") {

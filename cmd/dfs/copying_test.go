@@ -17,12 +17,14 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/chunkserver"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/testcluster"
-
-	"golang.org/x/sys/unix"
 )
 
 // These tests cover what a copy preserves, follows and refuses. Those that need holes, links or
@@ -45,8 +47,8 @@ func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	}
 	t.Cleanup(func() { cl.Close() })
 	r = newRig(t)
-	r.env.dial = dialSDK
-	if err := r.env.setCurrent(cl.Masters()); err != nil {
+	r.env.Dial, r.env.WrapAdmin = cli.Dial, nil
+	if err := r.env.SetCurrent(cl.Masters()); err != nil {
 		t.Fatal(err)
 	}
 	return r, clusterDir
@@ -59,7 +61,7 @@ func (r *rig) fails(want []string, args ...string) {
 	got := strings.Split(strings.TrimSuffix(errOut, "\n"), "\n")
 	slices.Sort(got)
 	slices.Sort(want)
-	if code != exitFailed || !slices.Equal(got, want) {
+	if code != cli.ExitFailed || !slices.Equal(got, want) {
 		r.t.Errorf("dfs %s: exit %d\n%s\nwant\n%s", strings.Join(args, " "), code, strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
@@ -67,7 +69,7 @@ func (r *rig) fails(want []string, args ...string) {
 // TestPutOfGrowingFile appends to a file at every operation of a put. The put must store the
 // contents that the file had when the put began.
 func TestPutOfGrowingFile(t *testing.T) {
-	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, copyBuffer, 3*copyBuffer + 5} {
+	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, transfer.BufferSize, 3*transfer.BufferSize + 5} {
 		r := newRig(t)
 		path := r.local("log", bytesOf(n))
 		log, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
@@ -76,15 +78,15 @@ func TestPutOfGrowingFile(t *testing.T) {
 		}
 		defer log.Close()
 		lines := 0
-		r.fs.hook = func(op, _ string) error {
-			if lines++; op == "stat" || lines > 100 {
+		r.hook = func(op, _ string) error {
+			if lines++; op == "GetAttr" || lines > 100 {
 				return nil // the file is not open yet, or the put no longer checks its end
 			}
 			_, err := log.WriteString("one line more\n")
 			return err
 		}
 		r.ok("put", path, "/log")
-		if got, _ := r.fs.content("/log"); got != bytesOf(n) {
+		if got, _ := r.content("/log"); got != bytesOf(n) {
 			t.Errorf("of %d bytes %d were stored", n, len(got))
 		}
 		r.noLeftovers()
@@ -93,6 +95,7 @@ func TestPutOfGrowingFile(t *testing.T) {
 
 // TestPutOfBusyLog puts files at the very moment at which another program appends to them.
 func TestPutOfBusyLog(t *testing.T) {
+	suite.Long(t)
 	r := newRig(t)
 	for i := range 500 {
 		path := r.local(fmt.Sprintf("log%d", i), "first\n")
@@ -111,7 +114,7 @@ func TestPutOfBusyLog(t *testing.T) {
 		r.ok("put", "-f", path, "/log")
 		writer.Wait()
 		log.Close()
-		if got, _ := r.fs.content("/log"); !strings.HasPrefix(got, "first\n") || len(got)%5 != 1 {
+		if got, _ := r.content("/log"); !strings.HasPrefix(got, "first\n") || len(got)%5 != 1 {
 			t.Fatalf("stored %q", got)
 		}
 	}
@@ -125,7 +128,7 @@ func TestPutOfFileWithoutLength(t *testing.T) {
 	}
 	r := newRig(t)
 	r.ok("put", "/proc/version", "/version")
-	if got, _ := r.fs.content("/version"); got != string(want) {
+	if got, _ := r.content("/version"); got != string(want) {
 		t.Errorf("stored %q", got)
 	}
 }
@@ -155,7 +158,7 @@ func TestPutFollowsLinks(t *testing.T) {
 		line("dir2/up", back), line("pipe", "is a fifo: only files, directories and symbolic links are copied"),
 	}, "put", tree, "/copy")
 	want := []string{"/copy", "/copy/-rf", "/copy/dir", "/copy/dir/g\n\xff", "/copy/dir2", "/copy/dir2/f", "/copy/file", "/copy/sub", "/copy/sub/f"}
-	if got := r.fs.names(); !slices.Equal(got, want) {
+	if got := r.names(); !slices.Equal(got, want) {
 		t.Errorf("stored %q", got)
 	}
 	for _, option := range []string{"-P", "--no-dereference"} {
@@ -221,7 +224,7 @@ func TestPutContinuesAfterErrors(t *testing.T) {
 	r.fails([]string{
 		"put: `" + r.dir + "/tree/closed': Permission denied", "put: `" + secret + "': Permission denied",
 	}, "put", filepath.Join(r.dir, "tree"), "/t")
-	if got := r.fs.names(); !slices.Contains(got, "/t/a") || !slices.Contains(got, "/t/z/z") {
+	if got := r.names(); !slices.Contains(got, "/t/a") || !slices.Contains(got, "/t/z/z") {
 		t.Errorf("stored only %q", got)
 	}
 }
@@ -284,12 +287,12 @@ func TestHolesThereAndBack(t *testing.T) {
 	r.ok("cp", "/d", "/e")
 	r.ok("get", "/e", filepath.Join(r.dir, "back"))
 	for name, want := range map[string]int64{"sparse": dfs.MiB, "hole": 0} {
-		s, err := dialSDK(t.Context(), target{masters: r.masters()})
+		s, err := cli.Dial(t.Context(), cli.Target{Masters: r.masters()})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, dir := range []string{"/d/", "/e/"} {
-			if i, err := s.Stat(t.Context(), dir+name); err != nil || i.Size != length || i.Size-i.Holes != want {
+			if i, err := s.Stat(t.Context(), dir+name); err != nil || i.Size() != length || i.Size()-i.Attr.Holes != want {
 				t.Errorf("%s%s: %+v %v", dir, name, i, err)
 			}
 		}
@@ -316,7 +319,7 @@ func TestHolesThereAndBack(t *testing.T) {
 // masters reads which cluster is current.
 func (r *rig) masters() []string {
 	r.t.Helper()
-	recorded, err := r.env.recordedClusters()
+	recorded, err := r.env.RecordedClusters()
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -402,7 +405,7 @@ func TestDamagedReplicas(t *testing.T) {
 	}
 	named := fmt.Sprintf("`/f': Bytes %d to %d of the file are damaged in every replica", at, at+dfs.BlockSize)
 	code, out, errOut := r.run("cat", "/f", "/g", "/none")
-	if code != exitFailed || out != data[:at]+"good" {
+	if code != cli.ExitFailed || out != data[:at]+"good" {
 		t.Errorf("cat: exit %d, %d bytes", code, len(out))
 	}
 	if lines := strings.Split(errOut, "\n"); len(lines) != 3 || !strings.HasPrefix(lines[1], "cat: "+named) {
@@ -411,7 +414,7 @@ func TestDamagedReplicas(t *testing.T) {
 	r.ok("mkdir", "/d")
 	r.ok("mv", "/f", "/g", "/d")
 	back := filepath.Join(r.dir, "back")
-	if code, _, errOut := r.run("get", "/d", back); code != exitFailed || !strings.HasPrefix(errOut, "get: "+strings.Replace(named, "/f", "/d/f", 1)) {
+	if code, _, errOut := r.run("get", "/d", back); code != cli.ExitFailed || !strings.HasPrefix(errOut, "get: "+strings.Replace(named, "/f", "/d/f", 1)) {
 		t.Errorf("get: exit %d: %s", code, errOut)
 	}
 	left, err := os.ReadDir(back)
@@ -425,13 +428,13 @@ func TestDamagedReplicas(t *testing.T) {
 func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	r := newRig(t)
 	log, other := r.local("tree/a.log", "line\n"), r.local("else/f", "f")
-	r.local("tree/b", bytesOf(2*copyBuffer))
+	r.local("tree/b", bytesOf(2*transfer.BufferSize))
 	link := filepath.Join(r.dir, "tree/link")
 	if err := os.Symlink("../else", link); err != nil {
 		t.Fatal(err)
 	}
-	r.fs.hook = func(op, path string) error {
-		if op != "close" {
+	r.hook = func(op, path string) error {
+		if op != "CommitLength" {
 			return nil
 		}
 		r.local("tree/new", "new")
@@ -443,7 +446,7 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 		return errors.Join(err, f.Close())
 	}
 	code, _, errOut := r.run("moveFromLocal", "-t", "1", filepath.Join(r.dir, "tree"), "/t")
-	if code != exitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
+	if code != cli.ExitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
 		t.Errorf("exit %d: %s", code, errOut)
 	}
 	for path, there := range map[string]bool{
@@ -528,9 +531,9 @@ func TestProgressNeverGoesBack(t *testing.T) {
 	suite.Long(t)
 	r := newRig(t)
 	for i := range 4 {
-		r.local(fmt.Sprintf("tree/%d/f", i), bytesOf((i+1)*copyBuffer))
+		r.local(fmt.Sprintf("tree/%d/f", i), bytesOf((i+1)*transfer.BufferSize))
 		r.place(fmt.Sprintf("/tree/%d/", i), "", recordedAt)
-		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*copyBuffer), recordedAt)
+		r.place(fmt.Sprintf("/tree/%d/f", i), bytesOf((i+1)*transfer.BufferSize), recordedAt)
 	}
 	for _, args := range [][]string{
 		{"put", "-t", "1", filepath.Join(r.dir, "tree"), "/put"},
@@ -538,8 +541,8 @@ func TestProgressNeverGoesBack(t *testing.T) {
 		{"get", "-t", "1", "/tree", filepath.Join(r.dir, "get")},
 	} {
 		p := newTerminal(t)
-		r.fs.hook = func(op, path string) error {
-			if op != "write" && (op != "read" || args[0] != "get") {
+		r.hook = func(op, path string) error {
+			if op != "data" {
 				return nil
 			}
 			for seen := len(p.fills()); len(p.fills()) == seen; {
@@ -552,13 +555,28 @@ func TestProgressNeverGoesBack(t *testing.T) {
 			return nil
 		}
 		env := *r.env
-		env.out, env.err, env.errIsTerminal = &bytes.Buffer{}, p.File, true
+		env.Out, env.Err, env.ErrIsTerminal = &bytes.Buffer{}, p.File, true
 		if code := run(context.Background(), &env, args); code != 0 {
 			t.Errorf("dfs %s: exit %d", args[0], code)
 		}
-		r.fs.hook = nil
+		r.hook = nil
 		if fills := p.fills(); !slices.IsSorted(fills) || len(fills) < 8 || fills[len(fills)-1] < 500 {
 			t.Errorf("dfs %s: the bar went %v", args[0], fills)
 		}
+	}
+}
+
+// TestPreservedModeLocksOut copies directories whose mode denies their new owner all access. The
+// copy sets the mode of a parent first, and must still reach the subdirectories.
+func TestPreservedModeLocksOut(t *testing.T) {
+	r := newRig(t)
+	r.ok("mkdir", "-p", "/src/a/b")
+	r.ok("chmod", "-R", "055", "/src")
+	r.ok("chmod", "777", "/")
+	r.env.IDs = cli.Identity{UID: 1002, GID: 2002}
+	r.ok("cp", "-ptp", "/src", "/dst")
+	r.env.IDs = cli.Identity{}
+	if got := r.ok("stat", "%a %u", "/dst", "/dst/a", "/dst/a/b"); got != strings.Repeat("55 bob\n", 3) {
+		t.Errorf("the copies have\n%s", got)
 	}
 }

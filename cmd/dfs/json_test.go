@@ -10,13 +10,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	type inner struct{ List []int }
 	shared := &inner{}
 	var out strings.Builder
-	encodeJSON(&out, struct {
+	cli.EncodeJSON(&out, struct {
 		inner
 		Pointer, None *inner
 		Map           map[string]any
@@ -29,12 +33,17 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 	}
 }
 
-// TestOnlyOneJSONEncoder checks that every command, including new ones, prints through encodeJSON.
+// TestOnlyOneJSONEncoder checks that every command, including new ones, prints through EncodeJSON.
 func TestOnlyOneJSONEncoder(t *testing.T) {
-	allowed := map[string]int{"json.go": 1, "local.go": 1 /* cluster.json */, "mount.go": 1 /* a message to the parent process */}
-	files, err := filepath.Glob("*.go")
-	if err != nil || !slices.Contains(files, "json.go") {
-		t.Fatal(files, err)
+	allowed := map[string]int{
+		"internal/cli/json.go":    1,
+		"internal/local/local.go": 1, // cluster.json
+		"internal/mount/mount.go": 1, // a message to the parent process
+	}
+	files, err := filepath.Glob("internal/*/*.go")
+	top, topErr := filepath.Glob("*.go")
+	if files = append(files, top...); err != nil || topErr != nil || !slices.Contains(files, "internal/cli/json.go") {
+		t.Fatal(files, err, topErr)
 	}
 	encoder := regexp.MustCompile(`\bjson\.(NewEncoder|Marshal|MarshalIndent)\(`)
 	for _, file := range files {
@@ -86,19 +95,19 @@ func TestJSONHasNoNullLists(t *testing.T) {
 		"admin forget": "-plan " + server.ID, "admin expel": "-f client nobody", "admin revert": "-plan /empty", "key token": key.ID, "key remove": key.ID,
 	}
 	lines := []string{"version", "config show", "local status --dir cluster"}
-	add := func(under string, verbs ...*verb) {
+	add := func(under string, verbs ...*shell.Verb) {
 		for _, v := range slices.Backward(verbs) { // a key is used before it is removed
-			if line := under + v.name; v.printsJSON {
-				if operands[line] == "" && v.min > 0 || v.name == "find" {
+			if line := under + v.Name; v.PrintsJSON {
+				if operands[line] == "" && v.Min > 0 || v.Name == "find" {
 					operands[line] = "/empty"
 				}
 				lines = append(lines, line)
 			}
 		}
 	}
-	add("", append(shellVerbs(), webVerb())...)
+	add("", append(shellVerbs(), admin.WebVerb())...)
 	add("admin ", verbsOfAdmin()...)
-	add("key ", keyVerbs()...)
+	add("key ", admin.KeyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {
 		code, out, specified := w.dfs(slices.Concat(strings.Fields(line), []string{"--json"}, strings.Fields(operands[line]))...)

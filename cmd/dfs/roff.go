@@ -2,10 +2,11 @@ package main
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // roff builds a manual page from help texts.
@@ -36,7 +37,7 @@ func (p *roff) heading(kind, title string) {
 // description. An empty line ends a paragraph.
 func (p *roff) text(s string) {
 	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
-		switch m := termAndMeaning.FindStringSubmatch(line); {
+		switch m := cli.TermAndMeaning.FindStringSubmatch(line); {
 		case m != nil:
 			p.term(m[1], m[2])
 		case line == "":
@@ -46,8 +47,6 @@ func (p *roff) text(s string) {
 		}
 	}
 }
-
-var termAndMeaning = regexp.MustCompile(`^\s+(\S.*?)(?:\s{2,}(\S.*))?$`)
 
 // term writes an item of a definition list.
 func (p *roff) term(term, meaning string) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // Each step starts from the result of the previous one.
@@ -46,11 +47,11 @@ func TestRefusalsNameFlags(t *testing.T) {
 	r, _ := newClusterRig(t)
 	r.ok("mkdir", "-p", "/d/e")
 	r.ok("put", r.local("f", "text"), "/d/e/f")
-	masters, err := r.env.recordedClusters()
+	masters, err := r.env.RecordedClusters()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.loginDir()})
+	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.LoginDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,6 +62,22 @@ func TestRefusalsNameFlags(t *testing.T) {
 	for _, args := range []string{"rm /d/e/f", "rm -r /d", "mv /d/e/f /g", "chmod 600 /d/e/f", "truncate 0 /d/e/f", "setfacl -m u:bob:r /d/e/f"} {
 		if code, _, errOut := r.run(strings.Fields(args)...); code == 0 || !strings.Contains(errOut, "is immutable") {
 			t.Errorf("%s: exit %d, %s", args, code, errOut)
+		}
+	}
+}
+
+// TestTestHonorsACLs: test -r and test -w used to look at the mode alone.
+func TestTestHonorsACLs(t *testing.T) {
+	r := newRig(t)
+	r.ok("touchz", "/f")
+	r.ok("chmod", "604", "/f")
+	r.ok("setfacl", "-m", "u:bob:rw,u:carol:-", "/f")
+	for uid, want := range map[uint32]int{1002: cli.ExitDone, 1003: cli.ExitFailed} {
+		r.env.IDs = cli.Identity{UID: uid, GID: 2002}
+		for _, flag := range []string{"-r", "-w"} {
+			if code, _, errOut := r.run("test", flag, "/f"); code != want {
+				t.Errorf("test %s as user %d: exit %d, want %d\n%s", flag, uid, code, want, errOut)
+			}
 		}
 	}
 }

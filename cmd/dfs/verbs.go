@@ -4,37 +4,44 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/admin"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/demo"
+	"dfs/cmd/dfs/internal/fscmd"
+	"dfs/cmd/dfs/internal/local"
+	"dfs/cmd/dfs/internal/setup"
+	"dfs/cmd/dfs/internal/shell"
 )
 
-// shellVerbs returns the file verbs, in the order of the help.
-func shellVerbs() []*verb {
-	return slices.Concat(lsVerbs(), treeVerbs(), copyVerbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), findVerbs(), inspectVerbs())
-}
-
 // verbsOfAdmin returns the verbs of `dfs admin`.
-func verbsOfAdmin() []*verb {
-	return append(adminVerbs(), verbNamed(inspectVerbs(), "fsck"))
+func verbsOfAdmin() []*shell.Verb {
+	return append(admin.Verbs(), shell.VerbNamed(admin.InspectVerbs(), "fsck"))
 }
 
 // verbOf returns the verb that a command runs, or nil if the command is not a verb.
-func verbOf(c *cobra.Command) *verb {
+func verbOf(c *cobra.Command) *shell.Verb {
 	switch c.Parent().CommandPath() {
 	case "dfs":
-		return verbNamed(append(shellVerbs(), webVerb()), c.Name())
+		return shell.VerbNamed(append(shellVerbs(), admin.WebVerb()), c.Name())
 	case "dfs key":
-		return verbNamed(keyVerbs(), c.Name())
+		return shell.VerbNamed(admin.KeyVerbs(), c.Name())
 	case "dfs admin":
-		return verbNamed(verbsOfAdmin(), c.Name())
+		return shell.VerbNamed(verbsOfAdmin(), c.Name())
 	}
 	return nil
 }
 
-// verbNamed finds a verb by name or alias.
-func verbNamed(verbs []*verb, name string) *verb {
-	for _, v := range verbs {
-		if v.name == name || slices.Contains(v.aliases, name) {
-			return v
-		}
+// daemonCommands returns the commands that set up and run servers.
+func daemonCommands(env *cli.Env) []*cobra.Command {
+	return []*cobra.Command{
+		local.MiniCommand(env), local.Command(env), demo.Command(env), setup.InitCommand(env), setup.JoinCommand(env), setup.RelocateCommand(env),
+		setup.LoginCommand(env), cli.LogoutCommand(env), daemon.MasterCommand(env), daemon.ChunkserverCommand(env), daemon.GatewayCommand(env),
 	}
-	return nil
+}
+
+// shellVerbs returns the file verbs, in the order of the help.
+func shellVerbs() []*shell.Verb {
+	return slices.Concat(fscmd.Verbs(), admin.InspectVerbs())
 }

@@ -19,12 +19,15 @@ func mayImport() map[string][]string {
 		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
 		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":          {},
+		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
+		"internal/async":        {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
 		"internal/boottime":     {"internal/planted"},
 		"internal/rpc":          {"internal/dfs", "internal/dfserr"},
+		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/method", "internal/planted"},
@@ -42,7 +45,7 @@ func mayImport() map[string][]string {
 		"internal/meter":        {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
-		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
@@ -65,7 +68,7 @@ func mayImport() map[string][]string {
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
-			"proto/…", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
+			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
 		"master/backup": {"proto/…", "internal/…"},
 		// The services of a term, from the bottom up.
@@ -86,8 +89,8 @@ func mayImport() map[string][]string {
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
-		"chunkserver/scrub": {"chunkserver/store", "internal/dfs", "internal/dfserr"},
+		"chunkserver/store": {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
+		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
@@ -99,24 +102,60 @@ func mayImport() map[string][]string {
 		},
 		"client/files": {
 			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "client/internal/task",
-			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
+			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc",
 		},
 		"client/internal/task": {},
-		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
+		"client/masters":       {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
 		"client":               {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
-		"gateway/door":    {"client", "internal/…"},
-		"gateway/web":     {"gateway/door", "client", "internal/…"},
-		"gateway/webhdfs": {"gateway/door", "client", "internal/…"},
-		"gateway":         {"gateway/…", "client", "internal/…"},
+		"gateway/frontend": {"client", "internal/…"},
+		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
+		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
+		"gateway":          {"gateway/…", "client", "internal/…"},
 
-		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
+		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},
+		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/proc":   {"client"},
+
+		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
+
 		// Of the servers' subpackages, only those whose types appear in their Config.
-		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},
-		"bench":   {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
+		"cmd/dfs": {"cmd/dfs/internal/…", "master/settings", "internal/…"},
+		"cmd/dfs/internal/demo": {
+			"cmd/dfs/internal/local", "cmd/dfs/internal/transfer", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
+			"client", "internal/…",
+		},
+		"cmd/dfs/internal/local": {
+			"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "client", "fusefs", "gateway", "internal/…",
+		},
+		"cmd/dfs/internal/setup": {
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "master/backup", "chunkserver/store", "internal/…",
+		},
+		"cmd/dfs/internal/mount": {
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"client", "fusefs", "internal/…",
+		},
+		"cmd/dfs/internal/daemon": {
+			"cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"master", "chunkserver", "chunkserver/store", "client", "gateway", "internal/…",
+		},
+		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "master/backup", "client", "internal/…"},
+		"cmd/dfs/internal/fscmd": {
+			"cmd/dfs/internal/transfer", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
+			"client", "internal/…",
+		},
+		"cmd/dfs/internal/transfer": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "internal/…"},
+		"cmd/dfs/internal/shell":    {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "internal/…"},
+		"cmd/dfs/internal/config":   {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
+		"cmd/dfs/internal/cli":      {"client", "internal/…"},
+
+		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 	}
 }
 

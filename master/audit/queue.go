@@ -3,6 +3,7 @@ package audit
 import (
 	"sync"
 
+	"dfs/internal/async"
 	"dfs/internal/event"
 )
 
@@ -70,9 +71,9 @@ func (q *queue) add(events []event.Event) {
 		q.next.add(e)
 		q.bytes += size
 	}
-	poke(q.nonEmpty)
+	async.Wake(q.nonEmpty)
 	if q.bytes > q.limit/2 {
-		poke(q.urgent)
+		async.Wake(q.urgent)
 	}
 }
 
@@ -81,8 +82,8 @@ func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.next.last = true
-	poke(q.nonEmpty)
-	poke(q.urgent)
+	async.Wake(q.nonEmpty)
+	async.Wake(q.urgent)
 }
 
 // take removes and returns all queued events.
@@ -92,12 +93,4 @@ func (q *queue) take() batch {
 	b := q.next
 	q.next, q.bytes = batch{last: b.last}, 0
 	return b
-}
-
-// poke signals a channel of capacity one without blocking.
-func poke(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/meter"
-	"dfs/internal/rpc"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master/coherence"
@@ -135,7 +135,7 @@ func withCollector(t *testing.T, f func(t *testing.T, c *Collector)) {
 		cfg.FSM = fsm.New(cfg.DB, fsm.Config{})
 		leads := make(chan struct{})
 		cfg.Raft, err = raftlog.Open(t.Context(), raftlog.Config{
-			FS: disk, Dir: "log", ID: "1", Bind: []string{"master:1"}, Network: rpc.NewMem().Host("master"),
+			FS: disk, Dir: "log", ID: "1", Bind: []string{"master:1"}, Network: memnet.New().Host("master"),
 			Bootstrap: true, FSM: cfg.FSM, State: cfg.DB,
 			OnLead: func(ctx context.Context) {
 				close(leads)

@@ -1,0 +1,280 @@
+package frontend
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+)
+
+// A transfer moves a file in pieces. It needs a slot to hold a piece in memory, and releases both
+// while its connection is idle. It may pipeline, with many pieces in flight, only while its user
+// holds few slots. Every user has the same limit on concurrent I/O to the cluster, so that many
+// transfers get no more bandwidth than one.
+const (
+	pieceBytes       = 512 * dfs.KiB
+	maxPiecesPerUser = 16   // concurrent I/Os of a user, and the depth of a pipeline
+	maxPipelined     = 12   // pipelined transfers in a class
+	guaranteedSlots  = 4    // up to this many, a user may pipeline and never waits for a slot
+	userStreamSlots  = 256  // slots for one user's streams
+	totalStreamSlots = 512  // slots for all streams
+	userSmallSlots   = 64   // slots for one user's transfers of at most one piece
+	totalSmallSlots  = 128  // slots for all such transfers
+	maxOpenPerUser   = 2048 // in a class, including idle and waiting transfers; more are refused
+	maxPieceHold     = time.Second
+
+	// idleAfter is how long a connection may be silent before its transfer loses its slot.
+	idleAfter = 2 * time.Second
+	// resumeWait bounds the wait for a slot in mid-transfer, when giving up would lose work. A new
+	// transfer waits for masterTimeout.
+	resumeWait = 5 * time.Minute
+
+	// A call that is blocked on a connection keeps its buffer, and cannot be interrupted without
+	// breaking TLS. So only maxDirect transfers of a class hand their pieces to the connection. The
+	// others copy through a buffer of relayBytes, which is all that they hold while they are idle.
+	maxDirect  = 32
+	relayBytes = 32 * dfs.KiB
+)
+
+type piece = [pieceBytes]byte
+
+// Scheduler admits the transfers of a gateway within a bounded amount of memory, and gives each
+// user a fair share. It is safe for concurrent use.
+type Scheduler struct {
+	pieces sync.Pool
+
+	mu sync.Mutex
+	// Transfers of at most one piece share no limit with streams, and so never queue behind them.
+	small, streams class         // guarded by mu
+	changed        chan struct{} // guarded by mu: closed when a transfer gets or releases a slot, or ends
+}
+
+// class is a group of transfers that compete for the same slots. Every change ends with
+// dispatchLocked, so no transfer waits while there is a slot that it may take.
+type class struct {
+	userSlots, totalSlots          int // limits
+	users                          map[uint32]*share
+	open, slots, pipelined, direct int
+	resuming, arriving             []*transfer // queues for a slot; resuming has priority
+}
+
+// share is one user's usage in a class.
+type share struct {
+	open, slots int           // guarded by Scheduler.mu
+	inFlight    chan struct{} // semaphore for I/O to the cluster
+}
+
+// NewScheduler returns a Scheduler with the default limits.
+func NewScheduler() *Scheduler {
+	return &Scheduler{
+		pieces:  sync.Pool{New: func() any { return new(piece) }},
+		small:   class{userSlots: userSmallSlots, totalSlots: totalSmallSlots, users: map[uint32]*share{}},
+		streams: class{userSlots: userStreamSlots, totalSlots: totalStreamSlots, users: map[uint32]*share{}},
+		changed: make(chan struct{}),
+	}
+}
+
+// transfer is the Scheduler's state for one download or upload. Only doIO may be called
+// concurrently.
+type transfer struct {
+	*Scheduler
+	uid   uint32
+	class *class
+	share *share
+
+	isDirect bool
+	// serialFor counts the pieces for which the transfer may not pipeline because it was idle.
+	// Otherwise a slow reader would repeatedly cause a full read-ahead that is then dropped.
+	serialFor int
+
+	hasSlot, isPipelined bool          // guarded by mu
+	granted              chan struct{} // guarded by mu: closed when the transfer gets its slot
+}
+
+// enter waits for a slot for a new transfer of size bytes, or -1 if the size is unknown. It returns
+// ErrOverloaded if no slot becomes free in time.
+func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfer, error) {
+	c := &l.streams
+	if 0 <= size && size <= pieceBytes {
+		c = &l.small
+	}
+	l.mu.Lock()
+	s := c.users[uid]
+	if s == nil {
+		s = &share{inFlight: make(chan struct{}, maxPiecesPerUser)}
+		c.users[uid] = s
+	}
+	if s.open >= maxOpenPerUser {
+		l.mu.Unlock()
+		return nil, fmt.Errorf("%w: user %d already has %d transfers open", ErrOverloaded, uid, maxOpenPerUser)
+	}
+	s.open++
+	c.open++
+	t := &transfer{Scheduler: l, uid: uid, class: c, share: s}
+	t.queueLocked(&c.arriving)
+	l.mu.Unlock()
+	if err := t.await(ctx, &c.arriving, masterTimeout); err != nil {
+		t.leave()
+		return nil, err
+	}
+	return t, nil
+}
+
+// ensureSlot waits until the transfer has a slot for its next piece. If other transfers are waiting
+// to resume, it queues behind them, so that all started transfers make progress.
+func (l *transfer) ensureSlot(ctx context.Context) error {
+	l.serialFor = max(0, l.serialFor-1)
+	l.mu.Lock()
+	if !l.hasSlot || len(l.class.resuming) > 0 {
+		l.releaseLocked()
+		l.queueLocked(&l.class.resuming)
+	}
+	l.mu.Unlock()
+	return l.await(ctx, &l.class.resuming, resumeWait)
+}
+
+func (l *transfer) queueLocked(queue *[]*transfer) {
+	l.granted = make(chan struct{})
+	*queue = append(*queue, l)
+	l.dispatchLocked()
+}
+
+// await waits until the transfer has a slot. After an error the transfer is no longer queued.
+func (l *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Duration) error {
+	select {
+	case <-l.granted:
+	default:
+		select {
+		case <-l.granted:
+		case <-time.After(limit):
+		case <-ctx.Done():
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.hasSlot {
+		if !l.isDirect && l.class.direct < maxDirect {
+			l.isDirect = true
+			l.class.direct++
+		}
+		return nil
+	}
+	*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t == l })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return fmt.Errorf("%w: the request has waited %v behind %d active transfers, of which %d are those of user %d",
+		ErrOverloaded, limit, l.class.slots, l.share.slots, l.uid)
+}
+
+// dispatchLocked grants the free slots of the class to waiting transfers.
+func (l *transfer) dispatchLocked() {
+	c := l.class
+	for _, queue := range []*[]*transfer{&c.resuming, &c.arriving} {
+		for _, t := range *queue {
+			if s := t.share; s.slots < guaranteedSlots || s.slots < c.userSlots && c.slots < c.totalSlots {
+				s.slots++
+				c.slots++
+				t.hasSlot = true
+				close(t.granted)
+			}
+		}
+		*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t.hasSlot })
+	}
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+func (l *transfer) releaseLocked() {
+	l.setPipelinedLocked(false)
+	if l.hasSlot {
+		l.hasSlot = false
+		l.share.slots--
+		l.class.slots--
+	}
+}
+
+// idle releases the slot until the next ensureSlot. The caller must have dropped its pieces.
+func (l *transfer) idle() {
+	l.serialFor = maxPiecesPerUser
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked()
+	l.dispatchLocked()
+}
+
+// leave ends the transfer.
+func (l *transfer) leave() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked()
+	if l.isDirect {
+		l.class.direct--
+	}
+	l.class.open--
+	if l.share.open--; l.share.open == 0 {
+		delete(l.class.users, l.uid)
+	}
+	l.dispatchLocked()
+}
+
+// TransferCounts counts the transfers of a gateway by their state.
+type TransferCounts struct {
+	Active  int // hold a slot
+	Idle    int // have released their slot because their connection is silent
+	Waiting int // are queued for a slot
+}
+
+// Counts returns the numbers of transfers.
+func (l *Scheduler) Counts() TransferCounts {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	active := l.small.slots + l.streams.slots
+	waiting := len(l.small.resuming) + len(l.small.arriving) + len(l.streams.resuming) + len(l.streams.arriving)
+	return TransferCounts{Active: active, Waiting: waiting, Idle: l.small.open + l.streams.open - active - waiting}
+}
+
+// Transfers returns the number of transfers in progress, and a channel that is closed when that
+// number may have changed.
+func (l *Scheduler) Transfers() (n int, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed
+}
+
+// tryPipeline reevaluates whether the transfer may have many pieces in flight, and reports the
+// result.
+func (l *transfer) tryPipeline() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setPipelinedLocked(l.serialFor == 0 && l.share.slots <= guaranteedSlots && (l.isPipelined || l.class.pipelined < maxPipelined))
+	return l.isPipelined
+}
+
+func (l *transfer) setPipelinedLocked(pipelined bool) {
+	switch {
+	case pipelined && !l.isPipelined:
+		l.class.pipelined++
+	case !pipelined && l.isPipelined:
+		l.class.pipelined--
+	}
+	l.isPipelined = pipelined
+}
+
+// doIO runs a call that reads or writes one piece in the cluster, within the user's limit on
+// concurrent I/O. A transfer that waits for its user's slow connection does not count against the
+// limit. One that waits for unavailable chunkservers counts for at most maxPieceHold.
+func (l *transfer) doIO(ctx context.Context, move func() error) error {
+	select {
+	case l.share.inFlight <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	release := sync.OnceFunc(func() { <-l.share.inFlight })
+	defer release()
+	defer time.AfterFunc(maxPieceHold, release).Stop()
+	return move()
+}
