@@ -1,5 +1,5 @@
-// Package async has the two primitives of background loops: a sleep that a context can end, and a
-// wake-up that never blocks.
+// Package async has the primitives of background loops: waits that a context can end, and a wake-up
+// that never blocks.
 package async
 
 import (
@@ -25,5 +25,19 @@ func Wake(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
+	}
+}
+
+// WaitFor waits at most d for a channel, and reports whether it became ready.
+func WaitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over bool, err error) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-what:
+		return true, nil
+	case <-timer.C:
+		return false, nil
+	case <-ctx.Done():
+		return false, ctx.Err()
 	}
 }

@@ -59,12 +59,11 @@ func mayImport() map[string][]string {
 		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/audit":     {"master/fsm", "master/pki", "proto/…", "internal/…"},
-		"master/chans":     {},
 		"master/datadir":   {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
 		"master/pki":       {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
 		"master/admission": {"master/pki", "proto/…", "internal/…"},
 		"master/session":   {"proto/…", "internal/auth", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/lockwait":  {"master/chans", "master/locks", "proto/…", "internal/dfs", "internal/dfserr"},
+		"master/lockwait":  {"master/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
@@ -73,17 +72,17 @@ func mayImport() map[string][]string {
 		"master/backup": {"proto/…", "internal/…"},
 		// The services of a term, from the bottom up.
 		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
-		"master/gc":      {"master/term", "master/chans", "master/fsm", "master/session", "proto/…", "internal/…"},
+		"master/gc":      {"master/term", "master/fsm", "master/session", "proto/…", "internal/…"},
 		"master/group":   {"master/term", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master/members": {"master/term", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
 		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
 		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/meta": {
-			"master/term", "master/authz", "master/gc", "master/audit", "master/chans", "master/chunks", "master/coherence", "master/fsm", "master/intents",
+			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
 			"master/keyed", "master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "internal/…",
 		},
 		"master/admin": {
-			"master/term", "master/backup", "master/chans", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
+			"master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/settings", "proto/…", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
-	"dfs/master/chans"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -61,7 +61,7 @@ func (s backupSender) Write(p []byte) (int, error) {
 			return at, err
 		}
 		at += len(part)
-		chans.Poke(s.sent)
+		async.Wake(s.sent)
 	}
 	return len(p), nil
 }

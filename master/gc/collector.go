@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/chans"
 	"dfs/master/fsm"
 	"dfs/master/session"
 	"dfs/master/term"
@@ -55,7 +55,7 @@ func New(t *term.Term, sessions *session.Table) *Collector {
 }
 
 // Wake makes Run look for orphans soon. It does not block, and any goroutine may call it.
-func (c *Collector) Wake() { chans.Poke(c.wake) }
+func (c *Collector) Wake() { async.Wake(c.wake) }
 
 // lookahead prefetches a directory's entries before commands need them.
 type lookahead struct {
@@ -82,7 +82,7 @@ func (c *Collector) Run(ctx context.Context) {
 			return
 		}
 		for again := true; again; {
-			if _, err := chans.WaitFor(ctx, nil, reclaimPause); err != nil {
+			if err := async.Sleep(ctx, reclaimPause); err != nil {
 				return
 			}
 			var err error
@@ -153,7 +153,7 @@ func (c *Collector) round(ctx context.Context) (again bool, err error) {
 		}
 		again = again || soon
 		// Leave other work at least as much CPU time as the reclaimer takes.
-		if _, err := chans.WaitFor(ctx, nil, min(time.Since(began), maxReclaimIdle)); err != nil {
+		if err := async.Sleep(ctx, min(time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/master/chans"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -52,7 +52,7 @@ func (t *Queries) Attach(id dfs.SessionID) (news <-chan struct{}) {
 	}
 	s.news = make(chan struct{}, 1)
 	if s.next, s.sent = append(s.sent, s.next...), nil; len(s.next) > 0 {
-		chans.Poke(s.news)
+		async.Wake(s.news)
 	}
 	return s.news
 }
@@ -115,7 +115,7 @@ func (t *Queries) ask(inode dfs.InodeID, held []locks.Lock) (answers []<-chan st
 			s.last++
 			i = len(s.next)
 			s.next = append(s.next, &lockQuery{number: s.last, inode: inode, at: now, over: make(chan struct{})})
-			chans.Poke(s.news)
+			async.Wake(s.news)
 		}
 		if now.Sub(s.next[i].at) < lockQueryTimeout {
 			answers = append(answers, s.next[i].over)

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/master/chans"
 	"dfs/master/chunks"
 	"dfs/master/keyed"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -129,7 +129,7 @@ func (s *Service) trimTail(ctx context.Context, id dfs.InodeID) error {
 				return nil
 			case err != nil:
 			case time.Since(begunAt) < trimDelay:
-				_, err = chans.WaitFor(ctx, nil, trimDelay/16)
+				err = async.Sleep(ctx, trimDelay/16)
 			default:
 				err = s.dropEmpty(ctx, id, last)
 			}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/planted"
-	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -93,7 +93,7 @@ func (s *Service) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.S
 	}
 	asked := time.Now()
 	for _, gone := range s.Coherence.InvalidateKernelNames(dirs, but, asked) {
-		if _, err := chans.WaitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
+		if _, err := async.WaitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
 			return err
 		}
 	}

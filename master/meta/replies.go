@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/master/chans"
 	"dfs/master/coherence"
 	"dfs/master/fsm"
 	"dfs/master/term"
@@ -36,7 +36,7 @@ func (s *Service) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes
 // immediately, and again after each delay that look returns.
 func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Time) (again time.Duration)) error {
 	for {
-		if is, err := chans.WaitFor(ctx, over, look(time.Now())); is || err != nil {
+		if is, err := async.WaitFor(ctx, over, look(time.Now())); is || err != nil {
 			return err
 		}
 	}
@@ -65,7 +65,7 @@ func (s *Service) Changed(c fsm.Change) {
 
 // waitOutOldLeases waits until the cache leases of earlier terms have expired.
 func (s *Service) waitOutOldLeases(ctx context.Context) {
-	if over, err := chans.WaitFor(ctx, s.Coherence.Ready(), dfs.CacheWait); !over && err == nil {
+	if over, err := async.WaitFor(ctx, s.Coherence.Ready(), dfs.CacheWait); !over && err == nil {
 		s.Coherence.EndGracePeriod()
 	}
 }
@@ -84,7 +84,7 @@ func (s *Service) EndTruncations(d *term.Deps, failed bool) {
 		return
 	}
 	s.Go(func(ctx context.Context) {
-		if _, err := chans.WaitFor(ctx, nil, coherence.MaxLocationAge); err == nil {
+		if err := async.Sleep(ctx, coherence.MaxLocationAge); err == nil {
 			s.Coherence.EndTruncations(commands, true)
 		}
 	})

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/master/chans"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -64,7 +64,7 @@ func (w *watchers) changed(inodes []dfs.InodeID) {
 	defer w.mu.Unlock()
 	for _, id := range inodes {
 		for _, c := range w.of[id] {
-			chans.Poke(c)
+			async.Wake(c)
 		}
 	}
 }
@@ -91,13 +91,13 @@ func (s *Service) Watch(ctx context.Context, r *dfsv1.WatchRequest) (*dfsv1.Watc
 		n, ok, _ := v.Inode(id) // the client's next listing will hit the same error
 		return !ok || uint64(n.Version) > r.GetAfter()
 	}) {
-		chans.Poke(changed)
+		async.Wake(changed)
 	}
 	if v.Close(); err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(s.Context(), func() { chans.Poke(changed) })()
-	is, err := chans.WaitFor(ctx, changed, hold)
+	defer context.AfterFunc(s.Context(), func() { async.Wake(changed) })()
+	is, err := async.WaitFor(ctx, changed, hold)
 	return &dfsv1.WatchReply{Changed: is}, err
 }
 
