@@ -3,149 +3,23 @@ package master
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
-	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-	"google.golang.org/grpc"
-
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/internal/vfs"
-	"dfs/master/backup"
-	dfsv1 "dfs/proto/dfs/v1"
+	"dfs/master/admin"
 )
-
-const (
-	backupPart = 256 << 10 // bytes of a backup in one message
-	// backupSendTimeout is how long the receiver of a backup may stall. During a backup the store
-	// must retain the old versions of everything that changes.
-	backupSendTimeout = time.Minute
-)
-
-// Backup streams a backup of the current state, or records that the caller has stored one.
-func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
-	l, err := s.lead()
-	if err != nil {
-		return err
-	}
-	if r.GetStored() != 0 {
-		now := time.Now()
-		return s.dir.recordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
-	}
-	return l.sendBackup(stream)
-}
-
-func (l *leader) sendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
-	taken, done := make(chan struct{}, 1), make(chan error, 1)
-	l.background(func(context.Context) { done <- l.writeBackup(ctx, backupSender{stream, taken}) })
-	timeout := time.NewTimer(backupSendTimeout)
-	defer timeout.Stop()
-	for {
-		select {
-		case err := <-done:
-			return err
-		case <-taken:
-			timeout.Reset(backupSendTimeout)
-		case <-timeout.C:
-			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: nothing of it was taken for %v", backupSendTimeout)
-		case <-l.ctx.Done():
-			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", l.addr)
-		}
-	}
-}
-
-// backupSender is a Writer that sends to a Backup stream.
-type backupSender struct {
-	stream grpc.ServerStreamingServer[dfsv1.BackupReply]
-	sent   chan struct{} // signaled after each message
-}
-
-func (s backupSender) Write(p []byte) (int, error) {
-	for at := 0; at < len(p); {
-		part := p[at:min(len(p), at+backupPart)]
-		if err := s.stream.Send(&dfsv1.BackupReply{Data: part}); err != nil {
-			return at, err
-		}
-		at += len(part)
-		poke(s.sent)
-	}
-	return len(p), nil
-}
-
-// writeBackup writes a backup of everything that was acknowledged before the call. The master keeps
-// serving meanwhile.
-func (l *leader) writeBackup(ctx context.Context, w io.Writer) error {
-	index, err := l.pinState(ctx)
-	if err != nil {
-		return err
-	}
-	defer l.db.Unpin(index)
-	return backup.Write(w, l.backupHeader(index), func(w io.Writer) error { return l.db.WriteSnapshot(ctx, index, w) })
-}
-
-// pinState pins the state with everything that was acknowledged before the call.
-func (l *leader) pinState(ctx context.Context) (dfs.Index, error) {
-	if _, err := l.node.ReadBarrier(ctx); err != nil {
-		return 0, err
-	}
-	return l.db.PinApplied()
-}
-
-func (l *leader) backupHeader(index dfs.Index) backup.Header {
-	return backup.Header{Cluster: l.cluster, Index: index, Time: time.Now(), Software: l.cfg.Software}
-}
-
-const (
-	backupEvery = time.Hour
-	backupsKept = 24
-	// backupDays is the number of older, daily backups to retain. A user may notice a deletion only
-	// weeks later.
-	backupDays = 28
-	// backupCheckEvery is how often a master checks whether a backup is due, and backupRetry how
-	// long it waits after a failure.
-	backupCheckEvery = time.Minute
-	backupRetry      = 10 * time.Minute
-	// remoteBackupValid is how long a backup that was fetched to another place counts as recent. It
-	// allows for a nightly job.
-	remoteBackupValid = 26 * time.Hour
-	// lastBackupFile, in the data directory, records when the latest backup was taken from this
-	// master.
-	lastBackupFile = "last-backup"
-)
-
-// backups is the status of this master's backups.
-type backups struct {
-	mu         sync.Mutex
-	latest     backup.Kept // guarded by mu; zero: none is known
-	remoteAt   time.Time   // guarded by mu: when a caller last stored a backup elsewhere
-	dir        string      // guarded by mu: directory for hourly backups, or ""
-	onDataDisk bool        // guarded by mu: dir is on the master's data disk, and the master serves other machines
-	failure    error       // guarded by mu: of the last hourly backup
-}
 
 // KeepBackups writes a backup to dir every hour until Close. It retains the last 24, and one a day
 // for four weeks, and removes only files that it created. Call it after Start. Failures are logged
 // and appear in the cluster report.
 func (m *Master) KeepBackups(dir string) {
-	m.dir.backups.mu.Lock()
-	m.dir.backups.dir = dir
-	m.dir.backups.mu.Unlock()
+	m.dir.SetBackupDir(dir, false)
 	m.wg.Go(func() {
-		wait := time.NewTimer(backupCheckEvery)
+		wait := time.NewTimer(admin.BackupCheckEvery)
 		defer wait.Stop()
 		for {
-			onDataDisk := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // may block on the disk
-			m.dir.backups.mu.Lock()
-			m.dir.backups.onDataDisk = onDataDisk
-			m.dir.backups.mu.Unlock()
+			m.dir.SetBackupDir(dir, !rpc.IsLoopback(m.cfg.Listen) && admin.SameDisk(m.cfg.Dir, dir)) // may block on the disk
 			select {
 			case <-wait.C:
 			case <-m.ctx.Done():
@@ -155,9 +29,7 @@ func (m *Master) KeepBackups(dir string) {
 			if m.ctx.Err() != nil {
 				return
 			}
-			m.dir.backups.mu.Lock()
-			m.dir.backups.failure = err
-			m.dir.backups.mu.Unlock()
+			m.dir.SetBackupFailure(err)
 			if err != nil {
 				m.log.Error("no backup of this master could be made", "dir", dir, "error", err)
 			}
@@ -166,122 +38,15 @@ func (m *Master) KeepBackups(dir string) {
 	})
 }
 
-// backupIfDue writes a backup unless the last one is less than an hour old. It returns how long to
-// wait before the next check.
+// backupIfDue has the leader write a backup if one is due. It returns how long to wait before the
+// next check.
 func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duration, err error) {
 	l, err := m.lead()
 	if errors.Is(err, dfserr.ErrNotLeader) {
-		return backupCheckEvery, nil // only the leader writes backups
+		return admin.BackupCheckEvery, nil // only the leader writes backups
 	}
 	if err != nil {
-		return backupRetry, err
+		return admin.BackupRetry, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return backupRetry, err
-	}
-	disk, err := vfs.OS(dir)
-	if err != nil {
-		return backupRetry, err
-	}
-	defer func() { err = errors.Join(err, disk.Close()) }()
-	keeper := &backup.Keeper{FS: disk, Cluster: l.cluster, Keep: backupsKept, Days: backupDays}
-	list, err := keeper.List()
-	if err != nil {
-		return backupRetry, err
-	}
-	if n := len(list); n > 0 {
-		if age := time.Since(list[n-1].Time); age >= 0 && age < backupEvery {
-			return min(backupCheckEvery, backupEvery-age), nil
-		}
-	}
-	index, err := l.pinState(ctx)
-	if err != nil {
-		return backupRetry, err
-	}
-	defer l.db.Unpin(index)
-	checkSpace := func() error { return nil }
-	if sameDisk(m.cfg.Dir, dir) {
-		checkSpace = m.space.Check // a backup must not fill the master's disk
-	}
-	made, err := keeper.Add(l.backupHeader(index), func(w io.Writer) error {
-		return l.db.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
-	})
-	if made.Name != "" {
-		m.log.Info("backup made", "file", filepath.Join(dir, made.Name))
-		err = errors.Join(err, m.dir.recordBackup(made, m.dir.remoteBackupAt()))
-	}
-	if err != nil {
-		return backupRetry, err
-	}
-	return backupCheckEvery, nil
-}
-
-// checkingWriter checks for free space before each write.
-type checkingWriter struct {
-	w          io.Writer
-	checkSpace func() error
-}
-
-func (c checkingWriter) Write(p []byte) (int, error) {
-	if err := c.checkSpace(); err != nil {
-		return 0, err
-	}
-	return c.w.Write(p)
-}
-
-// sameDisk reports whether two directories are on one file system.
-func sameDisk(a, b string) bool {
-	var x, y unix.Stat_t
-	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
-}
-
-// recordBackup persists the latest backup and the time when one was last stored elsewhere.
-func (d *dataDir) recordBackup(k backup.Kept, remoteAt time.Time) error {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	d.backups.latest, d.backups.remoteAt = k, remoteAt
-	return writeFileDurably(d.path, lastBackupFile, fmt.Appendf(nil, "%d %d\n%d\n", k.Time.Unix(), k.Index, remoteAt.Unix()))
-}
-
-// loadBackup reads lastBackupFile, and ignores a damaged one. Earlier releases did not write the
-// second line.
-func (d *dataDir) loadBackup() {
-	text, err := os.ReadFile(filepath.Join(d.path, lastBackupFile))
-	if err != nil {
-		return
-	}
-	var at, remoteAt int64
-	var k backup.Kept
-	if n, _ := fmt.Sscanf(string(text), "%d %d\n%d\n", &at, &k.Index, &remoteAt); n >= 2 {
-		k.Time = time.Unix(at, 0)
-		d.backups.latest, d.backups.remoteAt = k, time.Unix(remoteAt, 0)
-	}
-}
-
-// newestBackup returns the time of the latest known backup, or the zero time.
-func (d *dataDir) newestBackup() time.Time {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	return d.backups.latest.Time
-}
-
-// remoteBackupAt returns when a caller last stored a backup elsewhere.
-func (d *dataDir) remoteBackupAt() time.Time {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	return d.backups.remoteAt
-}
-
-// report returns the backup status for the cluster report.
-func (b *backups) report() *dfsv1.BackupReport {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.onDataDisk && time.Since(b.remoteAt) > remoteBackupValid}
-	if b.latest.Index > 0 {
-		r.MadeAtNs = b.latest.Time.UnixNano()
-	}
-	if b.failure != nil {
-		r.Failure = b.failure.Error()
-	}
-	return r
+	return l.admin.BackupIfDue(ctx, dir)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -18,6 +19,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/master/datadir"
+	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -44,20 +47,20 @@ func TestAnswerOfAnEarlierTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)
 		_, c := w.newChunk("f", 10)
-		reign, err := w.m.lead()
+		current, err := w.m.lead()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer w.m.leader.Store(reign)
+		defer w.m.leader.Store(current)
 		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}},
-			func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
-				reply, err := l.getAttr(ctx, r)
+			metaOf, func(files *meta.Service, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
+				reply, err := files.GetAttr(ctx, r)
 				w.m.leader.Store(&leader{})
 				return reply, err
 			})
-		wantErr(t, "stat across reigns", err, dfserr.ErrUnavailable)
+		wantErr(t, "stat across terms", err, dfserr.ErrUnavailable)
 
-		w.m.leader.Store(reign)
+		w.m.leader.Store(current)
 		away := w.server(ids(c)[2])
 		away.setBroken(dfserr.Errorf(dfserr.ErrUnavailable, "broken by the test"))
 		w.reportFailure(c, away.id, away.id, false) // the lease waits until it has fenced its replica
@@ -69,7 +72,7 @@ func TestAnswerOfAnEarlierTerm(t *testing.T) {
 		synctest.Wait()
 		w.m.leader.Store(&leader{})
 		away.setBroken(nil)
-		wantErr(t, "lease across reigns", <-asked, dfserr.ErrNotLeader)
+		wantErr(t, "lease across terms", <-asked, dfserr.ErrNotLeader)
 	})
 }
 
@@ -337,7 +340,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 			t.Fatal(err)
 		}
 		damaged := 0
-		err := filepath.Walk(filepath.Join(w.cfg.Dir, stateDir), func(p string, info os.FileInfo, err error) error {
+		err := filepath.Walk(filepath.Join(w.cfg.Dir, datadir.StateDir), func(p string, info os.FileInfo, err error) error {
 			if err != nil || info.IsDir() || filepath.Ext(p) != ".sst" {
 				return err
 			}
@@ -359,7 +362,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 		if a := w.mustStat("/d"); a.GetInode() == 0 {
 			t.Fatal("the directory is gone")
 		}
-		if _, err := os.Stat(filepath.Join(w.cfg.Dir, stateDir, "corrupt")); err != nil {
+		if _, err := os.Stat(filepath.Join(w.cfg.Dir, datadir.StateDir, "corrupt")); err != nil {
 			t.Fatalf("the damaged state was not set aside: %v", err)
 		}
 	})
@@ -394,7 +397,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 		if err := start(func(c *Config) { c.ClusterID = w.m.ClusterID() }); err != nil {
 			t.Fatalf("own cluster: %v", err)
 		}
-		ident := filepath.Join(w.cfg.Dir, identityFile)
+		ident := filepath.Join(w.cfg.Dir, datadir.IdentityFile)
 		good, err := os.ReadFile(ident)
 		if err != nil {
 			t.Fatal(err)
@@ -404,13 +407,14 @@ func TestDataDirectoryRefusals(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		newer := identity{Format: joiningFormat + 1, Cluster: w.m.ClusterID(), Node: 1}
-		put(newer.encode())
+		newer := fmt.Appendf(nil, "dfs master\nformat 4\ncluster %s\nnode %016x\nformatted false\n", w.m.ClusterID(), 1)
+		put(fmt.Appendf(newer, "crc %08x\n", crc32.Checksum(newer, crc32.MakeTable(crc32.Castagnoli))))
 		wantErr(t, "newer format", start(func(*Config) {}), dfserr.ErrFormat)
 		for i := range good {
 			bad := bytes.Clone(good)
 			bad[i] ^= 1
-			if _, err := parseIdentity(bad); err == nil {
+			put(bad)
+			if _, err := ClusterIn(w.cfg.Dir); err == nil {
 				t.Fatalf("a flipped bit in byte %d of the identity went unnoticed", i)
 			}
 		}
@@ -419,7 +423,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 		put(bad)
 		wantErr(t, "flipped bit", start(func(*Config) {}), dfserr.ErrCorrupt)
 		put(good)
-		logs := filepath.Join(w.cfg.Dir, logDir)
+		logs := filepath.Join(w.cfg.Dir, datadir.LogDir)
 		if err := os.Rename(logs, logs+".away"); err != nil {
 			t.Fatal(err)
 		}
@@ -448,7 +452,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantErr(t, "foreign directory", start(func(c *Config) { c.Dir = foreign }), dfserr.ErrFormat)
-		if _, err := os.Stat(filepath.Join(foreign, lockFile)); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(foreign, datadir.LockFile)); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("a refused directory got a lock file: %v", err)
 		}
 		if err := start(func(c *Config) { c.Dir = filepath.Join(foreign, "thesis.tex", "x") }); err == nil || !strings.Contains(err.Error(), foreign) {
@@ -548,7 +552,7 @@ func TestWrongCluster(t *testing.T) {
 		wantErr(t, "server without an address", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1}), dfserr.ErrInvalid)
 		w.addServers(1)
 		wantErr(t, "two servers with one id", hello(&dfsv1.HeartbeatRequest{Server: 1, Incarnation: 999, Addr: "stranger:1"}), dfserr.ErrServerConflict)
-		v, err := w.m.leader.Load().view()
+		v, err := w.m.leader.Load().View()
 		if err != nil {
 			t.Fatal(err)
 		}

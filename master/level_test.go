@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfserr"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -42,7 +43,7 @@ func TestLevelIsRaised(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	db, err := kv.Open(filepath.Join(cfg.Dir, stateDir), kv.Options{})
+	db, err := kv.Open(filepath.Join(cfg.Dir, datadir.StateDir), kv.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,23 +54,5 @@ func TestLevelIsRaised(t *testing.T) {
 	}
 	if _, err := start(); !errors.Is(err, dfserr.ErrFormat) || !strings.Contains(err.Error(), "use a newer dfs") || !strings.Contains(err.Error(), cfg.Dir) {
 		t.Errorf("a state of a higher level: %v", err)
-	}
-}
-
-// TestLevelThatAllKnow: an older master keeps the level down, also while it is off.
-func TestLevelThatAllKnow(t *testing.T) {
-	at := func(level uint32) *dfsv1.MasterRecord { return &dfsv1.MasterRecord{Level: level} }
-	for _, c := range []struct {
-		all  map[uint64]*dfsv1.MasterRecord
-		want uint32
-	}{
-		{nil, fsm.Level},
-		{map[uint64]*dfsv1.MasterRecord{1: at(1)}, fsm.Level}, // its own, from before the upgrade
-		{map[uint64]*dfsv1.MasterRecord{1: at(fsm.Level), 2: at(fsm.Level - 1), 3: at(fsm.Level)}, fsm.Level - 1},
-		{map[uint64]*dfsv1.MasterRecord{1: at(fsm.Level), 2: at(fsm.Level + 1), 3: at(fsm.Level)}, fsm.Level},
-	} {
-		if got := commonLevel(c.all, 1); got != c.want {
-			t.Errorf("%v: level %d, want %d", c.all, got, c.want)
-		}
 	}
 }

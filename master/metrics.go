@@ -35,7 +35,7 @@ func (m *Master) Counts() Counts {
 	if c.Open = m.isOpen(); c.Open {
 		c.State, c.DiskFree = m.db.Bytes(), m.space.Free()
 		if m.authority != nil {
-			c.CertificateEnds = m.authority.holder.Ends()
+			c.CertificateEnds = m.authority.Holder.Ends()
 		}
 	}
 	return c
@@ -76,13 +76,13 @@ func (m *Master) Figures() (Figures, error) {
 		return Figures{}, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
 	}
 	l, err := m.lead()
-	if errors.Is(err, dfserr.ErrNotLeader) && m.leaderKnown() {
+	if errors.Is(err, dfserr.ErrNotLeader) && m.group.LeaderKnown() {
 		return Figures{Applied: m.node.Applied()}, nil
 	}
 	if err != nil {
 		return Figures{}, err
 	}
-	v, err := l.view()
+	v, err := l.View()
 	if err != nil {
 		return Figures{}, err
 	}
@@ -96,9 +96,9 @@ func (m *Master) Figures() (Figures, error) {
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,
 		Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
-		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
+		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.NewestBackup(),
 	}
-	f.Sessions, _ = l.sessions.counts()
+	f.Sessions, _ = l.sessions.Counts()
 	f.Lag = map[string]int64{}
 	for _, n := range m.node.Members() {
 		if n.ID != m.node.ID() {

@@ -20,7 +20,8 @@
 //
 // # Locks and goroutines
 //
-// queue.mu is a leaf. Everything else belongs to the one goroutine, which Close joins.
+// queue.mu is a leaf, and unauthenticatedCalls.mu is taken before it.
+// Everything else belongs to the one goroutine, which Close joins.
 package audit
 
 import (
@@ -30,6 +31,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/event"
 	"dfs/internal/logfile"
 )
 
@@ -57,6 +59,8 @@ type Log struct {
 	queue *queue
 	wg    sync.WaitGroup
 
+	unauthenticated unauthenticatedCalls
+
 	// The writing goroutine owns these fields.
 	out   *logfile.File
 	paths resolver
@@ -77,7 +81,7 @@ func Open(c Config) (*Log, error) {
 
 // Add queues events in order and does not block. The caller must not modify the data that their
 // fields point to afterwards.
-func (l *Log) Add(events ...Event) { l.queue.add(events) }
+func (l *Log) Add(events ...event.Event) { l.queue.add(events) }
 
 // Close writes the queued events and closes the file. It must be called once. Events that are added
 // afterwards are dropped.
@@ -116,7 +120,7 @@ func (l *Log) write(b batch) {
 	l.paths.begin(now)
 	for _, block := range b.blocks {
 		for i := range block {
-			l.lines = block[i].appendLine(l.lines, &l.paths)
+			l.lines = appendLine(l.lines, &block[i], &l.paths)
 			l.count++
 			if len(l.lines) >= flushBytes {
 				l.flush()

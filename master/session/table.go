@@ -1,0 +1,687 @@
+package session
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Table is the leader's soft state about sessions: their deadlines and their open inodes. At
+// the start of a term every session gets a full TTL and announces its handles again. Until all have
+// done so or expired, AllAnnounced is false and no code may conclude that an inode is not open.
+//
+// Memory: one entry per session and one per inode open in it.
+type Table struct {
+	ttl        time.Duration
+	memberOpen int // maxMemberOpen, except in tests
+
+	mu            sync.Mutex
+	sessions      map[dfs.SessionID]*session            // guarded by mu
+	inodes        map[dfs.InodeID]*handles              // guarded by mu; totals over sessions, never zero
+	reclaiming    map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
+	finalizing    map[dfs.InodeID]chan struct{}         // guarded by mu; tails being finalized; closed when done
+	using         map[dfs.InodeID]int                   // guarded by mu; calls in progress that return write locations
+	sole          map[dfs.InodeID]*SoleClaim            // guarded by mu; at most maxSole; see sole_writer.go
+	recentWriters writerRing                            // guarded by mu
+	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
+	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open their file
+	ticket        uint64                                // guarded by mu; last ticket issued
+	orphans       map[dfs.InodeID]uint64                // guarded by mu; last ticket issued when each was first seen
+	members       map[string]*memberUsage               // guarded by mu; of each member that has a session
+	checkedAt     time.Time                             // guarded by mu; of the last call of Expired
+	onClosed      func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
+}
+
+// session is the soft state of one session.
+type session struct {
+	id       dfs.SessionID
+	member   string       // its owner; "" if any member may use it
+	all      *memberUsage // the member's
+	deadline time.Time
+	ending   bool // its end has been proposed
+	acls     bool // its client knows ACLs and flags
+	opens    map[dfs.InodeID]*handles
+	count    int // number of handles in opens
+	named    namedHandles
+}
+
+// memberUsage counts a member's sessions, and the handles in all of them.
+type memberUsage struct{ sessions, handles int }
+
+// Limits per member.
+const (
+	maxSessions   = 10_000
+	maxMemberOpen = 4 * dfs.MaxOpen
+)
+
+// handles counts open handles on an inode.
+type handles struct {
+	readers, writers int
+	at               time.Time // of the last open or close
+	// allowed is the access that was checked when the session opened the inode. Handles that it
+	// merely announced add nothing.
+	allowed namespace.Access
+}
+
+func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
+
+// staleOpenAfter is how long a handle is kept that its session no longer announces. It is longer
+// than the reply to an open can be in flight.
+const staleOpenAfter = time.Minute
+
+// NewTable returns an empty table. It calls left, without its lock, with the inodes that have lost
+// their last writer or their last handle.
+func NewTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *Table {
+	return &Table{
+		ttl:         ttl,
+		memberOpen:  maxMemberOpen,
+		sessions:    map[dfs.SessionID]*session{},
+		inodes:      map[dfs.InodeID]*handles{},
+		reclaiming:  map[dfs.InodeID]struct{}{},
+		finalizing:  map[dfs.InodeID]chan struct{}{},
+		using:       map[dfs.InodeID]int{},
+		sole:        map[dfs.InodeID]*SoleClaim{},
+		unannounced: map[dfs.SessionID]struct{}{},
+		creates:     map[uint64]struct{}{},
+		members:     map[string]*memberUsage{},
+		orphans:     map[dfs.InodeID]uint64{},
+		onClosed:    left,
+	}
+}
+
+// Load adds the sessions from the state, with their owners, at the start of a term. Each gets a
+// full TTL.
+func (t *Table) Load(members map[dfs.SessionID]string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	for id, member := range members {
+		t.beginLocked(id, member).deadline = now.Add(t.ttl)
+		t.unannounced[id] = struct{}{}
+	}
+}
+
+// Add registers a session that has just been opened, or renews an existing one.
+func (t *Table) Add(id dfs.SessionID, member string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	if s == nil {
+		s = t.beginLocked(id, member)
+	}
+	s.deadline = time.Now().Add(t.ttl)
+}
+
+func (t *Table) beginLocked(id dfs.SessionID, member string) *session {
+	if t.members[member] == nil {
+		t.members[member] = &memberUsage{}
+	}
+	s := &session{id: id, member: member, all: t.members[member], opens: map[dfs.InodeID]*handles{}}
+	s.all.sessions++
+	t.sessions[id] = s
+	return s
+}
+
+// MayBegin returns ErrTooManyOpen if a member has reached its limit of sessions. Without
+// certificates there is no limit.
+func (t *Table) MayBegin(member string) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if all := t.members[member]; member != "" && all != nil && all.sessions >= maxSessions {
+		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d sessions", member, all.sessions)
+	}
+	return nil
+}
+
+// MayOpen returns ErrTooManyOpen if a session or its member has reached its limit of handles.
+// Handles that the client opened locally count towards the limit, but are never refused.
+func (t *Table) MayOpen(id dfs.SessionID) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch s := t.sessions[id]; {
+	case s == nil:
+	case s.count >= dfs.MaxOpen:
+		return dfserr.Errorf(dfserr.ErrTooManyOpen, "session %d has %d open files", id, s.count)
+	case s.member != "" && s.all.handles >= t.memberOpen:
+		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d open files", s.member, s.all.handles)
+	}
+	return nil
+}
+
+// Adopt is Add, but does not renew a known session.
+func (t *Table) Adopt(id dfs.SessionID, member string) {
+	t.mu.Lock()
+	known := t.sessions[id] != nil
+	t.mu.Unlock()
+	if !known {
+		t.Add(id, member)
+	}
+}
+
+// Renew gives the session another TTL; ErrUnknownSession when it has ended.
+func (t *Table) Renew(id dfs.SessionID) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	if s == nil || s.ending {
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
+	}
+	s.deadline = time.Now().Add(t.ttl)
+	return nil
+}
+
+// BelongsTo reports false only if a session is known to belong to another member. A member that has
+// logged in again keeps its sessions.
+func (t *Table) BelongsTo(id dfs.SessionID, member string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s == nil || s.member == "" || auth.SamePerson(s.member, member)
+}
+
+// MemberOf returns a session's owner, or "" if it has none or is unknown.
+func (t *Table) MemberOf(id dfs.SessionID) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sessions[id]; s != nil {
+		return s.member
+	}
+	return ""
+}
+
+// Alive reports whether a session is known and not ending.
+func (t *Table) Alive(id dfs.SessionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s != nil && !s.ending
+}
+
+// SetKnowsACLs records whether a session's client enforces ACLs and flags.
+func (t *Table) SetKnowsACLs(id dfs.SessionID, knows bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sessions[id]; s != nil {
+		s.acls = knows
+	}
+}
+
+// KnowsACLs reports what SetKnowsACLs has recorded.
+func (t *Table) KnowsACLs(id dfs.SessionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s != nil && s.acls
+}
+
+// Announce takes the full list of a session's handles; an inode that is listed n times has n
+// handles. New handles count as writers, because the list has no modes. Known handles that are not
+// listed are dropped, unless they are too recent to be in the list. opened lists further read
+// handles that the client has opened locally.
+func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	if s == nil || s.ending {
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
+	}
+	now := time.Now()
+	counts := map[dfs.InodeID]int{}
+	for _, ino := range inodes {
+		counts[ino]++
+	}
+	for ino, n := range counts {
+		h := s.opens[ino]
+		known := 0
+		if h != nil {
+			known = h.readers + h.writers
+		}
+		if _, dying := t.reclaiming[ino]; dying {
+			continue
+		}
+		for ; known < n; known++ {
+			t.countLocked(s, ino, true, now)
+		}
+	}
+	t.openedLocallyLocked(s, opened)
+	for _, o := range opened {
+		counts[dfs.InodeID(o.GetInode())]++
+	}
+	for ino, h := range s.opens {
+		if counts[ino] == 0 && now.Sub(h.at) > staleOpenAfter {
+			t.dropLocked(s, ino)
+		}
+	}
+	delete(t.unannounced, id)
+	return nil
+}
+
+// open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode
+// is being reclaimed. The caller then reads the state again: an inode that still exists stays until
+// the handle closes.
+func (t *Table) open(id dfs.SessionID, ino dfs.InodeID, write bool) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	if s == nil || s.ending {
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
+	}
+	if _, dying := t.reclaiming[ino]; dying {
+		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d", ino)
+	}
+	t.countLocked(s, ino, write, time.Now())
+	return nil
+}
+
+func (t *Table) countLocked(s *session, ino dfs.InodeID, write bool, now time.Time) {
+	h, total := s.opens[ino], t.inodes[ino]
+	if h == nil {
+		h = &handles{}
+		s.opens[ino] = h
+	}
+	if total == nil {
+		total = &handles{}
+		t.inodes[ino] = total
+	}
+	h.at = now
+	s.count++
+	s.all.handles++
+	if write {
+		t.recordWriterLocked(ino, s.id)
+		h.writers++
+		total.writers++
+	} else {
+		h.readers++
+		total.readers++
+	}
+}
+
+// Allow records the access that was checked when a session opened an inode.
+func (t *Table) Allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sessions[id]; s != nil && s.opens[ino] != nil {
+		s.opens[ino].allowed |= want
+	}
+}
+
+// Allowed reports whether a session still has an inode open with a checked access in want.
+func (t *Table) Allowed(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s != nil && s.opens[ino] != nil && s.opens[ino].allowed&want != 0
+}
+
+// close uncounts one handle. It ignores a handle that is not counted, so a repeated close is
+// harmless.
+func (t *Table) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
+	t.mu.Lock()
+	s := t.sessions[id]
+	if s == nil || s.opens[ino] == nil {
+		t.mu.Unlock()
+		return
+	}
+	writersGone, gone := t.uncountLocked(s, ino, write)
+	t.mu.Unlock()
+	t.notifyClosed(writersGone, gone)
+}
+
+// uncountLocked uncounts one of a session's handles on an inode, which must have one. It returns
+// the inode in writersGone if that was its last writer, and in gone if it was its last handle.
+func (t *Table) uncountLocked(s *session, ino dfs.InodeID, write bool) (writersGone, gone []dfs.InodeID) {
+	h, total := s.opens[ino], t.inodes[ino]
+	h.at = time.Now()
+	s.count--
+	s.all.handles--
+	// Handles announced after a restart count as writers, so a reader's close may find only those.
+	asWriter := write && h.writers > 0 || h.readers == 0
+	if asWriter {
+		h.writers--
+		total.writers--
+	} else {
+		h.readers--
+		total.readers--
+	}
+	if h.zero() {
+		delete(s.opens, ino)
+	}
+	if asWriter && total.writers == 0 {
+		writersGone = []dfs.InodeID{ino}
+	}
+	if total.zero() {
+		delete(t.inodes, ino)
+		gone = []dfs.InodeID{ino}
+	}
+	return writersGone, gone
+}
+
+// notifyClosed reports the inodes that have lost their last writer or handle. mu must not be held.
+func (t *Table) notifyClosed(writersGone, gone []dfs.InodeID) {
+	if writersGone != nil || gone != nil {
+		t.onClosed(writersGone, gone)
+	}
+}
+
+// dropLocked forgets all handles of one session on one inode.
+func (t *Table) dropLocked(s *session, ino dfs.InodeID) (writersGone, gone bool) {
+	h, total := s.opens[ino], t.inodes[ino]
+	delete(s.opens, ino)
+	s.count -= h.readers + h.writers
+	s.all.handles -= h.readers + h.writers
+	total.readers -= h.readers
+	total.writers -= h.writers
+	if total.zero() {
+		delete(t.inodes, ino)
+	}
+	return h.writers > 0 && total.writers == 0, total.zero()
+}
+
+// End forgets a session and everything it had open.
+func (t *Table) End(id dfs.SessionID) {
+	t.mu.Lock()
+	s := t.sessions[id]
+	if s == nil {
+		t.mu.Unlock()
+		return
+	}
+	var writersGone, gone []dfs.InodeID
+	for ino := range s.opens {
+		w, g := t.dropLocked(s, ino)
+		if w {
+			writersGone = append(writersGone, ino)
+		}
+		if g {
+			gone = append(gone, ino)
+		}
+	}
+	t.dropSoleClaimsLocked(id)
+	delete(t.sessions, id)
+	delete(t.unannounced, id)
+	if s.all.sessions--; s.all.sessions == 0 {
+		delete(t.members, s.member)
+	}
+	t.mu.Unlock()
+	if writersGone != nil || gone != nil {
+		t.onClosed(writersGone, gone)
+	}
+}
+
+// CheckEvery returns how often Expired must be called.
+func (t *Table) CheckEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
+
+// Expired marks the expired sessions as ending and returns them. The caller proposes their ends,
+// and then calls End, or Revive if that failed.
+//
+// Time in which this process did not run does not count, because no client could renew while a busy
+// disk or a suspend stalled it. A late call therefore extends every deadline by the delay.
+func (t *Table) Expired(now time.Time) []dfs.SessionID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if late := now.Sub(t.checkedAt) - t.CheckEvery(); !t.checkedAt.IsZero() && late > t.CheckEvery() {
+		for _, s := range t.sessions {
+			s.deadline = s.deadline.Add(late)
+		}
+	}
+	t.checkedAt = now
+	var ids []dfs.SessionID
+	for id, s := range t.sessions {
+		if !s.ending && now.After(s.deadline) {
+			s.ending = true
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// Revive undoes Expired's mark.
+func (t *Table) Revive(id dfs.SessionID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sessions[id]; s != nil {
+		s.ending = false
+	}
+}
+
+// AllAnnounced reports whether every session from an earlier term has announced its handles or
+// ended.
+func (t *Table) AllAnnounced() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.unannounced) == 0
+}
+
+// BeginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
+// is reclaimed before EndCreate.
+func (t *Table) BeginCreate() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ticket++
+	t.creates[t.ticket] = struct{}{}
+	return t.ticket
+}
+
+// EndCreate completes the create that got a ticket from BeginCreate.
+func (t *Table) EndCreate(ticket uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.creates, ticket)
+}
+
+// ClaimOrphans returns the orphans that no session has open or can be about to open, and marks them so
+// that open rejects them. An orphan is claimed only after all creates have finished that were in
+// progress when it was first seen. again reports that some orphans must wait for that.
+func (t *Table) ClaimOrphans(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	oldest := t.ticket + 1
+	for ticket := range t.creates {
+		oldest = min(oldest, ticket)
+	}
+	for _, ino := range orphans {
+		if t.inodes[ino] != nil {
+			delete(t.orphans, ino)
+			continue
+		}
+		seen, ok := t.orphans[ino]
+		if !ok {
+			seen = t.ticket
+			t.orphans[ino] = seen
+		}
+		if oldest <= seen {
+			again = true
+			continue
+		}
+		delete(t.orphans, ino)
+		t.reclaiming[ino] = struct{}{}
+		claimed = append(claimed, ino)
+	}
+	return claimed, again
+}
+
+// ForgetOrphan forgets that an inode was seen as an orphan, because it has been linked or freed.
+func (t *Table) ForgetOrphan(ino dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.orphans, ino)
+}
+
+// IsReclaiming reports whether an inode is being reclaimed.
+func (t *Table) IsReclaiming(ino dfs.InodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, dying := t.reclaiming[ino]
+	return dying
+}
+
+// ReleaseOrphans removes the marks of ClaimOrphans, after the inodes were freed or could not be.
+func (t *Table) ReleaseOrphans(inodes []dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, ino := range inodes {
+		delete(t.reclaiming, ino)
+	}
+}
+
+// Writers returns how many handles open for writing an inode has.
+func (t *Table) Writers(ino dfs.InodeID) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.inodes[ino]; h != nil {
+		return h.writers
+	}
+	return 0
+}
+
+// Writes reports whether a session has the inode open for writing.
+func (t *Table) Writes(id dfs.SessionID, ino dfs.InodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s != nil && s.opens[ino] != nil && s.opens[ino].writers > 0
+}
+
+// OnlyOpener reports whether a session has the inode open for writing, and no other session has it
+// open at all.
+func (t *Table) OnlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s, total := t.sessions[id], t.inodes[ino]
+	if len(t.unannounced) > 0 || s == nil || s.ending || s.opens[ino] == nil {
+		return false
+	}
+	own := s.opens[ino]
+	return own.writers > 0 && own.writers == total.writers && own.readers == total.readers
+}
+
+// OthersWrite reports whether a session other than the one named has the inode open for writing, or
+// may have: right after a restart that is not known yet.
+func (t *Table) OthersWrite(id dfs.SessionID, ino dfs.InodeID) bool {
+	others, known := t.otherHandles(id, ino)
+	return !known || others.writers > 0
+}
+
+// OthersOpen is OthersWrite for handles of any mode.
+func (t *Table) OthersOpen(id dfs.SessionID, ino dfs.InodeID) bool {
+	others, known := t.otherHandles(id, ino)
+	return !known || !others.zero()
+}
+
+// otherHandles counts the handles that sessions other than the one named have on an inode. Right
+// after a restart they are not known yet.
+func (t *Table) otherHandles(id dfs.SessionID, ino dfs.InodeID) (others handles, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.unannounced) > 0 {
+		return handles{}, false
+	}
+	if total := t.inodes[ino]; total != nil {
+		others.readers, others.writers = total.readers, total.writers
+	}
+	if s := t.sessions[id]; s != nil && s.opens[ino] != nil {
+		others.readers -= s.opens[ino].readers
+		others.writers -= s.opens[ino].writers
+	}
+	return others, true
+}
+
+// BeginFinalize reserves the finalizing of the tail of an inode that no session has open for
+// writing. Until the caller calls done, once, BeginUse blocks.
+func (t *Table) BeginFinalize(ino dfs.InodeID) (done func(), ok bool) {
+	return t.claimFinalize(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
+}
+
+// BeginFinalizeBy is BeginFinalize for a session that is about to close the only write handle. No
+// other session may have written since the tail was last finalized: a session that has ended may
+// still have writes in flight, and only finalizeTail fences them.
+func (t *Table) BeginFinalizeBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
+	return t.claimFinalize(ino, func(total *handles) bool {
+		s := t.sessions[id]
+		return s != nil && s.opens[ino] != nil && s.opens[ino].writers == 1 && total.writers == 1 && t.soleWriterLocked(ino) == id
+	})
+}
+
+// claimFinalize calls alone with mu held.
+func (t *Table) claimFinalize(ino dfs.InodeID, alone func(total *handles) bool) (done func(), ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.unannounced) > 0 || !alone(t.inodes[ino]) {
+		return nil, false
+	}
+	return t.stopUseLocked(ino)
+}
+
+// BeginTrimming is BeginFinalize for a caller that removes a chunk, regardless of open handles.
+func (t *Table) BeginTrimming(ino dfs.InodeID) (done func(), ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.stopUseLocked(ino)
+}
+
+// stopUseLocked blocks BeginUse until done is called. It fails if the tail is in use or already
+// blocked.
+func (t *Table) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
+	if t.finalizing[ino] != nil || t.using[ino] > 0 {
+		return nil, false
+	}
+	ch := make(chan struct{})
+	t.finalizing[ino] = ch
+	return func() {
+		t.mu.Lock()
+		delete(t.finalizing, ino)
+		t.mu.Unlock()
+		close(ch)
+	}, true
+}
+
+// BeginUse waits until the inode's tail is not being finalized, and prevents that until done is
+// called. So the write locations in a reply are still valid when it is sent.
+func (t *Table) BeginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
+	for {
+		t.mu.Lock()
+		ch := t.finalizing[ino]
+		if ch == nil {
+			t.using[ino]++
+			t.mu.Unlock()
+			return func() { t.endUse(ino) }, nil
+		}
+		t.mu.Unlock()
+		select {
+		case <-ch:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func (t *Table) endUse(ino dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.using[ino]--; t.using[ino] == 0 {
+		delete(t.using, ino)
+	}
+}
+
+// Counts returns how many sessions and open inodes there are.
+func (t *Table) Counts() (sessions, inodes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.sessions), len(t.inodes)
+}
+
+// Of returns the session that a request names, or 0.
+func Of(req any) dfs.SessionID {
+	switch r := req.(type) {
+	case interface{ GetHeader() *dfsv1.MutationHeader }:
+		return dfs.SessionID(r.GetHeader().GetSession())
+	case interface{ GetSession() uint64 }:
+		return dfs.SessionID(r.GetSession())
+	}
+	return 0
+}
