@@ -125,7 +125,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		// Reports.
 		dfsv1.Master_StatFs_FullMethodName:        {roles: observers, needs: reads},
 		dfsv1.Master_ClusterReport_FullMethodName: {roles: observers, needs: reads, slot: GatewayPoll},
-		dfsv1.Master_ListMasters_FullMethodName:   {roles: observers, slot: GatewayPoll},
+		dfsv1.Master_ListMasters_FullMethodName:   {roles: observers, needs: reads, slot: GatewayPoll},
 		dfsv1.Master_Fsck_FullMethodName:          {roles: clients, needs: reads, audit: atRef("fsck")},
 
 		// Administration. Queries are not audited.

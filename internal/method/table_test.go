@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"dfs/internal/event"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // TestEveryMethodHasARow also fails for a row whose method is gone.
@@ -105,4 +106,13 @@ func fill(rnd *rand.Rand, m protoreflect.Message, depth int) protoreflect.Messag
 		}
 	}
 	return m
+}
+
+// A gateway on a read-only machine polls these for its overview.
+func TestReadOnlyClientsMaySeeReports(t *testing.T) {
+	for _, req := range []any{&dfsv1.StatFsRequest{}, &dfsv1.ClusterReportRequest{}, &dfsv1.ListMastersRequest{}} {
+		if NeedsOf(req) != NeedsRead {
+			t.Errorf("%T is refused", req)
+		}
+	}
 }
