@@ -159,7 +159,8 @@ func (e *event) target() string {
 	return e.local.path(0, e.path)
 }
 
-// involves reports whether a file of the call, or a directory that it changes, has one of some flags.
+// involves reports whether a file of the call, or a directory that it changes, has one of some
+// flags.
 func (e *event) involves(flags uint64) bool {
 	paths := []string{e.target()}
 	for _, name := range []string{e.path, e.path2} {

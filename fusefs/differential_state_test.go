@@ -204,7 +204,8 @@ func compareName(local, mounted *side, mount int, name string) string {
 	return compareStates(fmt.Sprintf("%s, seen on mount %d,", name, mount), local, mount, local.path(0, name), mounted.path(mount, name))
 }
 
-// compareTrees compares every name. The listings of the directories show any that only the mount has.
+// compareTrees compares every name. The listings of the directories show any that only the mount
+// has.
 func compareTrees(local, mounted *side, mount int) (difference string) {
 	for _, n := range local.walk() {
 		difference += compareName(local, mounted, mount, n.name)
@@ -212,7 +213,8 @@ func compareTrees(local, mounted *side, mount int) (difference string) {
 	return difference
 }
 
-// compareNamed compares the files that a call has named, and the directories that it may have changed.
+// compareNamed compares the files that a call has named, and the directories that it may have
+// changed.
 func compareNamed(local, mounted *side, c *call) (difference string) {
 	names := []string{c.path, c.path2}
 	if c.kind.changesNames {

@@ -131,8 +131,8 @@ func replay(calls []call) source {
 	}
 }
 
-// run makes a sequence of calls in new directories, up to the first difference. It returns the calls
-// that it has made, and the difference.
+// run makes a sequence of calls in new directories, up to the first difference. It returns the
+// calls that it has made, and the difference.
 func (d *differential) run(next source) (made []call, difference string) {
 	d.runs++
 	name := fmt.Sprint(d.runs)

@@ -133,8 +133,8 @@ func TestSynchronousWritesSurvivePowerFailure(t *testing.T) {
 	}
 }
 
-// countedSync is a backend that counts the syncs of opened files, and returns the count as the value
-// of the extended attribute user.syncs.
+// countedSync is a backend that counts the syncs of opened files, and returns the count as the
+// value of the extended attribute user.syncs.
 type countedSync struct {
 	fusefs.Backend
 	syncs atomic.Int64

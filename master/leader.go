@@ -64,7 +64,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Three callbacks lead from a lower service to a higher one. None runs before this function returns.
+	// Three callbacks lead from a lower service to a higher one. None runs before this function
+	// returns.
 	l := &leader{}
 	handlesGone := func(writersGone, gone []dfs.InodeID) { l.meta.HandlesGone(writersGone, gone) }
 	endIntents := func(ctx context.Context) error { return l.meta.EndIntents(ctx) }

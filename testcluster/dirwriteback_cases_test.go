@@ -17,8 +17,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// homeCluster is a cluster in which only client a uses "/home". Calls to the master take a millisecond,
-// so an operation that takes no time used write-back.
+// homeCluster is a cluster in which only client a uses "/home". Calls to the master take a
+// millisecond, so an operation that takes no time used write-back.
 type homeCluster struct {
 	*cached
 	home  dfs.InodeID

@@ -294,7 +294,8 @@ func TestFailedDisk(t *testing.T) {
 	}
 }
 
-// wantThreeServersUnderReplicated checks a cluster that has no place for the replicas of the failed disk.
+// wantThreeServersUnderReplicated checks a cluster that has no place for the replicas of the failed
+// disk.
 func (w *failing) wantThreeServersUnderReplicated() {
 	w.t.Helper()
 	if _, valid := w.listing(0); valid > 0 {

@@ -110,7 +110,8 @@ func TestFigures(t *testing.T) {
 		reportWhen(ctx, t, c, "no third day while replicas lack", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 2 })
 		ahead.Add(int64(time.Until(time.Now().Truncate(24 * time.Hour).Add(23 * time.Hour))))
 		reportWhen(ctx, t, c, "the third day at its end", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 3 })
-		// Server 0 may return with a current replica of each older chunk. It needs a copy of this one.
+		// Server 0 may return with a current replica of each older chunk. It needs a copy of this
+		// one.
 		mustWriteFile(ctx, t, c, "/late", data)
 		cl.starts(ctx, t, 0)
 		reportWhen(ctx, t, c, "the copy", func(r *client.ClusterReport) bool { return r.Load.Copied > 0 })

@@ -17,8 +17,8 @@ import (
 	"dfs/internal/vfs/vfstest"
 )
 
-// TestOverwrittenSpaceIsReclaimed repeatedly overwrites files in place, on disks that are 62 and 80 % full.
-// That can continue indefinitely, because overwritten data is reclaimed.
+// TestOverwrittenSpaceIsReclaimed repeatedly overwrites files in place, on disks that are 62 and 80
+// % full. That can continue indefinitely, because overwritten data is reclaimed.
 func TestOverwrittenSpaceIsReclaimed(t *testing.T) {
 	suite.Long(t)
 	const capacity, size = 64 * dfs.MiB, 2 * dfs.MiB
@@ -160,8 +160,8 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 	})
 }
 
-// TestCopiesWithoutSpace: a chunkserver is away, and the others have no space for its replicas. They
-// do not send each other copies that would be discarded.
+// TestCopiesWithoutSpace: a chunkserver is away, and the others have no space for its replicas.
+// They do not send each other copies that would be discarded.
 func TestCopiesWithoutSpace(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 4, Chunkserver: func(_ int, c *chunkserver.Config) {

@@ -221,8 +221,8 @@ func TestWritesWaitForChunkservers(t *testing.T) {
 	})
 }
 
-// TestFreeSpaceAfterRemoval: on full disks, a removal frees space within seconds, although garbage is
-// otherwise kept for a minute.
+// TestFreeSpaceAfterRemoval: on full disks, a removal frees space within seconds, although garbage
+// is otherwise kept for a minute.
 func TestFreeSpaceAfterRemoval(t *testing.T) {
 	cfg := Config{
 		Chunkservers: 3, Client: likeMounts,

@@ -115,8 +115,8 @@ func (w *homeCluster) restartMaster() {
 	w.must(w.cl.StartMaster(w.ctx))
 }
 
-// TestSlowClientSendsCommittedIntents has the master commit the intents of a slow client. The client later
-// sends the same changes, and continues normally.
+// TestSlowClientSendsCommittedIntents has the master commit the intents of a slow client. The
+// client later sends the same changes, and continues normally.
 func TestSlowClientSendsCommittedIntents(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "x")

@@ -195,7 +195,8 @@ func TestLateWriteOfAFormerWriter(t *testing.T) {
 	}
 }
 
-// TestLateWriteAfterATruncation: a late write does not restore data that another client has truncated.
+// TestLateWriteAfterATruncation: a late write does not restore data that another client has
+// truncated.
 func TestLateWriteAfterATruncation(t *testing.T) {
 	const size = 3 * dfs.MinChunkSize
 	for name, length := range map[string]int64{"within the chunk": size - 1000, "with its chunk": 1000} {
@@ -372,8 +373,8 @@ func TestLateWriteThatNeverLeft(t *testing.T) {
 	})
 }
 
-// TestLateTruncationOfAFormerHolder: a truncation by inode, as a mount sends it, is not retried in the
-// next session.
+// TestLateTruncationOfAFormerHolder: a truncation by inode, as a mount sends it, is not retried in
+// the next session.
 func TestLateTruncationOfAFormerHolder(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {

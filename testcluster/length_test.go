@@ -193,8 +193,8 @@ func TestAppendFollowsWhatOthersAdded(t *testing.T) {
 	}
 }
 
-// TestBufferedWriteOutlivesATruncation: another client truncates a file while a BufferedWriter's frame is
-// in flight to a chunk that is removed. The write is applied after the truncation.
+// TestBufferedWriteOutlivesATruncation: another client truncates a file while a BufferedWriter's
+// frame is in flight to a chunk that is removed. The write is applied after the truncation.
 func TestBufferedWriteOutlivesATruncation(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -567,8 +567,8 @@ func TestSyncedWritesSurvive(t *testing.T) {
 	})
 }
 
-// TestSyncCoversLaterChunks: a Sync makes another client's writes to a later chunk durable, even if the
-// syncing client's own appends are already synced.
+// TestSyncCoversLaterChunks: a Sync makes another client's writes to a later chunk durable, even if
+// the syncing client's own appends are already synced.
 func TestSyncCoversLaterChunks(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

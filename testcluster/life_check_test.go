@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// quiesce stops the writers and waits until the report is clean. After that, events may destroy other
-// good replicas.
+// quiesce stops the writers and waits until the report is clean. After that, events may destroy
+// other good replicas.
 func (l *life) quiesce(ctx context.Context) {
 	l.closeGate(ctx)
 	defer l.pause.open()
@@ -55,8 +55,8 @@ func (l *life) waitClean(ctx context.Context) {
 	}
 }
 
-// removeUnderReplicated removes the files that an administrator would have to: those that lack replicas and
-// may have lost unsynced data.
+// removeUnderReplicated removes the files that an administrator would have to: those that lack
+// replicas and may have lost unsynced data.
 func (l *life) removeUnderReplicated(ctx context.Context) {
 	for _, f := range l.files() {
 		if f.mayLack(&l.losses) && len(l.underReplicated(ctx, f)) > 0 {
@@ -268,7 +268,8 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 	}
 }
 
-// recordOutcome records the outcome for bytes that might have been lost. It must not change afterwards.
+// recordOutcome records the outcome for bytes that might have been lost. It must not change
+// afterwards.
 func (f *lifeFile) recordOutcome(l *losses, got []byte) {
 	if f.mayLack(l) {
 		f.now, f.loose = got, slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })

@@ -439,8 +439,8 @@ func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 	}
 }
 
-// TestTruncationUnderALockOutlivesTheMaster truncates as a mount does for a database that has locked the
-// file.
+// TestTruncationUnderALockOutlivesTheMaster truncates as a mount does for a database that has
+// locked the file.
 func TestTruncationUnderALockOutlivesTheMaster(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -273,8 +273,8 @@ func TestSmallFilesComeAndGo(t *testing.T) {
 	})
 }
 
-// TestFailedStepBacksOff: dropping a replica is retried only once a second, however often the master
-// re-examines its chunk. The failure itself can trigger such an examination.
+// TestFailedStepBacksOff: dropping a replica is retried only once a second, however often the
+// master re-examines its chunk. The failure itself can trigger such an examination.
 func TestFailedStepBacksOff(t *testing.T) {
 	var failing atomic.Bool
 	var tries atomic.Int64

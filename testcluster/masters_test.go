@@ -421,10 +421,10 @@ func TestForeignMaster(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderGrantsNoServingLease: the leader's clock runs so slowly that it still believes that
-// it leads after the partitioned followers have elected a new leader. A chunkserver that reaches
-// only the old leader must stop serving reads once the new leader may act, because they could be
-// stale.
+// TestDeposedLeaderGrantsNoServingLease: the leader's clock runs so slowly that it still believes
+// that it leads after the partitioned followers have elected a new leader. A chunkserver that
+// reaches only the old leader must stop serving reads once the new leader may act, because they
+// could be stale.
 func TestDeposedLeaderGrantsNoServingLease(t *testing.T) {
 	slow := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {

@@ -87,8 +87,8 @@ func (g *guarded) rawFor(name string, users auth.Users) (*rpc.Pool, dfsv1.Master
 
 var ann, bob = client.Caller{UID: 1000, GID: 1000}, client.Caller{UID: 1001, GID: 1001}
 
-// TestActingForUsers: a machine acts for its users. Root and users outside its range are squashed to
-// nobody, who also owns the files that they create.
+// TestActingForUsers: a machine acts for its users. Root and users outside its range are squashed
+// to nobody, who also owns the files that they create.
 func TestActingForUsers(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/secret", []byte("root's"), 0o600))

@@ -17,8 +17,8 @@ import (
 
 // Tests that the SDK enforces the rules that the kernel enforces on a mount.
 
-// TestReadersCannotPostdateAccess: a user who may only read a file cannot set its access time to the future,
-// which would hide all later reads.
+// TestReadersCannotPostdateAccess: a user who may only read a file cannot set its access time to
+// the future, which would hide all later reads.
 func TestReadersCannotPostdateAccess(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/f", []byte("x"), 0o644))

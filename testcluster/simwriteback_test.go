@@ -16,12 +16,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// simWriteBackClients is how many clients take part in the write-back simulation. One writes, and the others
-// occasionally read and write.
+// simWriteBackClients is how many clients take part in the write-back simulation. One writes, and
+// the others occasionally read and write.
 const simWriteBackClients = 2
 
-// writeBackSim is the part of the simulation in which one client writes cells in write-back mode, and
-// another occasionally opens the file, reads and overwrites them, and closes it. Under any
+// writeBackSim is the part of the simulation in which one client writes cells in write-back mode,
+// and another occasionally opens the file, reads and overwrites them, and closes it. Under any
 // partition, freeze or restart, a write that has returned must be visible to every later read,
 // unless its writer gets an error for the loss.
 type writeBackSim struct {

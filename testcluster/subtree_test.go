@@ -20,8 +20,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestSubtreeLimit tests a machine that may act for root but is confined to /home/own. The cases share a
-// cluster.
+// TestSubtreeLimit tests a machine that may act for root but is confined to /home/own. The cases
+// share a cluster.
 func TestSubtreeLimit(t *testing.T) {
 	g := newGuarded(t)
 	ctx := t.Context()

@@ -166,8 +166,8 @@ func (y *relay) call(ctx context.Context, method string, decode func(any) error)
 	if err := decode(request); err != nil {
 		return nil, err
 	}
-	// Pass on one call at a time, and none that the client has given up. Otherwise the cleanup after
-	// a cancelled call could overtake that call.
+	// Pass on one call at a time, and none that the client has given up. Otherwise the cleanup
+	// after a cancelled call could overtake that call.
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if err := ctx.Err(); err != nil {

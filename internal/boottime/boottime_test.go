@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestSuspendTracker skews the wall clock against the monotonic clock, both by suspends and by setting it.
+// TestSuspendTracker skews the wall clock against the monotonic clock, both by suspends and by
+// setting it.
 func TestSuspendTracker(t *testing.T) {
 	kernel, asked := time.Hour, 0 // suspended before the process started
 	m := newSuspendTracker(func() time.Duration { asked++; return kernel })

@@ -38,8 +38,8 @@ func longUnlessNewest(t *testing.T, release string) {
 // running has a mutex for each release.
 var running sync.Map
 
-// onlyCopy keeps other tests from running the same release's cluster meanwhile. Copies have the same
-// ids and listen on the same Raft port, so one would be called in place of the other.
+// onlyCopy keeps other tests from running the same release's cluster meanwhile. Copies have the
+// same ids and listen on the same Raft port, so one would be called in place of the other.
 func onlyCopy(t *testing.T, release string) {
 	mu, _ := running.LoadOrStore(release, &sync.Mutex{})
 	mu.(*sync.Mutex).Lock()

@@ -103,8 +103,8 @@ const (
 	// InodeSpan is how many inode numbers a session reserves at a time, for files that it creates
 	// in write-back mode.
 	InodeSpan = 4096
-	// WriteBackDepth is how deeply a session may nest write-back directories that the master does not
-	// know yet.
+	// WriteBackDepth is how deeply a session may nest write-back directories that the master does
+	// not know yet.
 	WriteBackDepth = 16
 	// MaxOpen is how many handles a session may have.
 	MaxOpen = 1 << 19
@@ -154,8 +154,8 @@ const (
 	// ReplyWindow is how many mutations one session may have outstanding: the master remembers that
 	// many replies per session, so a request id may only be reused after ReplyWindow later ones.
 	ReplyWindow = 1024
-	// MaxBatchedMutations is how many mutations one batched frame may carry. MaxBatchedPayload is the largest
-	// payload of a mutation that is batched.
+	// MaxBatchedMutations is how many mutations one batched frame may carry. MaxBatchedPayload is
+	// the largest payload of a mutation that is batched.
 	MaxBatchedMutations = 64
 	MaxBatchedPayload   = 16 * KiB
 	// WriterWindow is how many writes one writer may have outstanding on one chunk: replicas

@@ -22,8 +22,8 @@ const (
 	// AskAfter is how long a caller waits for a reply before it pings the peer.
 	AskAfter = 250 * time.Millisecond
 	// SilentAfter is how long a pinged peer may send nothing at all before it counts as stopped. A
-	// peer that is usually slow gets longer (rpc.FailureDetector). This long timeout costs a writer nothing,
-	// because the serving lease takes longer to expire.
+	// peer that is usually slow gets longer (rpc.FailureDetector). This long timeout costs a writer
+	// nothing, because the serving lease takes longer to expire.
 	SilentAfter = 1750 * time.Millisecond
 
 	// ServingLease is how long after sending its last heartbeat a chunkserver may answer reads.

@@ -267,10 +267,10 @@ func openFile(dir, address string) string {
 	return filepath.Join(dir, fmt.Sprintf("%s.%x%s", address, here[:4], openSuffix))
 }
 
-// MarkUnencrypted records that this user is starting an unencrypted cluster at the address. The user's
-// programs then connect there without encryption, even if the user has logged in to another cluster
-// that had the address. The record is valid while any process has the returned file open, including
-// by inheritance.
+// MarkUnencrypted records that this user is starting an unencrypted cluster at the address. The
+// user's programs then connect there without encryption, even if the user has logged in to another
+// cluster that had the address. The record is valid while any process has the returned file open,
+// including by inheritance.
 func MarkUnencrypted(dir, address string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err

@@ -47,8 +47,8 @@ func serve(t *testing.T, h *auth.Holder) (address string) {
 	return lis.Addr().String()
 }
 
-// TestFindAnsweringCluster: Find picks the login whose cluster answers at the address, or the newest if
-// none does.
+// TestFindAnsweringCluster: Find picks the login whose cluster answers at the address, or the
+// newest if none does.
 func TestFindAnsweringCluster(t *testing.T) {
 	ca := authority(t, 5)
 	answers := serve(t, holder(t, ca, 5, auth.Master, time.Now(), time.Hour))

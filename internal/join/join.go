@@ -154,8 +154,8 @@ func callLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, ca
 	}
 }
 
-// Refresh switches to a new certificate if one is available: the file has changed after a new login,
-// or the current certificate has expired and can be renewed.
+// Refresh switches to a new certificate if one is available: the file has changed after a new
+// login, or the current certificate has expired and can be renewed.
 func (m *Membership) Refresh(ctx context.Context, network rpc.Network) error {
 	if m.renew == nil && !time.Now().After(m.Holder.Ends()) {
 		return m.reread()

@@ -59,8 +59,8 @@ type (
 )
 
 // ServeLogins serves logins to this machine's users until the returned function is called. loginDir
-// holds the machine's membership. ServeLogins serves nothing if there is no membership or dir cannot
-// be created.
+// holds the machine's membership. ServeLogins serves nothing if there is no membership or dir
+// cannot be created.
 func ServeLogins(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
 	m, err := Find(ctx, network, loginDir, masters)
 	if m == nil || err != nil {

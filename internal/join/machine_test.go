@@ -97,8 +97,8 @@ func TestUsersOfAMachine(t *testing.T) {
 	}
 }
 
-// TestOversizedRequest: a mount does not buffer an oversized request on its login socket, because it
-// serves every user of the machine.
+// TestOversizedRequest: a mount does not buffer an oversized request on its login socket, because
+// it serves every user of the machine.
 func TestOversizedRequest(t *testing.T) {
 	ca := authority(t, 1)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)

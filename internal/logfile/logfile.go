@@ -132,8 +132,8 @@ func (o *File) failed(err error) {
 	o.failedAt = time.Now()
 }
 
-// LogRecovery logs the recovery from write failures, once no lines are unreported and recoveredAfter has
-// passed.
+// LogRecovery logs the recovery from write failures, once no lines are unreported and
+// recoveredAfter has passed.
 func (o *File) LogRecovery(now time.Time) {
 	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= recoveredAfter {
 		o.log.Info("the "+o.what+" is written again, and says how many lines are missing", "file", o.path)

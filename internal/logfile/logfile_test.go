@@ -146,8 +146,8 @@ func (d smallDisk) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// TestFullAtEveryOffset: at whatever offset the disk fills up, the file has only complete lines, and
-// written plus missing lines add up to the total.
+// TestFullAtEveryOffset: at whatever offset the disk fills up, the file has only complete lines,
+// and written plus missing lines add up to the total.
 func TestFullAtEveryOffset(t *testing.T) {
 	three := lines(3)
 	for room := range 2*len(three) + 2 {

@@ -36,8 +36,8 @@ type Created struct {
 	ID      dfs.InodeID
 	Inode   Inode
 	Created bool // false if the name already existed
-	// Truncate tells the caller to truncate the existing file and its chunks to length 0, and then to
-	// store Data. The inode's times are already updated.
+	// Truncate tells the caller to truncate the existing file and its chunks to length 0, and then
+	// to store Data. The inode's times are already updated.
 	Truncate bool
 }
 

@@ -293,8 +293,8 @@ func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	return n, CheckNotReclaiming(r, id, &n)
 }
 
-// CheckNotReclaiming returns ErrStaleInode for a file whose chunks are partly reclaimed, so that the
-// remainder is never mistaken for the file.
+// CheckNotReclaiming returns ErrStaleInode for a file whose chunks are partly reclaimed, so that
+// the remainder is never mistaken for the file.
 func CheckNotReclaiming(r Reader, id dfs.InodeID, n *Inode) error {
 	if n.Nlink > 0 || !n.IsRegular() {
 		return nil

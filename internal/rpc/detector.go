@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// FailureDetector is a failure detector that distinguishes stopped chunkservers from slow ones. On the
-// network a frozen process looks like a busy one, because its kernel accepts connections and
+// FailureDetector is a failure detector that distinguishes stopped chunkservers from slow ones. On
+// the network a frozen process looks like a busy one, because its kernel accepts connections and
 // acknowledges packets. So while a caller waits for a server, the detector pings it on a dedicated
 // connection, with a request that needs neither disk nor locks. Any message from the server, there
 // or elsewhere (Heard), proves that it is alive. The timeout grows with the server's usual latency.
@@ -70,8 +70,8 @@ const (
 	maxSilence    = 5 * time.Second
 )
 
-// NewFailureDetector returns a failure detector that pings servers with ping. Answers decides from ping's
-// error whether the server replied.
+// NewFailureDetector returns a failure detector that pings servers with ping. Answers decides from
+// ping's error whether the server replied.
 func NewFailureDetector(ping func(ctx context.Context, id dfs.ServerID) error) *FailureDetector {
 	v := &FailureDetector{ping: ping, peers: map[dfs.ServerID]*watched{}}
 	v.ctx, v.cancel = context.WithCancel(context.Background())

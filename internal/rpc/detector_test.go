@@ -14,7 +14,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// pingedServer is a fake server with the given latency. A negative latency means that it never answers.
+// pingedServer is a fake server with the given latency. A negative latency means that it never
+// answers.
 type pingedServer struct{ takes atomic.Int64 }
 
 func (a *pingedServer) greet(ctx context.Context, _ dfs.ServerID) error {
@@ -72,8 +73,8 @@ func TestFailureDetector(t *testing.T) {
 	}
 }
 
-// TestFailureDetectorHears: any message from a server is a sign of life, and a server that is heard again is
-// no longer avoided.
+// TestFailureDetectorHears: any message from a server is a sign of life, and a server that is heard
+// again is no longer avoided.
 func TestFailureDetectorHears(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := &pingedServer{}

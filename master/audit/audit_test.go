@@ -65,8 +65,8 @@ func TestCloseWritesAll(t *testing.T) {
 	}
 }
 
-// TestAddNeverBlocks: while the log hangs, events are taken until the queue is full, and then counted;
-// the file says how many are missing, and where.
+// TestAddNeverBlocks: while the log hangs, events are taken until the queue is full, and then
+// counted; the file says how many are missing, and where.
 func TestAddNeverBlocks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := newTree()

@@ -168,8 +168,8 @@ func (az *Authorizer) inodePermitChecker(v *auth.Peer, session dfs.SessionID) fu
 	}
 }
 
-// ReservedInodes returns a test for the inode numbers that a session may assign to new files. The session
-// has no permits yet for those that it has just used.
+// ReservedInodes returns a test for the inode numbers that a session may assign to new files. The
+// session has no permits yet for those that it has just used.
 func (az *Authorizer) ReservedInodes(session dfs.SessionID) (own func(dfs.InodeID) bool, err error) {
 	view, err := az.View()
 	if err != nil {
@@ -264,8 +264,8 @@ func renames(req any) bool {
 }
 
 // anyUserMay reports whether any of users may open an inode with the access want, or in any way if
-// want is method.AnyAccess. The owner always may: it can change the mode, and may have opened the file
-// earlier.
+// want is method.AnyAccess. The owner always may: it can change the mode, and may have opened the
+// file earlier.
 func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
 	if want == method.AnyAccess {
 		return anyUserMay(users, n, namespace.Read) || anyUserMay(users, n, namespace.Write) || anyUserMay(users, n, namespace.Exec)

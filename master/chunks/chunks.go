@@ -340,8 +340,8 @@ type Done struct {
 }
 
 // RecordDone records a primary's progress: a truncation ("cut"), a stored seed or an activation. It
-// ignores a truncation that is not pending, and an Activated other than the current version. Errors:
-// ErrNotExist.
+// ignores a truncation that is not pending, and an Activated other than the current version.
+// Errors: ErrNotExist.
 func RecordDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {

@@ -193,9 +193,9 @@ func (t *Table) Truncating(commands []dfs.Index) bool {
 	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.truncations[index]; return ok })
 }
 
-// EndTruncations ends the truncations among the commands: clients can no longer read the removed bytes.
-// failed means that the caller could not ensure this, and leaves it to the client's retry and to
-// the next term.
+// EndTruncations ends the truncations among the commands: clients can no longer read the removed
+// bytes. failed means that the caller could not ensure this, and leaves it to the client's retry
+// and to the next term.
 func (t *Table) EndTruncations(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,8 +214,8 @@ func (t *Table) EndTruncations(commands []dfs.Index, failed bool) {
 	}
 }
 
-// TakeFinishedTruncations returns finished truncations for the next command to record. If that command is
-// lost, the next term blocks replies about these files once more.
+// TakeFinishedTruncations returns finished truncations for the next command to record. If that
+// command is lost, the next term blocks replies about these files once more.
 func (t *Table) TakeFinishedTruncations() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// MaxDelegations bounds the number of delegations, and the number of recently requested inodes that
-	// the table remembers.
+	// MaxDelegations bounds the number of delegations, and the number of recently requested inodes
+	// that the table remembers.
 	MaxDelegations = 1 << 16
 	// MaxLocationAge exceeds the time for which a client may use cached chunk locations
 	// (Config.LocationTTL in package client), with or without an open handle. The leader therefore
@@ -23,8 +23,8 @@ type ID struct {
 	Number dfs.Index // index of the command that granted it
 }
 
-// Delegation is a delegation: one session's exclusive permission to use write-back on an inode. It is
-// removed from the table when it ends.
+// Delegation is a delegation: one session's exclusive permission to use write-back on an inode. It
+// is removed from the table when it ends.
 type Delegation struct {
 	ID     // Number is 0 until the grant finishes, and then constant
 	Holder dfs.SessionID
@@ -52,9 +52,9 @@ const (
 // call [Table.CheckHolder] at the intervals that it returns.
 func (r *Delegation) Done() <-chan struct{} { return r.done }
 
-// BeginGrant starts to grant a session a delegation on an inode; [Table.FinishGrant] finishes the grant. r
-// is nil if the session gets no new delegation. number is that of the delegation it already holds,
-// if any.
+// BeginGrant starts to grant a session a delegation on an inode; [Table.FinishGrant] finishes the
+// grant. r is nil if the session gets no new delegation. number is that of the delegation it
+// already holds, if any.
 func (t *Table) BeginGrant(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Delegation, number dfs.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,8 +101,9 @@ func (t *Table) removeLocked(r *Delegation, now time.Time) {
 	close(r.done)
 }
 
-// RecallForRequest must be called before the leader answers a session (0: unknown) about an inode. It records
-// the request. If another session holds a delegation on the inode, it recalls and returns it.
+// RecallForRequest must be called before the leader answers a session (0: unknown) about an inode.
+// It records the request. If another session holds a delegation on the inode, it recalls and
+// returns it.
 func (t *Table) RecallForRequest(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Delegation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,8 +125,8 @@ func (t *Table) RecallForRequest(ino dfs.InodeID, id dfs.SessionID, now time.Tim
 	return r
 }
 
-// RecallDelegation recalls and returns the delegation on an inode, if any, on behalf of the master itself.
-// Unlike a session's request, this does not suspend new grants.
+// RecallDelegation recalls and returns the delegation on an inode, if any, on behalf of the master
+// itself. Unlike a session's request, this does not suspend new grants.
 func (t *Table) RecallDelegation(ino dfs.InodeID) *Delegation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -148,8 +149,8 @@ func (t *Table) Inherit(id ID, holder dfs.SessionID) *Delegation {
 	return r
 }
 
-// WantedByOthers reports whether the inode is delegated, or another session has recently asked about
-// it.
+// WantedByOthers reports whether the inode is delegated, or another session has recently asked
+// about it.
 func (t *Table) WantedByOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -213,8 +214,8 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	}
 }
 
-// GrantCount returns how many replies have granted the session its delegation on an inode, or 0 if it
-// holds none.
+// GrantCount returns how many replies have granted the session its delegation on an inode, or 0 if
+// it holds none.
 func (t *Table) GrantCount(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -225,9 +226,9 @@ func (t *Table) GrantCount(ino dfs.InodeID, id dfs.SessionID) uint64 {
 }
 
 // Closed ends a session's delegation on a file that the session no longer has open for writing, so
-// that it has no writes in flight. grants is the result of [Table.GrantCount] from before the caller
-// checked the open files. If the delegation was granted again since then, Closed returns false and
-// the caller must check again.
+// that it has no writes in flight. grants is the result of [Table.GrantCount] from before the
+// caller checked the open files. If the delegation was granted again since then, Closed returns
+// false and the caller must check again.
 func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -261,10 +262,10 @@ func (t *Table) RecallStale(id ID, holder dfs.SessionID) {
 	}
 }
 
-// CheckHolder checks the holder of a delegation that the caller is waiting for, and returns when to check
-// again. silent means that the holder's trust period has lapsed and this call has started to fence
-// it. The caller must then ensure that the holder's unfinished changes have no effect, and call
-// Fenced.
+// CheckHolder checks the holder of a delegation that the caller is waiting for, and returns when to
+// check again. silent means that the holder's trust period has lapsed and this call has started to
+// fence it. The caller must then ensure that the holder's unfinished changes have no effect, and
+// call Fenced.
 func (t *Table) CheckHolder(r *Delegation, now time.Time) (again time.Duration, silent bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

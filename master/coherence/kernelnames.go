@@ -66,10 +66,10 @@ func (s *kernelNameSet) expire(now time.Time) {
 	}
 }
 
-// UpdateKernelNames records which names a session's kernel has forgotten and which it may still cache. The
-// caller must call it before it passes on the message that ends the leases on these directories, by
-// Attach or [Table.KeepAlive]. ErrBusy means that there are too many names; the caller must close the
-// stream.
+// UpdateKernelNames records which names a session's kernel has forgotten and which it may still
+// cache. The caller must call it before it passes on the message that ends the leases on these
+// directories, by Attach or [Table.KeepAlive]. ErrBusy means that there are too many names; the
+// caller must close the stream.
 func (t *Table) UpdateKernelNames(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,8 +92,8 @@ func (t *Table) UpdateKernelNames(id dfs.SessionID, stream uint64, forgotten, ke
 	return nil
 }
 
-// AddKernelName records that a session's kernel may cache the name of a directory that the session created
-// without getting a lease on it.
+// AddKernelName records that a session's kernel may cache the name of a directory that the session
+// created without getting a lease on it.
 func (t *Table) AddKernelName(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,9 +119,9 @@ func (t *Table) Withhold(dirs []dfs.InodeID, except dfs.SessionID) (release func
 	}
 }
 
-// InvalidateKernelNames asks all sessions but one to invalidate the names of the directories in their kernels.
-// The caller must have withheld and recalled the leases on them. Each returned channel is closed
-// when a session has confirmed.
+// InvalidateKernelNames asks all sessions but one to invalidate the names of the directories in
+// their kernels. The caller must have withheld and recalled the leases on them. Each returned
+// channel is closed when a session has confirmed.
 func (t *Table) InvalidateKernelNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

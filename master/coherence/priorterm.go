@@ -33,8 +33,8 @@ func newGraceChanges() graceChanges {
 // from an earlier term: every possible holder has reconnected or ended, or the period timed out.
 func (t *Table) Ready() <-chan struct{} { return t.ready }
 
-// EndGracePeriod ends the grace period. The master calls it dfs.CacheWait after New, when the sessions
-// that have not reconnected no longer trust their leases.
+// EndGracePeriod ends the grace period. The master calls it dfs.CacheWait after New, when the
+// sessions that have not reconnected no longer trust their leases.
 func (t *Table) EndGracePeriod() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,9 +58,9 @@ func (t *Table) clearPriorLeasesLocked(id dfs.SessionID) {
 	}
 }
 
-// Reconnected returns a channel that is closed once the session holds no lease from an earlier term, or
-// nil if it already holds none. The leader knows the session's open files and pending changes only
-// from then on, so it holds the session's calls until then.
+// Reconnected returns a channel that is closed once the session holds no lease from an earlier
+// term, or nil if it already holds none. The leader knows the session's open files and pending
+// changes only from then on, so it holds the session's calls until then.
 func (t *Table) Reconnected(id dfs.SessionID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,9 +84,9 @@ func (t *Table) Recalled() dfs.Index {
 	return t.last
 }
 
-// DependsOnPriorTerm reports whether a reply that depends on the given commands and inodes must wait for Ready.
-// If wait is false, the caller must still wait if the state shows that an inode in look was
-// deleted, or changed after the Recalled index that was passed to New.
+// DependsOnPriorTerm reports whether a reply that depends on the given commands and inodes must
+// wait for Ready. If wait is false, the caller must still wait if the state shows that an inode in
+// look was deleted, or changed after the Recalled index that was passed to New.
 func (t *Table) DependsOnPriorTerm(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

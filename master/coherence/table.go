@@ -1,5 +1,5 @@
-// Package coherence tracks the cache leases and delegations that the leader has granted in one term,
-// and the replies that must wait until a recall has finished. It is part of the master's
+// Package coherence tracks the cache leases and delegations that the leader has granted in one
+// term, and the replies that must wait until a recall has finished. It is part of the master's
 // implementation and may change.
 //
 //   - A cache lease lets a session serve an inode's attributes and, for a directory, its dentries
@@ -191,8 +191,8 @@ type Notifications struct {
 	Inodes      []dfs.InodeID // inodes whose leases are recalled
 }
 
-// TakeNotifications returns the pending notifications of a stream and marks them as sent. It returns none if the
-// stream was replaced.
+// TakeNotifications returns the pending notifications of a stream and marks them as sent. It
+// returns none if the stream was replaced.
 func (t *Table) TakeNotifications(id dfs.SessionID, stream uint64) (n Notifications) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -213,8 +213,8 @@ func (t *Table) TakeNotifications(id dfs.SessionID, stream uint64) (n Notificati
 	return n
 }
 
-// EndSession removes a session. Its delegations stay until another request recalls them, because writes
-// that the session has sent may still arrive.
+// EndSession removes a session. Its delegations stay until another request recalls them, because
+// writes that the session has sent may still arrive.
 func (t *Table) EndSession(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

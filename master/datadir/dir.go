@@ -154,7 +154,8 @@ func (d *Dir) loadIdentity(want dfs.ClusterID) error {
 	return nil
 }
 
-// RetireSuperseded retires a directory that a later master has superseded. The error includes advice.
+// RetireSuperseded retires a directory that a later master has superseded. The error includes
+// advice.
 func (d *Dir) RetireSuperseded(why error) error {
 	return d.retire(fmt.Sprintf("is an old copy, or a later master has taken its place: %s\nUse the later one. If that is lost: 'dfs admin restore' of its latest backup; "+
 		"without one, of what 'dfs admin salvage' makes of this directory", dfserr.Words(why)))

@@ -51,13 +51,13 @@ func (v *View) Track() { v.track = true }
 // duplicates. The slice stays valid after the view is closed.
 func (v *View) Seen() []dfs.InodeID { return v.seen }
 
-// CheckDelegationsFor turns on delegation checks. From now on the methods that resolve references or list
-// directories, except Walk, fail with ErrNamesHeld if they read a directory that is delegated to a
-// session other than asker (0: unknown).
+// CheckDelegationsFor turns on delegation checks. From now on the methods that resolve references
+// or list directories, except Walk, fail with ErrNamesHeld if they read a directory that is
+// delegated to a session other than asker (0: unknown).
 func (v *View) CheckDelegationsFor(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
-// Conflicts returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice stays
-// valid after the view is closed.
+// Conflicts returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice
+// stays valid after the view is closed.
 func (v *View) Conflicts() []*dfsv1.BehindRight { return v.held }
 
 // checkDelegations returns ErrNamesHeld if the view has read a directory that may have pending

@@ -230,8 +230,8 @@ func (c *Collector) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 	return soon, nil
 }
 
-// ClaimBelow claims inodes under removed directories that no session has open or leased, as many as the
-// next command can delete. They cannot be opened until the caller releases them.
+// ClaimBelow claims inodes under removed directories that no session has open or leased, as many as
+// the next command can delete. They cannot be opened until the caller releases them.
 func (c *Collector) ClaimBelow(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, error) {
 	var found, dirs []dfs.InodeID
 	large := false // whether the first directory exceeds a batch

@@ -75,7 +75,8 @@ func inDeploymentOnly(records map[uint64]*dfsv1.MasterRecord, deployment dfs.Dep
 	return all
 }
 
-// SavedAddresses returns the masters' addresses that a data directory has recorded for a deployment.
+// SavedAddresses returns the masters' addresses that a data directory has recorded for a
+// deployment.
 func SavedAddresses(dir string, deployment dfs.Deployment) []string {
 	return addrs(readAddressBook(dir, deployment).masters, 0)
 }

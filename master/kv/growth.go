@@ -144,10 +144,11 @@ const (
 // tidyAfter delays the first renewal, because a cluster that has just started needs the CPU.
 const tidyAfter = 10 * time.Second
 
-// RenewLoop keeps the size on disk proportional to the state until ctx ends: it calls Renew when old
-// versions and tombstones outweigh the state. Once it runs, only the newest state, pinned states
-// and open views are readable. It must return before Close is called. A renewal also copies pinned
-// states, so repin is called before each one to let the caller move its pins to the newest state.
+// RenewLoop keeps the size on disk proportional to the state until ctx ends: it calls Renew when
+// old versions and tombstones outweigh the state. Once it runs, only the newest state, pinned
+// states and open views are readable. It must return before Close is called. A renewal also copies
+// pinned states, so repin is called before each one to let the caller move its pins to the newest
+// state.
 func (db *DB) RenewLoop(ctx context.Context, repin func(context.Context)) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()

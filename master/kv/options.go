@@ -25,8 +25,8 @@ type Options struct {
 	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block, and
 	// may be nil.
 	OnFail func(error)
-	// CheckSpace checks that there is free space for bytes more, before and during a renewal. An error
-	// postpones the renewal. nil disables the check.
+	// CheckSpace checks that there is free space for bytes more, before and during a renewal. An
+	// error postpones the renewal. nil disables the check.
 	CheckSpace func(bytes int64) error
 	// Logger receives Badger's messages. nil discards them.
 	Logger hclog.Logger

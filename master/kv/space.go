@@ -140,8 +140,9 @@ func (s *Space) CheckAny() error {
 	return loadError(&s.out)
 }
 
-// CheckTemporary returns nil if an operation that ultimately shrinks the metadata may write bytes more. Like
-// a deletion, such an operation may use most of the space that is reserved for deletions.
+// CheckTemporary returns nil if an operation that ultimately shrinks the metadata may write bytes
+// more. Like a deletion, such an operation may use most of the space that is reserved for
+// deletions.
 func (s *Space) CheckTemporary(bytes int64) error {
 	_, free, err := s.opts.Usage()
 	if err != nil {

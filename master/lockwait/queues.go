@@ -404,9 +404,9 @@ func (q *Queues) conflicts(place Place, inode dfs.InodeID, k locks.Kind, want *l
 	return list, nil
 }
 
-// StillConflicts reports whether a refusal is final, because one of the queried locks still conflicts.
-// Otherwise the conflicting lock appeared after the query and may have no holder, for example after
-// a late request from a killed process.
+// StillConflicts reports whether a refusal is final, because one of the queried locks still
+// conflicts. Otherwise the conflicting lock appeared after the query and may have no holder, for
+// example after a late request from a killed process.
 func (q *Queues) StillConflicts(asked []locks.Lock, place Place, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
 	now, err := q.conflicts(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err

@@ -23,10 +23,10 @@ import (
 //   - The holder is unresponsive and can no longer trust its cache. The leader fences the file, so
 //     that nothing the holder has sent or will send takes effect (revokeDelegation).
 //
-// The grant is committed to the inode (DelegatedTo, DelegationIndex) before the holder learns of it, so the
-// next leader knows of it too. In the first message of a keep-alive stream, a holder lists the
-// delegations under which it has writes in flight (Resume). A holder that does not reconnect counts
-// as unresponsive.
+// The grant is committed to the inode (DelegatedTo, DelegationIndex) before the holder learns of
+// it, so the next leader knows of it too. In the first message of a keep-alive stream, a holder
+// lists the delegations under which it has writes in flight (Resume). A holder that does not
+// reconnect counts as unresponsive.
 
 // writeBackMinFree is the free space that every chunkserver must have for write-back. With less,
 // writes are synchronous, so that the write call itself reports a lack of space.

@@ -42,8 +42,8 @@ func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Tim
 	}
 }
 
-// Changed reports a command's effects to the coherence table and the watchers. Raft's apply goroutine
-// calls it before the effects become visible.
+// Changed reports a command's effects to the coherence table and the watchers. Raft's apply
+// goroutine calls it before the effects become visible.
 func (s *Service) Changed(c fsm.Change) {
 	h := c.Header
 	change := coherence.Change{

@@ -71,8 +71,8 @@ func (s *Service) CloseSession(ctx context.Context, r *dfsv1.CloseSessionRequest
 // maxAnnounced bounds the handles that one session may announce: more than it may open.
 const maxAnnounced = 2 * dfs.MaxOpen
 
-// renewSession renews a session with each message of the stream. The first message lists the session's
-// handles. For a caching client the stream also carries recalls.
+// renewSession renews a session with each message of the stream. The first message lists the
+// session's handles. For a caching client the stream also carries recalls.
 func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]) error {
 	var out keepAliveSender
 	var refused []*dfsv1.BehindRight

@@ -56,8 +56,8 @@ type Config struct {
 	// Address returns another master's address, or "" if it is unknown. nil means that IDs are
 	// addresses.
 	Address func(id string) string
-	// KnownIndex returns the highest index that another master is known to have stored. nil means 0 for
-	// all.
+	// KnownIndex returns the highest index that another master is known to have stored. nil means 0
+	// for all.
 	KnownIndex func(id string) dfs.Index
 	// Bootstrap makes a new cluster with this node as the only voter when nothing is stored yet;
 	// otherwise it has no effect.
@@ -89,8 +89,8 @@ type Config struct {
 	SnapshotInterval time.Duration
 	// SegmentBytes is the size at which the log starts a new file. 0 means 16 MiB.
 	SegmentBytes int64
-	// CheckSpace checks that there is free space for bytes more, before and during a checkpoint. An error
-	// postpones the checkpoint. nil disables the check.
+	// CheckSpace checks that there is free space for bytes more, before and during a checkpoint. An
+	// error postpones the checkpoint. nil disables the check.
 	CheckSpace func(bytes int64) error
 	// Logger receives messages. nil discards them.
 	Logger hclog.Logger

@@ -31,10 +31,10 @@ type transfer struct {
 	done chan error // buffered
 }
 
-// TransferLeadership transfers the leadership to another voter; "" means the first one that is up to date. It
-// returns nil once this node follows another leader. ErrBusy means that the target did not take
-// over in time and this node is still the leader. ErrNotLeader means that this node is not the
-// leader.
+// TransferLeadership transfers the leadership to another voter; "" means the first one that is up
+// to date. It returns nil once this node follows another leader. ErrBusy means that the target did
+// not take over in time and this node is still the leader. ErrNotLeader means that this node is not
+// the leader.
 func (n *Node) TransferLeadership(ctx context.Context, id string) error {
 	if !n.IsLeader() {
 		return n.notLeading()

@@ -97,8 +97,8 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 	return err
 }
 
-// ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns ErrNotExist if
-// the chunk was deleted.
+// ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns
+// ErrNotExist if the chunk was deleted.
 func (rs *Replicas) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
 	r, err := rs.chunkRecord(id)
 	if err != nil || r.TruncateVersion == 0 {
@@ -109,8 +109,8 @@ func (rs *Replicas) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from the
-// previous leader.
+// AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from
+// the previous leader.
 func (rs *Replicas) AwaitFormerLeases(ctx context.Context) error {
 	return rs.fleet.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }

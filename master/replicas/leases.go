@@ -94,7 +94,8 @@ func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.fleet.mayOrder(id) }
 
 // Unsynced returns the chunks of a file that may hold unsynced data, in any order. Only their
-// primaries may accept writes without requesting a lease, except early in a term (AwaitFormerLeases).
+// primaries may accept writes without requesting a lease, except early in a term
+// (AwaitFormerLeases).
 func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID { return rs.fleet.unsyncedOf(inode) }
 
 // UnsyncedConfigs returns the configurations of a file's chunks that may hold unsynced data, in

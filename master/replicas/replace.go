@@ -27,10 +27,10 @@ type Replacement struct {
 	rs   *Replicas
 }
 
-// BeginReplacement frees the id of a dead chunkserver, named by id or address, by removing it from all
-// configurations. refusal explains why it did not, and what to do: the server is alive, or has data
-// that no other server has. Partial work before an error is harmless, and another call continues
-// it.
+// BeginReplacement frees the id of a dead chunkserver, named by id or address, by removing it from
+// all configurations. refusal explains why it did not, and what to do: the server is alive, or has
+// data that no other server has. Partial work before an error is harmless, and another call
+// continues it.
 func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Replacement, refusal string, err error) {
 	old, refusal := find(rs.fleet.snapshot(), node)
 	if refusal != "" {

@@ -107,8 +107,9 @@ type Config struct {
 	// Superseded, if not nil, stops this master because another has replaced it. It may be called
 	// from any goroutine.
 	Superseded func(error)
-	// WrongCluster, if not nil, is called likewise when a chunkserver has data of another cluster while
-	// this one is still empty. The master has then lost its data, and must not start a new cluster.
+	// WrongCluster, if not nil, is called likewise when a chunkserver has data of another cluster
+	// while this one is still empty. The master has then lost its data, and must not start a new
+	// cluster.
 	WrongCluster func(error)
 	// Repaired counts the bytes of completed copies. It outlives the term.
 	Repaired *atomic.Int64

@@ -8,8 +8,9 @@ import "dfs/internal/dfs"
 // itself.
 //
 // While a tail is not open, no client can write to the file's chunks: either the only writer closed
-// it cleanly (BeginFinalizeBy), or finalizeTail fenced it after the writers had gone. A session that
-// has such a file open for writing, and finds no other writer, is therefore the sole writer until
+// it cleanly (BeginFinalizeBy), or finalizeTail fenced it after the writers had gone. A session
+// that has such a file open for writing, and finds no other writer, is therefore the sole writer
+// until
 //   - another session opens the file for writing, or gets write locations in any other way
 //     (letWrite), or
 //   - the session ends, after which its late writes may arrive until the tail is finalized.

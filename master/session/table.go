@@ -474,8 +474,8 @@ func (t *Table) EndCreate(ticket uint64) {
 	delete(t.creates, ticket)
 }
 
-// ClaimOrphans returns the orphans that no session has open or can be about to open, and marks them so
-// that open rejects them. An orphan is claimed only after all creates have finished that were in
+// ClaimOrphans returns the orphans that no session has open or can be about to open, and marks them
+// so that open rejects them. An orphan is claimed only after all creates have finished that were in
 // progress when it was first seen. again reports that some orphans must wait for that.
 func (t *Table) ClaimOrphans(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
 	t.mu.Lock()

@@ -86,8 +86,8 @@ func (t *Term) Close() {
 	t.wg.Wait()
 }
 
-// ReadBarrier returns once a quorum has confirmed this leader, and the state has everything that was
-// committed before the call.
+// ReadBarrier returns once a quorum has confirmed this leader, and the state has everything that
+// was committed before the call.
 func (t *Term) ReadBarrier(ctx context.Context) (dfs.Index, error) { return t.Raft.ReadBarrier(ctx) }
 
 // Go runs f in a goroutine that Close joins. It does nothing once the term has ended.

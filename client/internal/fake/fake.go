@@ -1,7 +1,7 @@
 // Package fake is an in-memory cluster for the client's tests: one master and some chunkservers
-// that speak the real protocol over an memnet.Mem, without Raft, disks, leases, chains or permission
-// checks. Hooks let a test make any call fail, stall or return wrong data. The package is
-// implementation and may change.
+// that speak the real protocol over an memnet.Mem, without Raft, disks, leases, chains or
+// permission checks. Hooks let a test make any call fail, stall or return wrong data. The package
+// is implementation and may change.
 //
 // Cluster.mu guards all state; hooks are called without it.
 package fake
