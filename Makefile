@@ -109,6 +109,9 @@ bench: build ## the table of README, measured here; with BASE=commit: what is sl
 stalls: build ## how long a frozen or killed server holds programs up, TRIALS times each; ROWS=chunkserver or master picks one table
 	$(GO) run ./bench -dfs bin/dfs -stalls $(TRIALS) $(if $(ROWS),-rows '$(ROWS)')
 
+alerts: ## check the example Prometheus configuration, and test its alert rules (needs promtool)
+	PATH=$(CURDIR)/$(TOOLS):$$PATH; cd monitoring && promtool check config prometheus.yml && promtool test rules alerts_test.yml
+
 planted: ## whether the tests find bugs that are planted for them
 	internal/planted/try
 
@@ -151,4 +154,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean

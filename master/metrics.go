@@ -67,6 +67,7 @@ type Figures struct {
 	Lag                               map[string]int64 // log entries that each other master lacks, by its id
 	SafeMode                          bool
 	Backup                            time.Time // of the newest that is known; zero: none
+	Risks                             Risks
 }
 
 // Figures returns the cluster's current metrics. It returns ErrNotLeader if this master knows no
@@ -97,6 +98,9 @@ func (m *Master) Figures() (Figures, error) {
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,
 		Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
 		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.NewestBackup(),
+	}
+	if f.Risks, err = l.risks(v); err != nil {
+		return Figures{}, err
 	}
 	f.Sessions, _ = l.sessions.Counts()
 	f.Lag = map[string]int64{}

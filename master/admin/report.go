@@ -19,6 +19,11 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 		return nil, err
 	}
 	defer v.Close()
+	return a.Report(v)
+}
+
+// Report builds the cluster report from v and the leader's memory. It does not wait for a quorum.
+func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	totals, err := a.totals(v)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,12 @@ func (l *Leader) ListMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 	if err != nil {
 		return nil, err
 	}
+	return l.Describe(ctx, records), nil
+}
+
+// Describe adds what the leader knows from Raft to the masters' records. It does not wait for a
+// quorum.
+func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterRecord) *dfsv1.ListMastersReply {
 	reply := &dfsv1.ListMastersReply{}
 	differ := differing(ByName(records))
 	all := l.Raft.Members()
@@ -63,7 +69,7 @@ func (l *Leader) ListMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 		}
 		reply.Masters = append(reply.Masters, one)
 	}
-	return reply, nil
+	return reply
 }
 
 // findMaster finds a master by name, id or address.

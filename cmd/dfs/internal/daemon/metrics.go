@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
+	"dfs/master"
 )
 
 // metricsSource is a server that exports Prometheus metrics.
@@ -144,7 +145,29 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 	if !f.Backup.IsZero() {
 		to.gauge("last_backup_timestamp_seconds", "When the newest backup was made", float64(f.Backup.UnixMilli())/1000)
 	}
+	to.risks(f)
 	return nil
+}
+
+// risks emits the leader's metrics that exist for the sake of alerts.
+func (s MetricSink) risks(f master.Figures) {
+	r := f.Risks
+	s.gauge("masters", "Masters in the cluster", float64(r.Masters))
+	s.gauge("masters_down", "Masters that the leader cannot reach", float64(r.MastersDown))
+	s.gauge("masters_diverged", "Masters whose metadata differs from another master's", float64(r.MastersDiverged))
+	s.gauge("single_master_peers", "Clients and chunkservers whose release knows only one master", float64(r.SingleMasterPeers))
+	s.gauge("chunkservers_writable", "Chunkservers that accept new data", float64(r.Writable))
+	s.gauge("chunkservers_full", "Live chunkservers without free space", float64(r.Full))
+	s.gauge("chunkserver_partitions", "Pairs of chunkservers that cannot reach each other", float64(r.Partitions))
+	s.gauge("min_replicas", "Replicas that a write needs (the setting min_replicas)", float64(r.MinReplicas))
+	s.gauge("slow_disks", "Disks that are much slower than the others", float64(r.SlowDisks))
+	s.gauge("clients_without_group_limit", "Clients that are limited to some users but not to their groups", float64(r.AnyGroupClients))
+	s.gauge("backup_scheduled", "1 if the leader writes a backup every hour", oneIf(r.BackupScheduled))
+	s.gauge("backup_failed", "1 if the leader's last hourly backup failed", oneIf(r.BackupFailed))
+	s.gauge("backup_on_master_disk", "1 if the only recent backups are on the leader's own disk", oneIf(r.BackupOnMasterDisk))
+	if f.Counted {
+		s.gauge("chunks_in_one_rack", "Chunks with all replicas in one rack", float64(r.OneRack))
+	}
 }
 
 func (s *chunkServer) CollectMetrics(to MetricSink) error {

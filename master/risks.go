@@ -1,0 +1,74 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"dfs/master/fsm"
+)
+
+// masterDownAfter is how long the leader waits for another master before Risks counts it as down.
+const masterDownAfter = 3 * time.Second
+
+// Risks are the leader's counts of conditions that endanger data or availability. Together with the
+// other Figures they let an alert cover each finding of dfs admin health.
+type Risks struct {
+	Masters, MastersDown, MastersDiverged int
+	// SingleMasterPeers run a release that knows only one master, and stall while another leads.
+	SingleMasterPeers int
+	// Writable chunkservers accept new data. Full ones are live and have no free space.
+	Writable, Full int
+	MinReplicas    int // the setting min_replicas
+	SlowDisks      int
+	Partitions     int   // pairs of chunkservers that cannot reach each other
+	OneRack        int64 // chunks with all replicas in one rack
+	// AnyGroupClients are limited to some users, but not to those users' groups.
+	AnyGroupClients int
+	// The state of the hourly backups: backup_dir is set, the last attempt failed, the directory is
+	// on the master's own disk.
+	BackupScheduled, BackupFailed, BackupOnMasterDisk bool
+}
+
+// risks reads the same reports as dfs admin health, without waiting for a quorum.
+func (l *leader) risks(v *fsm.View) (Risks, error) {
+	report, err := l.admin.Report(v)
+	if err != nil {
+		return Risks{}, err
+	}
+	records, err := v.Masters()
+	if err != nil {
+		return Risks{}, err
+	}
+	backup := report.GetBackup()
+	r := Risks{
+		MinReplicas: int(report.GetMinReplicas()), Partitions: len(report.GetApart()), OneRack: report.GetOneRack(),
+		AnyGroupClients: len(report.GetAnyGroup()),
+		BackupScheduled: backup.GetDir() != "", BackupFailed: backup.GetFailure() != "", BackupOnMasterDisk: backup.GetBeside(),
+	}
+	for _, s := range report.GetServers() {
+		if s.GetState() != "live" {
+			continue
+		}
+		r.SlowDisks += len(s.GetSlowDisks())
+		switch {
+		case !s.GetReadOnly() && !s.GetDraining():
+			r.Writable++
+		case s.GetReadOnly() && (s.GetFailedDisks() == 0 || s.GetCapacityBytes() > 0): // not if all its disks have failed
+			r.Full++
+		}
+	}
+	masters := l.group.Describe(context.Background(), records).GetMasters()
+	r.Masters = len(masters)
+	for _, m := range masters {
+		if silent := m.GetSilentMs(); !m.GetLeads() && (silent < 0 || silent > masterDownAfter.Milliseconds()) {
+			r.MastersDown++
+		}
+		if m.GetDiffers() {
+			r.MastersDiverged++
+		}
+		if len(masters) > 1 {
+			r.SingleMasterPeers += len(m.GetOnly())
+		}
+	}
+	return r, nil
+}
