@@ -29,7 +29,7 @@ type event struct {
 
 // declaredDifference is one that the differential test tolerates.
 type declaredDifference struct {
-	words   string // of docs/semantics.md
+	words   string // from its item in docs/reference/posix.md
 	stage   stage
 	applies func(e *event) bool
 }
@@ -41,25 +41,25 @@ func declaredDifferences() []declaredDifference {
 		{"`access(W_OK)` succeeds on an immutable file", onDifference, func(e *event) bool {
 			return e.is("access") && e.want.errno == unix.EPERM && e.got.errno == 0
 		}},
-		{"So does removing the default ACL of a regular file", onDifference, func(e *event) bool {
+		{"Removing the default ACL of a regular file", onDifference, func(e *event) bool {
 			return e.is("removexattr") && e.text == defaultACL && e.stat().Mode&unix.S_IFMT == unix.S_IFREG && e.involves(immutable|appendOnly) && e.got.errno == 0
 		}},
-		{"another error may come before EPERM", onDifference, func(e *event) bool {
+		{"may fail with EACCES, EISDIR or ENOTDIR instead of EPERM", onDifference, func(e *event) bool {
 			earlier := slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno) ||
 				e.is("linkat") && e.got.errno == unix.ENOENT && e.stat().Nlink == 0
 			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && earlier
 		}},
-		{"by the sticky bit and the owner that the kernel saw last", beforeCall, func(e *event) bool {
+		{"uses the kernel's cached owner and sticky bit", beforeCall, func(e *event) bool {
 			if !e.is("chmod", "lchown", "utimensat", "setxattr", "removexattr") || e.stat().Mode&unix.S_IFMT != unix.S_IFDIR {
 				return false
 			}
 			_, _ = os.Stat(e.mounted.path(e.mount, e.path)) // shows the kernel the present ones
 			return false
 		}},
-		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
+		{"`fcntl` can set or clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
 		}},
-		{"A write without O_APPEND through a descriptor that was opened with it", beforeCall, func(e *event) bool {
+		{"a write fails with EPERM if `fcntl` has cleared O_APPEND", beforeCall, func(e *event) bool {
 			if !e.is("pwritev2") || !e.involves(appendOnly) {
 				return false
 			}
@@ -67,10 +67,10 @@ func declaredDifferences() []declaredDifference {
 			now, _ := unix.FcntlInt(uintptr(f.fd), unix.F_GETFL, 0)
 			return f.flags&unix.O_APPEND != 0 && now&unix.O_APPEND == 0
 		}},
-		{"A shared writable mapping of an append-only or immutable file", beforeCall, func(e *event) bool {
+		{"A shared writable mapping succeeds despite either flag", beforeCall, func(e *event) bool {
 			return e.is("store to a mapping", "load from a mapping") && e.involves(immutable|appendOnly)
 		}},
-		{"leaves its descriptor failing", afterCall, func(e *event) bool {
+		{"the descriptor keeps failing", afterCall, func(e *event) bool {
 			if !e.is("pwritev2") || e.got.errno != unix.EPERM {
 				return false
 			}
@@ -78,20 +78,20 @@ func declaredDifferences() []declaredDifference {
 			e.mounted.close(e.slot)
 			return true
 		}},
-		{"An append to an append-only file clears setuid", afterRefusal, func(e *event) bool {
+		{"Appending to an append-only file, or `fallocate`, clears setuid", afterRefusal, func(e *event) bool {
 			return e.is("pwritev2", "fallocate") && e.want.errno == unix.EPERM && e.involves(appendOnly) && !e.involves(immutable) && e.privileged()
 		}},
-		{"so does a refused truncation or chown, and `removexattr`", afterRefusal, func(e *event) bool {
+		{"removes an append-only file's capabilities", afterRefusal, func(e *event) bool {
 			removes := e.is("removexattr") && e.text == capabilityAttribute ||
 				e.is("truncate", "ftruncate", "open", "lchown", "fchown", "fallocate", "pwritev2") && e.hasCapabilities()
 			return removes && e.involves(appendOnly) && e.local.hasOpen(e.target(), func(f *openFile) bool {
 				return f.mount == e.mount && (f.flags&unix.O_ACCMODE != unix.O_RDONLY || f.flags&unix.O_CREAT != 0)
 			})
 		}},
-		{"A store through a mapping drops capabilities", beforeCall, func(e *event) bool {
+		{"A store through a mapping clears capabilities", beforeCall, func(e *event) bool {
 			return e.is("store to a mapping") && e.hasCapabilities()
 		}},
-		{"it has no alignment rules", beforeCall, func(e *event) bool {
+		{"O_DIRECT has no alignment requirements", beforeCall, func(e *event) bool {
 			const both = unix.O_DIRECT | unix.O_APPEND // other direct writes are aligned by transfer
 			if !e.is("pwritev2") {
 				return false
@@ -99,10 +99,10 @@ func declaredDifferences() []declaredDifference {
 			flags, _ := unix.FcntlInt(uintptr(e.local.files[e.slot].fd), unix.F_GETFL, 0)
 			return flags&both == both && e.stat().Size%4096 != 0
 		}},
-		{"chown(-1, -1) changes nothing", beforeCall, func(e *event) bool {
+		{"`chown(-1, -1)` changes nothing", beforeCall, func(e *event) bool {
 			return e.is("lchown", "fchown") && e.uid == -1 && e.gid == -1 && e.privileged()
 		}},
-		{"fallocate that neither grows a file nor clears bytes does not change its times", beforeCall, func(e *event) bool {
+		{"`fallocate` updates timestamps only if it grows the file or clears data", beforeCall, func(e *event) bool {
 			if !e.is("fallocate") {
 				return false
 			}
@@ -114,23 +114,23 @@ func declaredDifferences() []declaredDifference {
 			clears := zeroes && slices.ContainsFunc(data, func(b byte) bool { return b != 0 })
 			return st.Mtim.Sec < setTimesBefore.Unix() && !grows && !clears
 		}},
-		{"**Modification time** of a file that another mount is writing", beforeCall, func(e *event) bool {
+		{"Other mounts see a new modification time only when the writer closes", beforeCall, func(e *event) bool {
 			if e.is("pwritev2", "fallocate", "store to a mapping") {
 				e.local.files[e.slot].written = true // see writtenElsewhere
 			}
 			return false
 		}},
-		{"also if another mount has set them since the write", beforeCall, func(e *event) bool {
+		{"even if another mount has set them since that write", beforeCall, func(e *event) bool {
 			sets := e.is("utimensat") && e.off != 0 || e.is("setxattr") && e.text == capabilityAttribute ||
 				e.is("chmod", "fchmod") && e.mode&setID != 0 || e.is("lchown", "fchown") && e.privileged()
 			return sets && e.local.writtenElsewhere(e.target(), e.mount)
 		}},
-		{"the user who opened the descriptor", beforeCall, func(e *event) bool {
+		{"an unprivileged user opened this or another writable descriptor", beforeCall, func(e *event) bool {
 			return e.is("pwritev2", "fallocate", "store to a mapping") && e.stat().Mode&setID != 0 && e.local.hasOpen(e.target(), func(f *openFile) bool {
 				return f.mount == e.mount && f.flags&unix.O_ACCMODE != unix.O_RDONLY && f.user != 0 && (f.user != e.user || e.is("store to a mapping"))
 			})
 		}},
-		{"Capabilities that a file gets while it is open", beforeCall, func(e *event) bool {
+		{"Capabilities that are set while a file is open", beforeCall, func(e *event) bool {
 			return e.is("setxattr") && e.text == capabilityAttribute && e.local.hasOpen(e.target(), func(f *openFile) bool {
 				return f.flags&(unix.O_DIRECT|unix.O_APPEND) != 0 && f.flags&unix.O_ACCMODE != unix.O_RDONLY
 			})
@@ -207,13 +207,28 @@ func (s *side) hasOpen(path string, match func(*openFile) bool) bool {
 	})
 }
 
+// TestToleratedDifferencesAreDeclared requires the rules and the items of the page's list to match
+// one to one.
 func TestToleratedDifferencesAreDeclared(t *testing.T) {
-	page, err := os.ReadFile("../docs/semantics.md")
+	const name, heading = "docs/reference/posix.md", "## Differences in individual calls\n"
+	page, err := os.ReadFile("../" + name)
 	must(t, err)
-	text := strings.Join(strings.Fields(string(page)), " ")
+	_, section, _ := strings.Cut(string(page), heading)
+	section, _, _ = strings.Cut(section, "\n## ")
+	var items []string
+	for _, item := range strings.Split(section, "\n- ")[1:] {
+		item, _, _ = strings.Cut(item, "\n\n")
+		items = append(items, strings.Join(strings.Fields(item), " "))
+	}
 	for _, rule := range declaredDifferences() {
-		if !strings.Contains(text, rule.words) {
-			t.Errorf("docs/semantics.md does not say %q", rule.words)
+		i := slices.IndexFunc(items, func(item string) bool { return strings.Contains(item, rule.words) })
+		if i < 0 {
+			t.Errorf("%s has no item of its own that says %q", name, rule.words)
+			continue
 		}
+		items = slices.Delete(items, i, i+1)
+	}
+	for _, item := range items {
+		t.Errorf("%s lists a difference that no rule tolerates: %s", name, item)
 	}
 }
