@@ -43,7 +43,7 @@ func (c *chunk) runActivation(f *flight) {
 		if err == nil && c.role != rolePrimary {
 			err = dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s", c.id)
 		} else if err == nil && !c.ready {
-			err = dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: its replicas fail one after the other", c.id)
+			err = dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: its replicas keep failing", c.id)
 		}
 		if err != nil {
 			c.srv.log.Debug("activation failed", "chunk", c.id, "error", err)
@@ -135,7 +135,8 @@ func (c *chunk) activate(ctx context.Context) error {
 				return dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: %v", c.id, grant.cfg.version, err)
 			}
 		case errors.As(err, &peer):
-			c.srv.log.Warn("replica cannot be brought into step", "chunk", c.id, "version", grant.cfg.version, "server", peer.server, "error", peer.err)
+			c.srv.log.Warn("cannot synchronize replica",
+				"chunk", c.id, "version", grant.cfg.version, "server", peer.server, "error", peer.err)
 			c.mu.Lock()
 			c.fault = &failure{server: peer.server, version: grant.cfg.version, reason: peer.err.Error(), corrupt: errors.Is(peer.err, dfserr.ErrCorrupt)}
 			c.fault.noSpace = errors.Is(peer.err, dfserr.ErrNoSpace)
@@ -147,7 +148,7 @@ func (c *chunk) activate(ctx context.Context) error {
 			return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: %v", c.id, ctx.Err())
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: given up after %d configurations", c.id, maxAttempts)
+	return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: gave up after %d configurations", c.id, maxAttempts)
 }
 
 // errOnlyReplicaFull says that a chunk cannot be activated because its only replica has no space.
@@ -205,7 +206,8 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	for _, step := range steps {
 		err := step(long)
 		if err != nil && long.Err() != nil && ctx.Err() == nil {
-			return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: a newer one is being prepared", c.id, cfg.version))
+			return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: a newer version is being prepared",
+				c.id, cfg.version))
 		}
 		if err != nil {
 			return err
@@ -214,7 +216,8 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.activation != a.number { // the master has fenced this replica; fencing takes no token
-		return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: the role was taken away meanwhile", c.id, cfg.version))
+		return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: this server lost its role in the meantime",
+			c.id, cfg.version))
 	}
 	c.becomeActiveLocked(a, g, period)
 	return nil
@@ -292,6 +295,6 @@ func (s *Server) compareReplicas(ctx context.Context, id dfs.ChunkID) {
 	}
 	defer s.chunks.release(c)
 	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
-		s.log.Debug("replicas are not compared", "chunk", id, "error", err)
+		s.log.Debug("cannot compare replicas", "chunk", id, "error", err)
 	}
 }

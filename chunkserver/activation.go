@@ -85,8 +85,8 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 	case state.Structural:
 		return none(c.reportIfCorrupt(dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %s", c.id, state.CorruptReason)))
 	case state.Version > version:
-		c.srv.log.Error("replica is newer than the configuration it is wanted for; it is kept and not used", "chunk", c.id,
-			"replica version", state.Version, "configuration version", version)
+		c.srv.log.Error("replica is newer than the requested configuration; keeping it unused", "chunk", c.id,
+			"replica_version", state.Version, "config_version", version)
 		return none(dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: the replica has version %d", c.id, version, state.Version))
 	}
 	return rep, state, nil
@@ -169,7 +169,8 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	made := a.rep == nil
 	if made {
 		if best >= 0 && a.others[best].end.last > maxAdoptedSeq {
-			return a.localError(dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: others have %d mutations and there is no replica here",
+			return a.localError(dfserr.Errorf(dfserr.ErrNoReplica,
+				"chunk %s: other replicas have %d mutations, but this server has no replica",
 				c.id, a.others[best].end.last))
 		}
 		rep, _, err := c.create(a.cfg)
@@ -181,8 +182,8 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	if best >= 0 {
 		p := a.others[best]
 		keep, whole := copyPlan(p.end, a.own)
-		c.srv.log.Info("primary copies from a replica with a longer log", "chunk", c.id, "version", a.cfg.version, "server", p.server,
-			"from", a.own.last, "to", p.end.last, "whole", whole)
+		c.srv.log.Info("primary is copying from a replica with a longer log", "chunk", c.id, "version", a.cfg.version, "server", p.server,
+			"from", a.own.last, "to", p.end.last, "full_copy", whole)
 		a.kept = keep
 		if whole {
 			a.kept = 0
@@ -190,7 +191,7 @@ func (a *activation) alignSelf(ctx context.Context) error {
 		if err := c.pull(ctx, pullRequest{source: p.server, version: a.cfg.version, keep: keep, whole: whole, last: p.end.last}); err != nil {
 			if made { // only the peers have data: blame this server, so that they stay in the configuration
 				if derr := c.srv.store().Delete(c.id, a.cfg.version); derr != nil {
-					c.srv.log.Warn("removing a replica that was begun failed", "chunk", c.id, "error", derr)
+					c.srv.log.Warn("cannot remove incomplete replica", "chunk", c.id, "error", derr)
 				}
 				c.setReplica(nil)
 				return a.localError(err)
@@ -299,8 +300,8 @@ func (a *activation) alignOthers(ctx context.Context) error {
 		}
 		keep, whole := copyPlan(a.own, p.end)
 		if whole || keep != a.own.last || keep != p.end.last {
-			a.c.srv.log.Info("replica is brought into step", "chunk", a.c.id, "version", a.cfg.version, "server", server,
-				"has", p.end.last, "keeps", keep, "to", a.own.last, "whole", whole)
+			a.c.srv.log.Info("synchronizing replica", "chunk", a.c.id, "version", a.cfg.version, "server", server,
+				"last_seq", p.end.last, "keep_seq", keep, "to", a.own.last, "full_copy", whole)
 		}
 		ctx, cancel := context.WithTimeout(ctx, a.c.srv.cfg.CopyTimeout)
 		defer cancel()

@@ -63,7 +63,7 @@ func (w *work) split() ([]*work, error) {
 	}
 	if len(frames) > dfs.MaxBatchedMutations {
 		w.release()
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a frame with %d mutations, at most %d are taken", len(frames), dfs.MaxBatchedMutations)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "frame has %d mutations, the limit is %d", len(frames), dfs.MaxBatchedMutations)
 	}
 	pieces, err := w.frame.Divide(lengths)
 	if err != nil {

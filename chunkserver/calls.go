@@ -36,7 +36,7 @@ func askLeader[R any](ctx context.Context, s *Server, call func(context.Context,
 	defer context.AfterFunc(lead, cancel)()
 	reply, err := call(ctx, conn)
 	if err != nil && lead.Err() != nil {
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master %s did not answer, and another one leads", addr)
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master %s did not answer, and another master is the leader", addr)
 	}
 	return reply, err
 }

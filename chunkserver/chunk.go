@@ -157,7 +157,7 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	if w.fromClient() && len(c.queue) > 0 && c.queueBytes+n > c.srv.cfg.ChunkQueue {
 		waiting := c.queueBytes
 		c.mu.Unlock()
-		w.refuse(0, dfserr.Errorf(dfserr.ErrBusy, "write to chunk %s: %d bytes wait already", c.id, waiting))
+		w.refuse(0, dfserr.Errorf(dfserr.ErrBusy, "write to chunk %s: %d bytes are already queued", c.id, waiting))
 		return false
 	}
 	c.queue = append(c.queue, w)

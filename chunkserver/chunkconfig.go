@@ -41,14 +41,14 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	case len(c.seed) > dfs.SmallMax:
 		return bad("a seed of %d bytes", len(c.seed))
 	case c.truncVersion != 0 && !dfs.CheckRange(c.truncLength, 0, c.chunkSize):
-		return bad("a cut at %d", c.truncLength)
+		return bad("a truncation to %d", c.truncLength)
 	case len(w.GetReplicas()) == 0 || len(w.GetReplicas()) > 2*dfs.MaxReplication:
 		return bad("%d replicas", len(w.GetReplicas()))
 	}
 	for _, r := range w.GetReplicas() {
 		id := dfs.ServerID(r.GetServer())
 		if id == 0 || slices.Contains(c.replicas, id) {
-			return bad("replica on server %s, twice or without an id", id)
+			return bad("replica on server %s is listed twice or has no id", id)
 		}
 		c.replicas = append(c.replicas, id)
 	}

@@ -136,11 +136,11 @@ func (c Config) Validate() error {
 	}
 	switch {
 	case len(c.Disks) == 0:
-		return bad("no disks given")
+		return bad("no disks are configured")
 	case c.Listen == "":
-		return bad("no listen address given")
+		return bad("no listen address is configured")
 	case len(c.Masters) == 0:
-		return bad("no masters given")
+		return bad("no masters are configured")
 	case c.StreamWindow != 0 && c.StreamWindow < dfs.FrameSize:
 		return bad("stream window is %d bytes, a frame needs %d", c.StreamWindow, dfs.FrameSize)
 	case c.FrameMemory != 0 && c.FrameMemory < 8*dfs.FrameSize:
@@ -150,7 +150,7 @@ func (c Config) Validate() error {
 	case c.MaxOpen < 0 || c.MaxChunks < 0 || c.MaxCopies < 0 || c.ScrubRate < 0:
 		return bad("a limit is negative")
 	case c.PeerTimeout < 0 || c.CopyTimeout < 0 || c.MasterTimeout < 0 || c.StallTimeout < 0 || c.IdleRelease < 0:
-		return bad("a time limit is negative")
+		return bad("a timeout is negative")
 	}
 	seen := make(map[string]bool)
 	for _, d := range c.Disks {
@@ -158,7 +158,7 @@ func (c Config) Validate() error {
 			return bad("a disk has no name or no file system")
 		}
 		if seen[d.Name] {
-			return bad("disk %q is given twice", d.Name)
+			return bad("disk %q is listed twice", d.Name)
 		}
 		seen[d.Name] = true
 	}

@@ -59,7 +59,7 @@ func (c *chunk) verify(ctx context.Context, repair bool) error {
 	select {
 	case c.srv.verifying <- struct{}{}:
 	default:
-		return dfserr.Errorf(dfserr.ErrBusy, "verify chunk %s: enough replicas are being verified", c.id)
+		return dfserr.Errorf(dfserr.ErrBusy, "verify chunk %s: too many verifications are in progress", c.id)
 	}
 	defer func() { <-c.srv.verifying }()
 	rep, err := c.open()
@@ -75,7 +75,7 @@ func (c *chunk) verify(ctx context.Context, repair bool) error {
 		if repairErr == nil {
 			return nil
 		}
-		c.srv.log.Warn("replica cannot be mended", "chunk", c.id, "error", repairErr)
+		c.srv.log.Warn("cannot repair replica", "chunk", c.id, "error", repairErr)
 	}
 	_ = c.reportIfCorrupt(err) // Stat's reply shows the corruption
 	return nil
@@ -205,7 +205,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	}
 	source, permit := dfs.ServerID(req.GetSource()), req.GetPermit()
 	if cfg.has(s.ID()) {
-		return nil, dfserr.Errorf(dfserr.ErrExist, "copy chunk %s version %d: this server has a replica", cfg.chunk, cfg.version)
+		return nil, dfserr.Errorf(dfserr.ErrExist, "copy chunk %s version %d: this server already has a replica", cfg.chunk, cfg.version)
 	}
 	if !cfg.has(source) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "copy chunk %s version %d from server %s, which has no replica", cfg.chunk, cfg.version, source)
@@ -216,7 +216,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	}
 	if !s.copies.begin(cfg.chunk) {
 		s.chunks.release(c)
-		return nil, dfserr.Errorf(dfserr.ErrBusy, "copy chunk %s: enough copies are being made", cfg.chunk)
+		return nil, dfserr.Errorf(dfserr.ErrBusy, "copy chunk %s: too many copies are in progress", cfg.chunk)
 	}
 	s.members.learn(cfg.wire.GetReplicas())
 	s.start(func() {
@@ -224,10 +224,10 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 		defer s.copies.end(cfg.chunk)
 		seq, err := c.copyFrom(s.ctx, cfg, source, permit)
 		if err != nil {
-			s.log.Warn("copy of replica failed", "chunk", cfg.chunk, "version", cfg.version, "source", source, "error", err)
+			s.log.Warn("cannot copy replica", "chunk", cfg.chunk, "version", cfg.version, "source", source, "error", err)
 		}
 		if err := s.replicaCopied(s.ctx, cfg, seq, err); err != nil {
-			s.log.Warn("report of copied replica failed", "chunk", cfg.chunk, "version", cfg.version, "error", err)
+			s.log.Warn("cannot report copied replica to the master", "chunk", cfg.chunk, "version", cfg.version, "error", err)
 		}
 	})
 	return &dfsv1.CopyReplicaReply{}, nil
@@ -299,7 +299,7 @@ func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicas
 		case ctx.Err() != nil:
 			return reply, nil
 		default:
-			s.log.Warn("replica is not deleted", "chunk", dfs.ChunkID(item.GetChunk()), "up to version", item.GetVersion(), "error", err)
+			s.log.Warn("cannot delete replica", "chunk", dfs.ChunkID(item.GetChunk()), "max_version", item.GetVersion(), "error", err)
 		}
 	}
 	if !req.GetFenceOnly() && len(reply.GetDeleted()) > 0 {

@@ -35,7 +35,7 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 			return c.srv.localError(err)
 		}
 		if state.LastSeq > p.keep {
-			c.srv.log.Info("uncommitted mutations are dropped", "chunk", c.id, "from", p.keep+1, "to", state.LastSeq)
+			c.srv.log.Info("dropping uncommitted mutations", "chunk", c.id, "from", p.keep+1, "to", state.LastSeq)
 			if err := rep.DropAfter(p.keep); err != nil {
 				return c.srv.localError(err)
 			}
@@ -106,7 +106,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 	for off := int64(0); ; {
 		if err := stream.RecvMsg(&frame); err != nil {
 			if errors.Is(err, io.EOF) {
-				return recv, dfserr.Errorf(dfserr.ErrCorrupt, "copied log ends after %d bytes, without an end", off)
+				return recv, dfserr.Errorf(dfserr.ErrCorrupt, "copied log stops after %d bytes without an end marker", off)
 			}
 			return recv, err
 		}
@@ -169,7 +169,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	defer reader.Close()
 	size := reader.Size()
 	if free := req.GetRoomBytes(); free > 0 && size > free {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s has %d bytes, and the receiver room for %d", c.id, size, free)
+		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s needs %d bytes, but the receiver has only %d free", c.id, size, free)
 	}
 	header := new(dfsv1.LogHeader)
 	for off := int64(0); ; {

@@ -296,7 +296,7 @@ func (s *Server) watchSuccessors() {
 			continue
 		}
 		if d.quietChecks++; d.quietChecks > int(dfs.AskAfter/watchInterval) && s.detector.Stopped(d.server) {
-			d.fail(dfserr.Errorf(dfserr.ErrUnavailable, "it gives no sign of life"))
+			d.fail(dfserr.Errorf(dfserr.ErrUnavailable, "the chunkserver does not respond"))
 		}
 	}
 }

@@ -85,9 +85,9 @@ func (s *Server) heartbeats(ctx context.Context) error {
 		// An error from the leader is more informative than the redirects of its followers.
 		searching := errors.Is(err, dfserr.ErrNotLeader) || rpc.IsRefused(err)
 		s.masters.Failed(chosen, err)
-		s.log.Debug("no heartbeat with master", "master", chosen.Addr(), "error", err)
+		s.log.Debug("heartbeat to master failed", "master", chosen.Addr(), "error", err)
 		if answered {
-			s.log.Warn("lost the master", "master", chosen.Addr(), "error", err)
+			s.log.Warn("lost connection to the master", "master", chosen.Addr(), "error", err)
 			s.disconnected = true
 			pause.Reset()
 			remindAt, reminded = time.Now().Add(reportAfter), ""
@@ -95,7 +95,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 			if err = s.explain(ctx, chosen.Addr(), err); searching {
 				err = s.masters.NoLeader(err)
 			}
-			s.log.Warn("cannot reach any master; going on trying", "masters", s.masters.Addrs(), "error", err)
+			s.log.Warn("cannot reach any master; retrying", "masters", s.masters.Addrs(), "error", err)
 			s.disconnected = true
 			remindAt, reminded = time.Now().Add(remindAfter), reason
 		}
@@ -116,8 +116,9 @@ func (s *Server) explain(ctx context.Context, addr string, err error) error {
 		return err
 	}
 	return dfserr.Errorf(dfserr.ErrNoAccess,
-		"whoever answers at %s is not of cluster %s, which this chunkserver has joined. If that cluster has another address, correct 'masters'; "+
-			"if it is gone, remove the chunkserver's configuration file, and 'dfs join' the other one", addr, s.cfg.Identity.Identity().Cluster)
+		"the server at %s does not belong to cluster %s, which this chunkserver has joined. "+
+			"If that cluster has a new address, correct 'masters'. If it no longer exists, "+
+			"remove the chunkserver's configuration file and run 'dfs join' for the other cluster", addr, s.cfg.Identity.Identity().Cluster)
 }
 
 // errFatal marks errors that trying another master cannot fix.
@@ -162,7 +163,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 		answered = true
 		s.masters.Answered(chosen)
 		if s.disconnected {
-			s.log.Info("the master answers", "master", addr)
+			s.log.Info("connected to the master", "master", addr)
 			s.disconnected = false
 		}
 	}
@@ -311,7 +312,7 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	s.beats.setLeaderLocked(s.ctx, h.addr)
 	s.beats.mu.Unlock()
 	if !ok {
-		return dfserr.Errorf(dfserr.ErrInvalid, "master %s answers heartbeat %d, which was not sent", h.addr, reply.GetNumber())
+		return dfserr.Errorf(dfserr.ErrInvalid, "master %s answered heartbeat %d, which was never sent", h.addr, reply.GetNumber())
 	}
 	if err := s.join(dfs.ClusterID(reply.GetClusterId())); err != nil {
 		return err
@@ -404,7 +405,7 @@ func (s *Server) leases() []*chunk {
 // next start is treated as one after a power failure.
 func (s *Server) persistBootID() {
 	if err := s.store().PersistBootID(); err != nil {
-		s.log.Warn("cannot note the machine's start", "error", err)
+		s.log.Warn("cannot record the boot id", "error", err)
 	}
 }
 

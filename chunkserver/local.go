@@ -21,7 +21,7 @@ func (s *Server) passLogs() {
 	}
 	p, err := fdpass.Listen(s.cfg.LocalSocket, s.openLog)
 	if err != nil {
-		s.log.Warn("clients on this host will read through the network", "error", err)
+		s.log.Warn("local reads are unavailable; clients on this host will read over the network", "error", err)
 		return
 	}
 	s.fdServer.Store(p)
@@ -35,7 +35,7 @@ func (s *Server) openLog(id dfs.ChunkID, log uint64) (*os.File, error) {
 	}
 	f, err := rep.OpenDirect(log)
 	if err != nil {
-		s.log.Debug("log not handed out", "chunk", id, "error", err)
+		s.log.Debug("cannot pass replica log to local reader", "chunk", id, "error", err)
 		return nil, err
 	}
 	s.logsPassed.Add(1)
@@ -57,7 +57,7 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 		return s.plan(ctx, req)
 	}
 	if fdServer == nil {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s hands out no logs", s.ID())
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s does not offer local reads", s.ID())
 	}
 	reply, err := s.plan(ctx, req)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	var plan *store.Plan
 	length, err := c.readCommitted(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		if !req.GetWithoutLog() && !rep.CanOpenDirect() {
-			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk has no files to hand out", req.GetChunk())
+			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk does not support local reads", req.GetChunk())
 		}
 		if plan, err = rep.Plan(off, n); err != nil {
 			return seen, err

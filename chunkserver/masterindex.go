@@ -55,7 +55,8 @@ func (s *Server) checkMasterIndex(addr string, index dfs.Index) error {
 		known := o.index
 		o.mu.Unlock()
 		return dfserr.Errorf(dfserr.ErrUnavailable,
-			"the master at %s is at index %d, and a master at index %d was obeyed here: it is an old copy, or was replaced by a restored one; stop it",
+			"the master at %s is at index %d, but this chunkserver has seen a master at index %d: "+
+				"that master is an old copy or was replaced by a restored one; stop it",
 			addr, index, known)
 	}
 	o.index = index
@@ -81,7 +82,7 @@ func (s *Server) checkMasterIndex(addr string, index dfs.Index) error {
 // persistMasterIndex writes an index whose loss is tolerable, so it only logs a failure.
 func (s *Server) persistMasterIndex(index dfs.Index) {
 	if err := s.store().PersistMasterIndex(index); err != nil {
-		s.log.Warn("cannot note which master was obeyed", "error", err)
+		s.log.Warn("cannot record the highest master index", "error", err)
 	}
 }
 

@@ -68,7 +68,7 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 		return nil
 	case <-ctx.Done():
 		w.leave(n)
-		return dfserr.Errorf(ctx.Err(), "wait for room for a frame")
+		return dfserr.Errorf(ctx.Err(), "wait for frame memory")
 	}
 }
 

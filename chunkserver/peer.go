@@ -49,7 +49,7 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 		// A server has just joined, and the master's reply includes its address. Without the
 		// address the chain would break here and need a new activation.
 		if _, err := s.lookupConfig(ctx, cfg.chunk); err != nil {
-			s.log.Debug("addresses of a configuration not learnt", "chunk", cfg.chunk, "error", err)
+			s.log.Debug("cannot look up the addresses of a configuration", "chunk", cfg.chunk, "error", err)
 		}
 	}
 	if err := c.lock(ctx); err != nil {
@@ -78,7 +78,8 @@ func (c *chunk) checkVersionLocked(v dfs.Version) error {
 	case c.promised > v:
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: version %d was prepared here", c.id, v, c.promised)
 	case c.fenced >= v:
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: the master has put this replica out of version %d", c.id, v, c.fenced)
+		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: the master has excluded this replica from version %d",
+			c.id, v, c.fenced)
 	}
 	return nil
 }
@@ -167,10 +168,10 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	}
 	c.mu.Unlock()
 	if !bound {
-		return nil, dfserr.Errorf(dfserr.ErrLeaseExpired, "bring chunk %s version %d into step: not prepared for this", c.id, cfg.version)
+		return nil, dfserr.Errorf(dfserr.ErrLeaseExpired, "synchronize chunk %s version %d: the replica is not prepared", c.id, cfg.version)
 	}
 	if missing && !req.GetWhole() {
-		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "bring chunk %s version %d into step", c.id, cfg.version)
+		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "synchronize chunk %s version %d", c.id, cfg.version)
 	}
 	ctx, done := c.interruptible(ctx)
 	defer done()
@@ -191,7 +192,8 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.activation != req.GetActivation() { // the master has fenced this replica; fencing takes no token
-		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "bring chunk %s version %d into step: the role was taken away meanwhile", c.id, cfg.version)
+		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "synchronize chunk %s version %d: this server lost its role in the meantime",
+			c.id, cfg.version)
 	}
 	c.markCaughtUpLocked(state)
 	c.completeLocked() // no replica has a longer log than the source

@@ -78,7 +78,7 @@ func (s *Server) verifySeal(ctx context.Context, cfg *chunkConfig) error {
 			return nil
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrNoPermit, "configuration of chunk %s version %d, which no master has made", cfg.chunk, cfg.version)
+	return dfserr.Errorf(dfserr.ErrNoPermit, "configuration of chunk %s version %d was not issued by a master", cfg.chunk, cfg.version)
 }
 
 // checkFromPrimary returns an error if the caller is a chunkserver other than the primary of cfg.
@@ -118,13 +118,13 @@ func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byt
 // limited client may not request the expensive options, which are meant for masters.
 func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	if v, _ := rpc.Caller(ctx).(*auth.Peer); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s has a replica verified, or appends held back", v.Member)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not allowed to verify a replica or to pause appends", v.Member)
 	}
 	if req.GetChunk() == 0 {
 		return nil
 	}
 	if from := callingServer(ctx); from != 0 {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s asks about a replica", from)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s is not allowed to query the state of a replica", from)
 	}
 	return s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false)
 }

@@ -335,7 +335,7 @@ func (c *chunk) downRefusedLocked(err error, server dfs.ServerID) {
 		c.failUpstreamLocked(err, server)
 		return
 	}
-	c.srv.log.Warn("replica refused a mutation", "chunk", c.id, "version", c.promised, "server", server, "error", err)
+	c.srv.log.Warn("replica rejected a mutation", "chunk", c.id, "version", c.promised, "server", server, "error", err)
 	// A replica that is no longer prepared, as after a restart, only needs a new activation. Other
 	// errors are reported to the master.
 	if errors.Is(err, dfserr.ErrLeaseExpired) || errors.Is(err, dfserr.ErrStaleVersion) || errors.Is(err, dfserr.ErrBusy) {
@@ -362,7 +362,7 @@ func (c *chunk) downFailed(d *downstream, err error) {
 
 // downLostLocked handles an unreachable successor, whose mutations will never be acknowledged.
 func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
-	c.srv.log.Warn("successor failed", "chunk", c.id, "version", c.promised, "server", next, "error", err)
+	c.srv.log.Warn("next replica in the chain failed", "chunk", c.id, "version", c.promised, "server", next, "error", err)
 	if c.role == rolePrimary {
 		c.breakLocked(&failure{server: next, version: c.promised, reason: err.Error()})
 		return
@@ -402,7 +402,7 @@ func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 		}
 	default:
 		if n != 0 {
-			return bad("%d bytes of data with a mutation that has none", n)
+			return bad("%d bytes of data in a mutation that takes none", n)
 		}
 	}
 	switch kind {
@@ -418,7 +418,7 @@ func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 			m.CRCs = dfs.BlockCRCsV(m.Off, m.Data)
 		}
 		if !slices.Equal(m.CRCs, dfs.BlockCRCsV(m.Off, m.Data)) {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes at %d do not have the checksums sent with them", m.Len, m.Off)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes at %d do not match the checksums sent with them", m.Len, m.Off)
 		}
 	case dfsv1.MutationKind_APPEND:
 		m.Kind, m.Data = store.KindWrite, w.frame.Pieces()
@@ -431,12 +431,12 @@ func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 		}
 		m.CRCs = dfs.BlockCRCsV(m.Off, m.Data)
 		if combinePieces(m.CRCs, m.Off, m.Len) != h.GetAppendCrc() {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes to append do not have the checksum sent with them", m.Len)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes to append do not match the checksum sent with them", m.Len)
 		}
 	case dfsv1.MutationKind_ZERO:
 		m.Kind = store.KindZero
 		if m.Len <= 0 || !dfs.CheckRange(m.Off, m.Len, chunkSize) {
-			return bad("zeroes of %d bytes at %d in a chunk of %d", m.Len, m.Off, chunkSize)
+			return bad("zeroing of %d bytes at %d in a chunk of %d", m.Len, m.Off, chunkSize)
 		}
 	case dfsv1.MutationKind_TRUNCATE:
 		m.Kind = store.KindTruncate

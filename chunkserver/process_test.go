@@ -725,10 +725,10 @@ func TestDisksOfAnotherServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, id := range map[string]store.Identity{
-		"/old: there are data of cluster 0000000000000009, and this machine has joined cluster 00000000000000c1. To give up these data, empty what is named": {
+		"/old: found data of cluster 0000000000000009, but this machine has joined cluster 00000000000000c1. To discard the data, empty the listed directories": {
 			Cluster: 9, Server: 1, Disk: 1,
 		},
-		"/old: there are data of chunkserver 0000000000000002": {Cluster: testCluster, Server: 2, Disk: 1},
+		"/old: found data of chunkserver 0000000000000002": {Cluster: testCluster, Server: 2, Disk: 1},
 	} {
 		disks := []store.Disk{{Name: "/new", FS: vfstest.NewMem()}, {Name: "/old", FS: vfstest.NewMem()}}
 		if err := store.Format(disks[1], id); err != nil {
@@ -778,7 +778,7 @@ func TestAnotherClustersMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	line, err := bufio.NewReader(log).ReadString('\n')
-	if err != nil || !strings.Contains(line, "not of cluster 0000000000000001") {
+	if err != nil || !strings.Contains(line, "does not belong to cluster 0000000000000001") {
 		t.Errorf("%v: %s", err, line)
 	}
 	go io.Copy(io.Discard, log) //nolint:errcheck // the rest is not needed
@@ -810,7 +810,7 @@ func TestDiskNotMounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv.Kill()
-	if !strings.Contains(log.String(), "nothing is mounted on a directory that had no data") || !strings.Contains(log.String(), "disk="+cfg.Disks[1].Name) {
+	if !strings.Contains(log.String(), "empty data directory is not a mount point") || !strings.Contains(log.String(), "disk="+cfg.Disks[1].Name) {
 		t.Errorf("the log says %s", log.String())
 	}
 }

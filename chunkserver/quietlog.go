@@ -59,7 +59,7 @@ func (q *quietLog) Log(level hclog.Level, msg string, args ...any) {
 		case !ok:
 			level = hclog.Debug
 		case suppressed > 0:
-			args = append(slices.Clip(args), "similar lines suppressed", suppressed)
+			args = append(slices.Clip(args), "suppressed", suppressed)
 		}
 	}
 	q.Logger.Log(level, msg, args...)

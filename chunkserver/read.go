@@ -222,7 +222,7 @@ func (c *chunk) awaitCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	switch {
 	case !c.ready || c.activation != v.activation:
 		c.mu.Unlock()
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: prepared anew", c.id, v.version)
+		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: the replica was prepared again", c.id, v.version)
 	case seq <= c.committed:
 		c.mu.Unlock()
 		return nil
@@ -260,7 +260,7 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 			return view{}, err
 		}
 	}
-	return view{}, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s version %d: this replica is not of that version", c.id, version)
+	return view{}, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s version %d: this replica has a different version", c.id, version)
 }
 
 // primaryView returns a view of this server as the active primary, of at least the given version.
@@ -375,7 +375,7 @@ func (c *chunk) resolveFromMaster(ctx context.Context) error {
 			return nil
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: this replica is not in step", c.id, cfg.version)
+	return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: this replica is not up to date", c.id, cfg.version)
 }
 
 // prepared reports whether this replica is a secondary of the version and has caught up.
@@ -407,7 +407,7 @@ func (c *chunk) primaryFailed(ctx context.Context, primary dfs.ServerID, version
 			return err
 		}
 	}
-	c.srv.log.Warn("primary cannot be reached", "chunk", c.id, "version", version, "server", primary, "error", err)
+	c.srv.log.Warn("cannot reach primary", "chunk", c.id, "version", version, "server", primary, "error", err)
 	if _, reportErr := c.srv.reportFailure(ctx, c.id, failure{server: primary, version: version, reason: err.Error()}); reportErr != nil {
 		return reportErr
 	}

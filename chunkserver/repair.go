@@ -33,19 +33,19 @@ func (c *chunk) repair(ctx context.Context) error {
 	cfg := c.cfg
 	c.mu.Unlock()
 	if cfg == nil { // the role was revoked meanwhile
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
+		return dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 	}
 	err = v.rep.Repair(ctx, func(off, n int64) ([]byte, error) {
 		b, err := c.readFromPeers(ctx, cfg, off, n)
 		if err == nil && !c.viewValid(v) { // the peer may have committed mutations that this log will never get
-			err = dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
+			err = dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 		}
 		return b, err
 	})
 	if err != nil {
 		return err
 	}
-	c.srv.log.Info("replica mended", "chunk", c.id, "version", v.version)
+	c.srv.log.Info("replica repaired", "chunk", c.id, "version", v.version)
 	c.srv.beats.forgetCorrupt(c.id)
 	return nil
 }

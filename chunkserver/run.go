@@ -51,7 +51,7 @@ func (c *chunk) stopLocked() {
 // detachLocked detaches the links from their streams, and answers the requests that await a sync.
 func (c *chunk) detachLocked() {
 	for _, w := range c.syncWaiters {
-		w.done <- dfserr.Errorf(dfserr.ErrLeaseExpired, "sync chunk %s: its replicas are prepared anew", c.id)
+		w.done <- dfserr.Errorf(dfserr.ErrLeaseExpired, "sync chunk %s: its replicas are being prepared again", c.id)
 	}
 	c.syncWaiters = nil
 	c.ackUnsyncedLocked(time.Now())

@@ -27,7 +27,8 @@ func (c *chunk) followLocked(w *work) {
 		}
 	}
 	if err == nil && !c.cfg.precedes(w.fs.from, c.srv.ID()) {
-		err = dfserr.Errorf(dfserr.ErrNoPermit, "forward to chunk %s by server %s, which does not come before this one", c.id, w.fs.from)
+		err = dfserr.Errorf(dfserr.ErrNoPermit, "forward to chunk %s by server %s, which does not precede this server in the chain",
+			c.id, w.fs.from)
 	}
 	if err != nil {
 		c.mu.Unlock()
@@ -89,7 +90,7 @@ func (c *chunk) prepareFromFrame(l *dfsv1.ForwardHeader) error {
 		Activation: l.GetActivation(), Settled: true, LastSeq: uint64(begin.last), LastVersion: uint64(begin.lastVersion()),
 	})
 	if err == nil && (reply.GetExists() || !reply.GetReady()) {
-		err = dfserr.Errorf(dfserr.ErrLeaseExpired, "forward to chunk %s version %d: there is a replica already", c.id, l.GetVersion())
+		err = dfserr.Errorf(dfserr.ErrLeaseExpired, "forward to chunk %s version %d: the replica already exists", c.id, l.GetVersion())
 	}
 	return err
 }
@@ -168,7 +169,7 @@ func (c *chunk) followNoticeLocked(w *work) {
 // is just logged.
 func (c *chunk) recordCommitted(rep *store.Replica, seq dfs.Seq) {
 	if err := rep.SetCommitted(seq); err != nil {
-		c.srv.log.Warn("note of committed mutations failed", "chunk", c.id, "seq", seq, "error", err)
+		c.srv.log.Warn("cannot record the commit point", "chunk", c.id, "seq", seq, "error", err)
 	}
 }
 
@@ -197,7 +198,8 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 	switch {
 	case same:
 	case !c.allAckedLocked():
-		return dfserr.Errorf(dfserr.ErrUnavailable, "mutation %d goes another way while others are under way", c.localSeq+1)
+		return dfserr.Errorf(dfserr.ErrUnavailable, "mutation %d uses a different chain while earlier mutations are in flight",
+			c.localSeq+1)
 	case next == 0:
 		c.detachLocked()
 		c.chain = c.chain[:0]

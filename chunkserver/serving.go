@@ -107,7 +107,7 @@ func (s *serving) wait(ctx context.Context, limit time.Duration) (uint64, error)
 			return p, nil
 		}
 		if refused != nil {
-			return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunkserver gets no serving lease: %v", refused)
+			return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunkserver cannot get a serving lease: %v", refused)
 		}
 		select {
 		case <-granted:

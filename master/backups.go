@@ -31,7 +31,7 @@ func (m *Master) KeepBackups(dir string) {
 			}
 			m.dir.SetBackupFailure(err)
 			if err != nil {
-				m.log.Error("no backup of this master could be made", "dir", dir, "error", err)
+				m.log.Error("cannot back up this master", "dir", dir, "error", err)
 			}
 			wait.Reset(next)
 		}

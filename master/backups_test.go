@@ -83,9 +83,9 @@ func TestBackupCutShort(t *testing.T) {
 			want string
 		}{
 			// A stalled receiver keeps the store from dropping its history.
-			{"nobody takes it", func() { time.Sleep(2 * admin.BackupSendTimeout) }, "nothing of it was taken"},
-			{"the connection breaks", func() { w.net.Kill("operator") }, "in the middle of the backup"},
-			{"the master is restarted", func() { w.restart(true) }, "in the middle of the backup"},
+			{"nobody takes it", func() { time.Sleep(2 * admin.BackupSendTimeout) }, "the receiver has read nothing"},
+			{"the connection breaks", func() { w.net.Kill("operator") }, "during the backup"},
+			{"the master is restarted", func() { w.restart(true) }, "during the backup"},
 		} {
 			var check backup.Checker
 			cut := false

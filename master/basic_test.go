@@ -435,7 +435,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 			err := start(func(c *Config) {
 				c.Dir, c.Existing, c.AuditLog = dir, true, filepath.Join(dir, "audit", "log")
 			})
-			if err == nil || !strings.HasPrefix(err.Error(), "the disk with the master's data is not mounted") {
+			if err == nil || !strings.HasPrefix(err.Error(), "it appears that the disk with the master's data is not mounted") {
 				t.Errorf("where a cluster was: %v", err)
 			} else if !strings.Contains(err.Error(), "'dfs admin masters remove'") {
 				t.Errorf("one of three masters is told to restore a backup: %v", err)
@@ -580,7 +580,7 @@ func TestFoundedByMistake(t *testing.T) {
 		wantErr(t, "the chunkserver", err, dfserr.ErrWrongCluster)
 		<-w.m.Failed()
 		if err := w.m.Err(); err == nil || !strings.Contains(err.Error(), "dfs admin restore") ||
-			!strings.Contains(err.Error(), "disk not mounted") || strings.Contains(err.Error(), "empty the") {
+			!strings.Contains(err.Error(), "disk is not mounted") || strings.Contains(err.Error(), "empty the") {
 			t.Fatalf("the master goes on, or its advice is dangerous: %v", err)
 		}
 	})

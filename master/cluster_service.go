@@ -77,9 +77,10 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
 	switch {
 	case r.GetRecord() == nil || r.GetMaster() == 0:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a master announces itself without an id, or a record")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a master announced itself without an id or a record")
 	case dfs.ClusterID(r.GetClusterId()) != s.ClusterID():
-		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "a master of cluster %s wants to join cluster %s", dfs.ClusterID(r.GetClusterId()), s.ClusterID())
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "a master of cluster %s tried to join cluster %s",
+			dfs.ClusterID(r.GetClusterId()), s.ClusterID())
 	}
 	if err := s.group.CheckDeployment(ctx); err != nil {
 		return nil, err

@@ -104,11 +104,11 @@ func (c *Config) Validate() error {
 		bad("master: no data directory")
 	}
 	if _, _, err := net.SplitHostPort(c.Listen); err != nil {
-		bad("master: listen address %q: want HOST:PORT", c.Listen)
+		bad("master: listen address %q: expected HOST:PORT", c.Listen)
 	}
 	if c.RaftListen != "" {
 		if _, _, err := net.SplitHostPort(c.RaftListen); err != nil {
-			bad("master: raft listen address %q: want HOST:PORT", c.RaftListen)
+			bad("master: raft listen address %q: expected HOST:PORT", c.RaftListen)
 		}
 	}
 	for _, k := range conf.Keys(&c.Values) {
@@ -117,7 +117,7 @@ func (c *Config) Validate() error {
 		case err != nil:
 			errs = append(errs, err)
 		case want != "":
-			bad("master: %s is %s: want %s", k.Name, k.Text(), want)
+			bad("master: %s is %s: expected %s", k.Name, k.Text(), want)
 		}
 	}
 	for _, d := range []struct {
@@ -134,7 +134,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	if c.HeartbeatInterval > 0 && c.HeartbeatInterval*2 > cmp.Or(c.ServingLease, dfs.ServingLease) {
-		bad("master: heartbeat_interval %v: want at most half of the serving lease", c.HeartbeatInterval)
+		bad("master: heartbeat_interval %v must be at most half of the serving lease", c.HeartbeatInterval)
 	}
 	if c.MinFree < 0 || c.CacheBytes < 0 {
 		bad("master: min_free and cache sizes must not be negative")

@@ -166,17 +166,17 @@ func TestDrainRefused(t *testing.T) {
 			}
 		}
 		victim := w.servers[0]
-		refused(victim, "too few other chunkservers that take replicas: 2, and it takes 3")
+		refused(victim, "too few other chunkservers accept replicas: there are 2, and 3 are needed")
 		w.addServers(1)
 		full := w.servers[3]
 		full.mu.Lock()
 		full.diskFree = dfs.MinChunkSize - 1
 		full.mu.Unlock()
 		w.eventually("word of the disk", 10*time.Second, func() bool { return w.reportOf(full).GetFreeBytes() < dfs.MinChunkSize })
-		refused(victim, "no room")
+		refused(victim, "enough free space")
 		victim.kill()
 		time.Sleep(5 * time.Second)
-		refused(victim, "does not hear it")
+		refused(victim, "receives no heartbeats")
 		time.Sleep(2 * time.Minute)
 		refused(victim, "it is dead")
 	})

@@ -73,7 +73,7 @@ func TestForgetRefused(t *testing.T) {
 		refused(first, "it is live")
 		first.kill()
 		time.Sleep(10 * time.Second)
-		refused(first, "gives it up after 1m0s")
+		refused(first, "declares it dead after 1m0s")
 		w.eventually("a replica in its place", 3*time.Minute, func() bool { return w.report().GetServers()[first.id-1].GetState() == "dead" && w.healed() })
 		if refusal := w.forget(first); refusal != "" {
 			t.Fatal(refusal)
@@ -85,9 +85,9 @@ func TestForgetRefused(t *testing.T) {
 		w.server(list[1]).kill()
 		w.server(list[2]).kill()
 		time.Sleep(2 * time.Minute)
-		refused(w.server(list[2]), "has a replica of 1 of its chunks")
+		refused(w.server(list[2]), "1 of its chunks have no replica")
 		w.server(list[0]).back()
 		time.Sleep(time.Second)
-		refused(w.server(list[2]), "1 of its chunks have not got another replica")
+		refused(w.server(list[2]), "1 of its chunks have not been re-replicated")
 	})
 }

@@ -219,7 +219,7 @@ func (m *Master) start(ctx context.Context) error {
 	m.wg.Go(func() {
 		m.db.RenewLoop(m.ctx, func(ctx context.Context) {
 			if err := m.node.Snapshot(ctx); err != nil && ctx.Err() == nil {
-				m.log.Debug("the state is renewed together with that of the last snapshot", "error", err)
+				m.log.Debug("cannot take a snapshot before compacting the metadata", "error", err)
 			}
 		})
 	})
@@ -246,7 +246,7 @@ func (m *Master) start(ctx context.Context) error {
 	case <-m.failed:
 		return *m.failure.Load()
 	case <-ctx.Done():
-		return fmt.Errorf("master in %s does not lead: %w", m.cfg.Dir, ctx.Err())
+		return fmt.Errorf("master in %s has not become the leader: %w", m.cfg.Dir, ctx.Err())
 	}
 }
 
@@ -278,9 +278,10 @@ func (m *Master) openState(ctx context.Context) error {
 		}
 	}
 	if errors.Is(err, dfserr.ErrCorrupt) {
-		m.log.Error("the materialised state is damaged; it is set aside and rebuilt from the log", "dir", m.dir.StatePath(), "error", err)
+		m.log.Error("metadata store is damaged; moving it aside and rebuilding it from the Raft log",
+			"dir", m.dir.StatePath(), "error", err)
 		if err := kv.Discard(m.dir.StatePath()); err != nil {
-			return fmt.Errorf("master data directory %s: the damaged state cannot be set aside: %w", m.cfg.Dir, err)
+			return fmt.Errorf("master data directory %s: cannot move the damaged metadata store aside: %w", m.cfg.Dir, err)
 		}
 		db, err = kv.Open(m.dir.StatePath(), opts)
 	}
@@ -348,7 +349,9 @@ func (m *Master) openLog(ctx context.Context) error {
 		// metadata.
 		if entries, err := logFS.ReadDir(datadir.LogDir); err != nil || len(entries) == 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt,
-				"master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
+				"master data directory %s: its Raft log in %s is missing (run 'dfs admin salvage' "+
+					"to create a backup from %s, then restore that or a newer backup into an empty "+
+					"directory with 'dfs admin restore'; changes made after the backup are lost)",
 				m.cfg.Dir, filepath.Join(m.cfg.Dir, datadir.LogDir), datadir.StateDir)
 		}
 	}
@@ -458,7 +461,8 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 	}
 	if id == 0 {
 		if m.dir.Identity.Formatted {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: the log holds no cluster although one was made here", m.cfg.Dir)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: the log holds no cluster, although one was created here",
+				m.cfg.Dir)
 		}
 		cmd := &dfsv1.Command{TimeNs: time.Now().UnixNano(), Op: &dfsv1.Command_Format{Format: &dfsv1.FormatCommand{
 			ClusterId: uint64(m.dir.Identity.Cluster), Uid: m.cfg.UID, Gid: m.cfg.GID,
@@ -474,7 +478,8 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 	}
 	if id != m.dir.Identity.Cluster {
 		return dfserr.Errorf(dfserr.ErrWrongCluster,
-			"master data directory %s: its log is of cluster %s, its identity file says %s", m.cfg.Dir, id, m.dir.Identity.Cluster)
+			"master data directory %s: its log belongs to cluster %s, but its identity file names %s",
+			m.cfg.Dir, id, m.dir.Identity.Cluster)
 	}
 	return m.dir.MarkFormatted()
 }
@@ -496,7 +501,7 @@ func (m *Master) lead() (*leader, error) {
 func (m *Master) leads(l *leader) error {
 	// The order matters: the node can lead again only after m.leader has changed.
 	if !m.node.IsLeader() || m.leader.Load() != l {
-		return dfserr.Errorf(dfserr.ErrNotLeader, "master %016x has lost the lead meanwhile", m.dir.Identity.Node)
+		return dfserr.Errorf(dfserr.ErrNotLeader, "master %016x lost the leadership in the meantime", m.dir.Identity.Node)
 	}
 	return nil
 }
@@ -557,7 +562,7 @@ func (m *Master) handOver() {
 	ctx, cancel := context.WithTimeout(m.ctx, handOverTimeout)
 	defer cancel()
 	if err := m.node.TransferLeadership(ctx, ""); err != nil {
-		m.log.Warn("no other master has taken the lead over", "error", err)
+		m.log.Warn("cannot transfer leadership to another master", "error", err)
 	}
 }
 
@@ -610,7 +615,7 @@ func (m *Master) shut() error {
 	if m.db != nil {
 		dropped, err := m.space.DropBallast()
 		if dropped {
-			m.log.Warn("the disk is full: the ballast made room for closing the metadata store", "dir", m.cfg.Dir)
+			m.log.Warn("disk is full; deleted the ballast file to close the metadata store", "dir", m.cfg.Dir)
 		}
 		errs = append(errs, err, m.db.Close())
 	}
@@ -646,8 +651,8 @@ func (m *Master) discardForResync() error {
 	if !m.dir.Identity.Resync {
 		return nil
 	}
-	m.log.Warn("the state differs from that of the other masters: it is set aside, and theirs is copied",
-		"aside", filepath.Join(m.dir.StatePath(), kv.SetAside))
+	m.log.Warn("metadata has diverged from the other masters; moving it aside and copying theirs",
+		"moved_to", filepath.Join(m.dir.StatePath(), kv.SetAside))
 	logFS, err := m.logFS()
 	if err != nil {
 		return err

@@ -104,7 +104,7 @@ func TestMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, cfg := range map[string]Config{"its own directory": cfg, "a restored one": restored} {
-		if _, err := start(cfg); !errors.Is(err, dfserr.ErrNotExist) || !strings.Contains(err.Error(), "put the file back") {
+		if _, err := start(cfg); !errors.Is(err, dfserr.ErrNotExist) || !strings.Contains(err.Error(), "restore the file") {
 			t.Errorf("%s, without the key: %v", name, err)
 		}
 	}

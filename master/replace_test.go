@@ -30,11 +30,11 @@ func TestReplace(t *testing.T) {
 				t.Fatalf("replace %s: %v, %q, %v; want %q", node, s, refusal, err, want)
 			}
 		}
-		refused("nobody", "knows no chunkserver")
+		refused("nobody", "unknown chunkserver")
 		refused("cs1", "'dfs admin drain 0000000000000001'")
 		old.kill()
 		time.Sleep(5 * time.Second)
-		refused(old.addr(), "gives it up after 1m0s")
+		refused(old.addr(), "declares it dead after 1m0s")
 		time.Sleep(2 * time.Minute) // chunks with unsynced data have got other primaries
 		var before []string
 		for _, ino := range inodes {
@@ -46,7 +46,7 @@ func TestReplace(t *testing.T) {
 		other.kill()
 		third.kill()
 		time.Sleep(2 * time.Second)
-		refused("1", "no other chunkserver that is alive has all of ")
+		refused("1", "have no complete replica on any other live chunkserver")
 		for i, ino := range inodes {
 			if now := fmt.Sprint(ids(w.config(ino, 0))); now != before[i] {
 				t.Fatalf("a refusal has changed a chunk's replicas from %s to %s", before[i], now)

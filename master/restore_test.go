@@ -234,7 +234,7 @@ func TestLateServerIsRefused(t *testing.T) {
 		late.mu.Lock()
 		err := late.hbErr
 		late.mu.Unlock()
-		if err == nil || !strings.Contains(err.Error(), "Repeat 'dfs admin restore'") {
+		if err == nil || !strings.Contains(err.Error(), "run 'dfs admin restore' with that backup again") {
 			t.Errorf("it is told %v", err)
 		}
 	})

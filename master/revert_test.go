@@ -111,11 +111,11 @@ func TestRevertRefused(t *testing.T) {
 			w.server(id).kill()
 		}
 		time.Sleep(10 * time.Second)
-		if refusal := revert(); !strings.Contains(refusal, "repeat this when it has been silent for 1m0s") {
+		if refusal := revert(); !strings.Contains(refusal, "try again when it has been down for 1m0s") {
 			t.Errorf("all are away: %q", refusal)
 		}
 		time.Sleep(2 * time.Minute)
-		if refusal := revert(); !strings.Contains(refusal, "no chunkserver that is there has anything of it. Start ") {
+		if refusal := revert(); !strings.Contains(refusal, "no reachable chunkserver has a replica of it. Start ") {
 			t.Errorf("all are dead: %q", refusal)
 		}
 		if now := w.config(ino, 0); now.GetVersion() != c.GetVersion() {

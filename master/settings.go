@@ -42,13 +42,14 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 		from := cmp.Or(now.GetSetBy(), now.GetConfiguredIn(), "the configuration")
 		switch {
 		case now.GetConfigured() != "" && now.GetConfigured() != now.GetValue():
-			m.log.Warn("a setting of the cluster is not as the configuration has it: it was changed since by 'dfs admin settings'",
-				"name", k.Name, "value", settings.Display(now.GetValue()), "from", from, "configured", now.GetConfigured(), "in", now.GetConfiguredIn())
+			m.log.Warn("cluster setting differs from the configuration file; it was changed later with 'dfs admin settings'",
+				"name",
+				k.Name, "value", settings.Display(now.GetValue()), "from", from, "configured", now.GetConfigured(), "configured_in", now.GetConfiguredIn())
 		case was.GetValue() != now.GetValue():
-			m.log.Info("a setting of the cluster follows the configuration, which has changed",
-				"name", k.Name, "value", settings.Display(now.GetValue()), "from", from, "was", settings.Display(was.GetValue()))
+			m.log.Info("cluster setting updated from the changed configuration file",
+				"name", k.Name, "value", settings.Display(now.GetValue()), "from", from, "previous", settings.Display(was.GetValue()))
 		case now.GetValue() != "":
-			m.log.Info("a setting of the cluster", "name", k.Name, "value", now.GetValue(), "from", from)
+			m.log.Info("cluster setting", "name", k.Name, "value", now.GetValue(), "from", from)
 		}
 	}
 	return nil

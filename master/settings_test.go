@@ -52,7 +52,7 @@ func TestSettings(t *testing.T) {
 			}
 		}
 		expect("at first", "1m0s", false)
-		if why := w.set("dead_after=5s", "min_replicas=17"); !strings.Contains(why, "want 1 to 16") {
+		if why := w.set("dead_after=5s", "min_replicas=17"); !strings.Contains(why, "expected 1 to 16") {
 			t.Errorf("refused with %q", why)
 		}
 		expect("after a refusal", "1m0s", false)

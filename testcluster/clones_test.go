@@ -95,7 +95,7 @@ func TestTwoMovesNeedARelocation(t *testing.T) {
 		time.Sleep(time.Minute)
 		clones := []*master.Master{startBeside(ctx, t, cl, cloneHost+1, dirs[1]), startBeside(ctx, t, cl, cloneHost+2, dirs[2])}
 		for _, m := range clones {
-			wantEnd(t, m, "both at new addresses")
+			wantEnd(t, m, "both have new addresses")
 		}
 		if cl.leader() >= 0 {
 			t.Error("the original has elected a leader with a clone")

@@ -281,7 +281,7 @@ func TestFailedDisk(t *testing.T) {
 					if lines := w.serverLog.busiestMinute(failedAt); len(lines) > 10 {
 						t.Errorf("the chunkserver logs %d lines in a minute:\n%s", len(lines), strings.Join(lines[:11], ""))
 					}
-					if !w.serverLog.has("disk condemned") {
+					if !w.serverLog.has("disk failed and is read-only") {
 						t.Error("the chunkserver does not log that its disk has failed")
 					}
 					if shape.secondDisk { // only that disk has everything
@@ -486,7 +486,7 @@ func (w *failing) corrupt(path string, servers []int) {
 // TestOnlyReplicaIsRescuedAcrossARestart ends the master at each step of copying a chunk's only
 // replica from a failed disk. A copy that had joined its chunk used to stay out of use for good.
 func TestOnlyReplicaIsRescuedAcrossARestart(t *testing.T) {
-	for _, after := range []string{"chunk report taken", "replica copied"} {
+	for _, after := range []string{"chunk report processed", "replica copied"} {
 		t.Run(after, func(t *testing.T) {
 			withFailingDisks(t, failingShape{servers: 3}, func(w *failing) {
 				t := w.t

@@ -31,7 +31,7 @@ func handOverToDead(ctx context.Context, t *testing.T, cl *Cluster, c *client.Cl
 	check(t, c.Mkdir(ctx, dir, 0o755))
 	short, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if refusal, err := c.HandOver(short, cl.Masters()[dead]); err != nil || !strings.Contains(refusal, "does not answer") {
+	if refusal, err := c.HandOver(short, cl.Masters()[dead]); err != nil || !strings.Contains(refusal, "is unreachable") {
 		t.Errorf("transfer to a dead master: refusal %q, error %v", refusal, err)
 	}
 	return dead

@@ -83,7 +83,7 @@ func TestMasterReplaced(t *testing.T) {
 			more = append(more, startBeside(ctx, t, cl, host, dir))
 			time.Sleep(5 * time.Second)
 		}
-		wantEnd(t, more[1], "4 masters already")
+		wantEnd(t, more[1], "already has 4 masters")
 		if refusal, err := c.ReplaceMaster(ctx, addrs[1]); err != nil || refusal != "" {
 			t.Fatal(refusal, err)
 		}

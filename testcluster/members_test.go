@@ -632,7 +632,7 @@ func TestReadOnlyClient(t *testing.T) {
 			"write": c.WriteFile(t.Context(), "/f", big, 0o666), "make": c.WriteFile(t.Context(), "/new", nil, 0o666), "mkdir": c.Mkdir(t.Context(), "/d", 0o777),
 			"remove": c.Remove(t.Context(), "/f"), "rename": c.Rename(t.Context(), "/f", "/g"), "chmod": c.Chmod(t.Context(), "/f", 0o600), "truncate": c.Truncate(t.Context(), "/f", 0),
 		} {
-			if !errors.Is(err, syscall.EROFS) || !strings.Contains(err.Error(), "may only read") {
+			if !errors.Is(err, syscall.EROFS) || !strings.Contains(err.Error(), "has read-only access") {
 				t.Errorf("%s, %s: %v", name, what, err)
 			}
 		}

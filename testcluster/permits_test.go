@@ -306,7 +306,7 @@ func TestBytesStayOutOfLogs(t *testing.T) {
 		_, err = ws1.master.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: &dfsv1.MutationHeader{Session: ws1.session}, Intents: true, Rights: rights, Changes: changes})
 		ws1.must(err)
 		time.Sleep(5 * time.Second)
-		if n := log.count("came to nothing"); n != 1 || !log.has("changes=3") || !log.has("first=write") {
+		if n := log.count("failed and are lost"); n != 1 || !log.has("changes=3") || !log.has("first=write") {
 			t.Errorf("the log tells of it in %d lines, or not how many and which", n)
 		}
 		if log.has("the patient has") {

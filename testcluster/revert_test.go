@@ -64,7 +64,7 @@ func TestRevert(t *testing.T) {
 				there, others := oldOnly(ctx, t, cl, disks, onRecord)
 				c := cl.dial(ctx, t)
 				time.Sleep(10 * time.Second)
-				if all, err := c.Revert(ctx, "/f", false); err != nil || len(all) != 1 || !strings.Contains(all[0].Refusal, "may have more, and was heard") {
+				if all, err := c.Revert(ctx, "/f", false); err != nil || len(all) != 1 || !strings.Contains(all[0].Refusal, "may have newer data, and its last heartbeat was") {
 					t.Errorf("others are only away: %+v, %v", all, err)
 				}
 				time.Sleep(20 * time.Minute)

@@ -41,7 +41,7 @@ func (l *logLines) Write(p []byte) (int, error) {
 func TestParallelUploads(t *testing.T) {
 	suite.Long(t)
 	const uploads, size = 100, dfs.MiB
-	seen := &logLines{texts: []string{"successor failed", "replica refused", "cannot be brought into step", "chunk reconfigured"}}
+	seen := &logLines{texts: []string{"next replica in the chain failed", "replica rejected", "cannot synchronize replica", "chunk reconfigured"}}
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: seen})
 	cfg := Config{
 		Chunkservers: 3,

@@ -68,7 +68,7 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 		took := time.Since(begin).Round(time.Second)
 		o.Logger.Info("scrub finished", "replicas", replicas, "corrupt", damaged, "took", took)
 		if took > o.Interval {
-			o.Logger.Warn("the disks are verified less often than scrub_interval says: scrub_rate is too low for them",
+			o.Logger.Warn("scrub takes longer than scrub_interval; scrub_rate is too low for these disks",
 				"took", took, "scrub_interval", o.Interval)
 		}
 		if !pause(ctx, o.Interval-time.Since(begin)) {

@@ -138,9 +138,9 @@ func (s *Store) compact(r *Replica) error {
 		s.logger.Debug("compacted", "chunk", r.id)
 	case errors.Is(err, dfserr.ErrBusy), errors.Is(err, dfserr.ErrClosed), errors.Is(err, dfserr.ErrNotExist),
 		errors.Is(err, dfserr.ErrNoSpace), errors.Is(err, context.Canceled):
-		s.logger.Debug("compaction given up", "chunk", r.id, "error", err)
+		s.logger.Debug("compaction abandoned", "chunk", r.id, "error", err)
 	default:
-		s.logger.Warn("compaction failed; the log stays as it is", "chunk", r.id, "error", err)
+		s.logger.Warn("compaction failed; the log is unchanged", "chunk", r.id, "error", err)
 	}
 	return err
 }
@@ -177,7 +177,7 @@ type rewriteOptions struct {
 	otherDisk   bool // move the log to another disk
 }
 
-var errUncommitted = errors.New("mutations that have been merged are not committed")
+var errUncommitted = errors.New("merged mutations are not committed")
 
 func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	st, err := r.pin()
@@ -209,7 +209,7 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	}
 	if err := st.compactInto(ctx, b, src); err != nil {
 		if abandonErr := b.abandon(); abandonErr != nil {
-			r.s.logger.Warn("removing an unfinished compaction", "chunk", r.id, "error", abandonErr)
+			r.s.logger.Warn("cannot remove unfinished compaction", "chunk", r.id, "error", abandonErr)
 		}
 		st.markCorruptIf(src.log, err)
 		return err
@@ -220,7 +220,7 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 // placeForRewrite returns the disk for a replacement log of need bytes. That is the replica's own
 // disk, unless otherDisk is set or the disk lacks space.
 func (r *Replica) placeForRewrite(need int64, otherDisk bool) (*disk, error) {
-	d, err := r.onDisk(), dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
+	d, err := r.onDisk(), dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has enough free space", r.id)
 	if !otherDisk {
 		// A compaction frees space, so it may use most of the reserve. A disk that is full up to
 		// the reserve has no other way to reclaim space.

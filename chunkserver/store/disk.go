@@ -102,11 +102,12 @@ func (d *disk) markFailed(what string, cause error) error {
 	if !d.failure.CompareAndSwap(nil, &err) {
 		return d.failed()
 	}
-	d.logger.Error("disk condemned: no more writes until it is re-admitted", "disk", d.Name, "operation", what, "error", cause)
+	d.logger.Error("disk failed and is read-only; to use it again, stop the chunkserver, "+
+		"check and remount the file system, and delete the file FAILED on it", "disk", d.Name, "operation", what, "error", cause)
 	// The marker file keeps the disk failed after a restart. If it cannot be written either, the
 	// next error after the restart marks the disk again.
 	if markerErr := vfs.WriteFile(d.FS, failedFile, fmt.Appendf(nil, "%v\n", err), 0o644); markerErr != nil {
-		d.logger.Warn("could not note on the disk that it is condemned", "disk", d.Name, "error", markerErr)
+		d.logger.Warn("cannot write the file FAILED to the failed disk", "disk", d.Name, "error", markerErr)
 	}
 	return err
 }
@@ -185,9 +186,12 @@ func (d *disk) loadFailureMarker() error {
 	if err != nil && !errors.Is(err, vfs.ErrTooLong) {
 		return err
 	}
-	failure := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s was condemned earlier (%.200q); re-admit it once it is repaired", d.Name, marker)
+	failure := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s failed earlier (%.200q). To use it again, stop the chunkserver, "+
+		"check and remount the file system, delete the file FAILED in that directory, and start the chunkserver", d.Name, marker)
 	d.failure.Store(&failure)
-	d.logger.Warn("disk is still condemned; it is read-only", "disk", d.Name, "reason", string(marker))
+	d.logger.Warn("disk is still marked as failed and is read-only; to use it again, "+
+		"stop the chunkserver, check and remount the file system, and delete the file FAILED on it",
+		"disk", d.Name, "reason", string(marker))
 	return nil
 }
 

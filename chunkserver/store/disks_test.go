@@ -90,7 +90,7 @@ func TestOpenRefuses(t *testing.T) {
 		"other cluster": {identified(Identity{9, testServer, 2}), dfserr.ErrWrongCluster, "list of disks"},
 		"other server":  {identified(Identity{testCluster, 9, 2}), dfserr.ErrServerConflict, "list of disks"},
 		"newer":         {rewritten("dfs-chunkserver-disk 3\nanything\n"), dfserr.ErrFormat, "upgrade"},
-		"a master's":    {rewritten("dfs master\nformat 1\n"), dfserr.ErrFormat, "master's directory"},
+		"a master's":    {rewritten("dfs master\nformat 1\n"), dfserr.ErrFormat, "master's data directory"},
 		"damaged":       {rewritten("dfs-chunkserver-disk 1\ncluster 00000000000000c1\n"), dfserr.ErrCorrupt, "restore"},
 	} {
 		t.Run(name, func(t *testing.T) {

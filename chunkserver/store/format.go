@@ -104,13 +104,13 @@ func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	}
 	h.crc = binary.LittleEndian.Uint32(b[60:])
 	if got := dfs.CRC(b[:60]); got != h.crc {
-		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header has checksum %08x, contents give %08x", h.crc, got)
+		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header has checksum %08x, but its contents hash to %08x", h.crc, got)
 	}
 	if v := binary.LittleEndian.Uint32(b[8:]); v != formatVersion {
-		return h, dfserr.Errorf(dfserr.ErrFormat, "log has format version %d, this program knows %d", v, formatVersion)
+		return h, dfserr.Errorf(dfserr.ErrFormat, "log has format version %d, but this version of dfs supports %d", v, formatVersion)
 	}
 	if binary.LittleEndian.Uint32(b[12:]) != 0 || [12]byte(b[48:]) != [12]byte{} {
-		return h, dfserr.Errorf(dfserr.ErrFormat, "log header has flags this program does not know")
+		return h, dfserr.Errorf(dfserr.ErrFormat, "log header has flags that this version of dfs does not support")
 	}
 	h.cluster = dfs.ClusterID(binary.LittleEndian.Uint64(b[16:]))
 	h.chunk = dfs.ChunkID(binary.LittleEndian.Uint64(b[24:]))
@@ -188,7 +188,7 @@ func (r *record) encode(dst []byte, seed uint32) []byte {
 }
 
 // errShort is returned by decodeRecord when it needs more bytes than it was given.
-var errShort = errors.New("record header is cut short")
+var errShort = errors.New("record header is truncated")
 
 // decodeRecord reads the header at the start of b, which lies at logOff in its file. When b is too
 // short it returns how many bytes are needed and errShort; any other error says what is wrong with
@@ -211,7 +211,7 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	}
 	r.crc = binary.LittleEndian.Uint32(b[100:])
 	if got := dfs.UpdateCRC(dfs.UpdateCRC(seed, b[:100]), b[recordHeaderSize:need]); got != r.crc {
-		return r, 0, fmt.Errorf("record header has checksum %08x, contents give %08x", r.crc, got)
+		return r, 0, fmt.Errorf("record header has checksum %08x, but its contents hash to %08x", r.crc, got)
 	}
 	payloadLen := binary.LittleEndian.Uint32(b[12:])
 	u64 := func(i int) uint64 { return binary.LittleEndian.Uint64(b[i:]) }

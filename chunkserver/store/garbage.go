@@ -166,7 +166,7 @@ func (s *Store) CollectGarbage() {
 // sweepPacks wipes the obsolete logs in the disk's packs. After an error the next call retries.
 func (d *disk) sweepPacks() {
 	if err := d.packs.sweep(); err != nil && d.failed() == nil {
-		d.logger.Debug("logs stay in packs for now", "disk", d.Name, "error", err)
+		d.logger.Debug("cannot remove obsolete logs from packs; will retry", "disk", d.Name, "error", err)
 	}
 }
 
@@ -201,7 +201,7 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 func (s *Store) removeGarbage(g *garbage) error {
 	r := g.r
 	if err := r.close(false); err != nil {
-		s.logger.Warn("closing a replica of a deleted chunk", "chunk", r.id, "error", err)
+		s.logger.Warn("cannot close replica of deleted chunk", "chunk", r.id, "error", err)
 	}
 	err := r.removeFile()
 	s.forget(r)

@@ -50,9 +50,9 @@ func decodeIdentity(b []byte) (Identity, error) {
 	var version int
 	var id Identity
 	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > packsLayout {
-		return Identity{}, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, this program knows %d", version, packsLayout)
+		return Identity{}, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, packsLayout)
 	} else if err != nil {
-		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "identity file does not parse (%v)", err)
+		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "cannot parse the identity file (%v)", err)
 	}
 	if version < filesLayout || !bytes.Equal(id.encode(version), b) {
 		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "identity file fails its checksum")
@@ -74,7 +74,7 @@ func Format(disk Disk, id Identity) error {
 	}
 	defer unlock.Close()
 	if _, err := ReadIdentity(disk); err == nil {
-		return dfserr.Errorf(dfserr.ErrExist, "disk %s is formatted already", disk.Name)
+		return dfserr.Errorf(dfserr.ErrExist, "disk %s is already formatted", disk.Name)
 	} else if !errors.Is(err, dfserr.ErrNotExist) {
 		return err
 	}
@@ -82,7 +82,7 @@ func Format(disk Disk, id Identity) error {
 		return err
 	}
 	if err := layOut(disk); err != nil {
-		return diskError(disk, "lay out", err)
+		return diskError(disk, "create directories on", err)
 	}
 	if err := vfs.WriteFile(disk.FS, identityFile, id.encode(filesLayout), 0o644); err != nil {
 		return diskError(disk, "write identity of", err)
@@ -101,7 +101,8 @@ func checkEmpty(disk Disk) error {
 		switch e.Name() {
 		case lockFile, chunksDir, identityFile + ".tmp", "lost+found":
 		default:
-			return fmt.Errorf("disk %s: %w: it holds %q and no identity file; use another, empty directory", disk.Name, dfserr.ErrNotEmpty, e.Name())
+			return fmt.Errorf("disk %s: %w: it holds %q and no identity file; use an empty directory",
+				disk.Name, dfserr.ErrNotEmpty, e.Name())
 		}
 	}
 	return nil
@@ -147,18 +148,22 @@ func ReadIdentity(disk Disk) (Identity, error) {
 		return Identity{}, dfserr.Errorf(dfserr.ErrNotExist, "disk %s has no identity file: mount it if it is a mount point, or format it", disk.Name)
 	case errors.Is(err, vfs.ErrTooLong):
 		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt,
-			"disk %s: identity file is too long: restore it, or use another, empty directory and let its chunks be copied again", disk.Name)
+			"disk %s: identity file is too long: restore it, or use an empty directory and let the cluster re-replicate the chunks",
+			disk.Name)
 	case err != nil:
 		return Identity{}, diskError(disk, "read identity of", err)
 	case bytes.HasPrefix(b, []byte(masterIdentity)):
-		return Identity{}, dfserr.Errorf(dfserr.ErrFormat, "disk %s is a master's directory, with the names of all files: use another directory", disk.Name)
+		return Identity{}, dfserr.Errorf(dfserr.ErrFormat,
+			"disk %s is a master's data directory and holds the cluster's metadata: use another directory", disk.Name)
 	}
 	id, err := decodeIdentity(b)
 	switch {
 	case errors.Is(err, dfserr.ErrFormat):
-		return id, dfserr.Errorf(dfserr.ErrFormat, "disk %s was written by a newer program (%v): upgrade, or use another directory", disk.Name, err)
+		return id, dfserr.Errorf(dfserr.ErrFormat, "disk %s was written by a newer version of dfs (%v): upgrade, or use another directory",
+			disk.Name, err)
 	case err != nil:
-		return id, dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: %v: restore it, or use another, empty directory and let its chunks be copied again",
+		return id, dfserr.Errorf(dfserr.ErrCorrupt,
+			"disk %s: %v: restore it, or use an empty directory and let the cluster re-replicate the chunks",
 			disk.Name, err)
 	}
 	return id, nil
@@ -201,5 +206,5 @@ func diskError(disk Disk, what string, err error) error {
 	case vfs.IsNoSpace(err):
 		return dfserr.Errorf(dfserr.ErrNoSpace, "%s disk %s", what, disk.Name)
 	}
-	return dfserr.Errorf(dfserr.ErrDiskFailed, "%s disk %s (%v): check the disk, or take it out of the configuration", what, disk.Name, err)
+	return dfserr.Errorf(dfserr.ErrDiskFailed, "%s disk %s (%v): check the disk, or remove it from the configuration", what, disk.Name, err)
 }

@@ -371,7 +371,7 @@ func (d *decoder) fail(format string, args ...any) {
 
 func (d *decoder) u32() uint32 {
 	if len(d.b) < 4 {
-		d.fail("cut short")
+		d.fail("truncated")
 		return 0
 	}
 	v := binary.LittleEndian.Uint32(d.b)
@@ -381,7 +381,7 @@ func (d *decoder) u32() uint32 {
 
 func (d *decoder) u64() uint64 {
 	if len(d.b) < 8 {
-		d.fail("cut short")
+		d.fail("truncated")
 		return 0
 	}
 	v := binary.LittleEndian.Uint64(d.b)

@@ -72,7 +72,7 @@ func (s *Store) ProbeDisks() {
 		if !s.closed {
 			s.wg.Go(func() {
 				if err := d.probe(); err != nil {
-					s.logger.Debug("a disk's time could not be taken", "disk", d.Name, "error", err)
+					s.logger.Debug("cannot measure disk latency", "disk", d.Name, "error", err)
 				}
 				d.latency.end()
 			})

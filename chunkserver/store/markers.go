@@ -28,7 +28,7 @@ func (d *disk) readMasterIndex() (index dfs.Index) {
 		return 0
 	}
 	if _, err := fmt.Sscanf(string(b), masterIndexLayout, &index); err != nil || string(encodeMarker(masterIndexLayout, index)) != string(b) {
-		d.logger.Warn("a note of which master was obeyed is damaged", "disk", d.Name)
+		d.logger.Warn("file with the highest master index is damaged", "disk", d.Name)
 		return 0
 	}
 	return index
@@ -114,8 +114,8 @@ func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func
 func (s *Store) MarkStaleDisks(persisted dfs.Index) {
 	for _, d := range s.disks {
 		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
-			s.logger.Warn("a disk has missed something: what is on it is compared with the other replicas",
-				"disk", d.Name, "noted", uint64(at), "expected", uint64(persisted))
+			s.logger.Warn("disk is stale (it was offline or is an old image); comparing its replicas with the others",
+				"disk", d.Name, "recorded_index", uint64(at), "expected_index", uint64(persisted))
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (s *Store) MarkStaleDisks(persisted dfs.Index) {
 func (s *Store) ClearStaleDisks() {
 	for _, d := range s.disks {
 		if d.stale.Swap(false) {
-			s.logger.Info("everything on a disk that had missed something has been compared", "disk", d.Name)
+			s.logger.Info("finished comparing the replicas of a stale disk", "disk", d.Name)
 		}
 	}
 }

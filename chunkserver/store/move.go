@@ -79,7 +79,7 @@ func (p place) drop(id dfs.ChunkID) {
 		}
 	}
 	if err != nil {
-		d.logger.Warn("an older log of a chunk stays for now", "chunk", id, "disk", d.Name, "error", err)
+		d.logger.Warn("cannot remove older log of chunk yet", "chunk", id, "disk", d.Name, "error", err)
 	}
 }
 
@@ -121,7 +121,7 @@ func (r *Replica) chooseLog() error {
 			return err
 		}
 		if err != nil {
-			r.s.logger.Warn("one of several logs of a chunk cannot be used", "chunk", r.id, "disk", p.d.Name, "error", err)
+			r.s.logger.Warn("one of several logs of a chunk is unusable", "chunk", r.id, "disk", p.d.Name, "error", err)
 			continue
 		}
 		if logs[p] = x; logs[best] == nil || x.newer(logs[best]) {
@@ -133,7 +133,7 @@ func (r *Replica) chooseLog() error {
 	if newest == nil {
 		return nil // opening the log reports the error
 	}
-	r.s.logger.Warn("a chunk has several logs on this server; the newest counts", "chunk", r.id, "disk", best.d.Name, "logs", len(found))
+	r.s.logger.Warn("chunk has several logs on this server; using the newest", "chunk", r.id, "disk", best.d.Name, "logs", len(found))
 	if best != found[0] {
 		r.changeDisk(best.d)
 		if best.e != nil && best.d.packs.resolveHold(best.e, true) {
@@ -224,7 +224,7 @@ func (r *Replica) emptierDisk(need int64) (best *disk) {
 // move moves the replica to the disk with the most headroom. ErrNoSpace: no other disk has enough.
 func (r *Replica) move() error {
 	if r.emptierDisk(r.bytes.Load()) == nil {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
+		return dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has enough free space", r.id)
 	}
 	return r.rewrite(r.s.background, rewriteOptions{otherDisk: true})
 }
@@ -249,7 +249,7 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 		if err := c.r.move(); errors.Is(err, dfserr.ErrNoSpace) {
 			return moved
 		} else if err != nil {
-			s.logger.Debug("replica stays on its disk", "chunk", c.r.id, "disk", d.Name, "error", err)
+			s.logger.Debug("cannot move replica to another disk", "chunk", c.r.id, "disk", d.Name, "error", err)
 			continue
 		}
 		moved = true

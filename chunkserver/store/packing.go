@@ -45,7 +45,7 @@ func (s *Store) PackIdle(ctx context.Context) {
 		for len(idle) >= s.opts.PackLeast && ctx.Err() == nil && d.failed() == nil {
 			n, err := d.packs.pack(ctx, idle)
 			if err != nil && ctx.Err() == nil {
-				s.logger.Warn("small replicas keep files of their own", "disk", d.Name, "error", err)
+				s.logger.Warn("cannot pack small replicas", "disk", d.Name, "error", err)
 			}
 			if n == 0 {
 				break
@@ -168,7 +168,7 @@ func (p *packs) begin(n int) (*packWriter, error) {
 		at: slotAt(n),
 	}
 	if err := f.Punch(0, 1); errors.Is(err, errors.ErrUnsupported) {
-		d.logger.Info("small replicas keep files of their own: the file system cannot free parts of a file", "disk", d.Name)
+		d.logger.Info("small replicas are not packed: the file system does not support hole punching", "disk", d.Name)
 		p.cannotPunch = true
 		w.end()
 		return nil, nil
@@ -190,7 +190,7 @@ func (w *packWriter) end() {
 		err = errors.Join(err, d.FS.Remove(w.name))
 	}
 	if err != nil {
-		d.logger.Warn("ending a pack", "disk", d.Name, "error", err)
+		d.logger.Warn("cannot finish pack", "disk", d.Name, "error", err)
 	}
 }
 
@@ -214,7 +214,7 @@ func (w *packWriter) add(r *Replica) error {
 		err = rec.log.verifyAll(context.Background(), rec.x.end, nil)
 	}
 	if err = errors.Join(err, rec.corrupt); err != nil {
-		r.s.logger.Debug("replica is not packed", "chunk", r.id, "error", err) // a read or the scrubber will report the corruption
+		r.s.logger.Debug("cannot pack replica", "chunk", r.id, "error", err) // a read or the scrubber will report the corruption
 		r.openMu.Lock()
 		defer r.openMu.Unlock()
 		r.closedClean = false // it may just have been closed without a footer, for lack of space
@@ -252,7 +252,7 @@ func (w *packWriter) publish() error {
 	if k.logs == 0 {
 		return nil
 	}
-	err := d.classify("free parts of "+w.name, k.punch(w.f, deleted))
+	err := d.classify("punch holes in "+w.name, k.punch(w.f, deleted))
 	if err == nil {
 		err = w.seal(header, table)
 	}

@@ -230,9 +230,9 @@ func (p *packs) load() error {
 		var number uint64
 		if _, err := fmt.Sscanf(entry.Name(), "%016x", &number); err != nil || packFile(number) != name {
 			if !strings.HasSuffix(name, newSuffix) {
-				d.logger.Warn("file is not a pack; left alone", "disk", d.Name, "file", name)
+				d.logger.Warn("ignoring file that is not a pack", "disk", d.Name, "file", name)
 			} else if err := d.FS.Remove(name); err != nil {
-				d.logger.Warn("could not remove an unfinished pack", "disk", d.Name, "file", name, "error", err)
+				d.logger.Warn("cannot remove unfinished pack", "disk", d.Name, "file", name, "error", err)
 			}
 			continue
 		}
@@ -240,7 +240,8 @@ func (p *packs) load() error {
 		if err := p.loadPack(name, number); err != nil && !errors.Is(err, dfserr.ErrCorrupt) {
 			return diskError(d.Disk, "read "+name+" of", err)
 		} else if err != nil {
-			d.logger.Error("a pack cannot be read; it is left alone, and its replicas are missing", "disk", d.Name, "file", name, "error", err)
+			d.logger.Error("cannot read pack; keeping the file and treating its replicas as missing",
+				"disk", d.Name, "file", name, "error", err)
 		}
 	}
 	return nil
@@ -257,7 +258,7 @@ func (p *packs) loadPack(name string, number uint64) error {
 		return err
 	}
 	if lost > 0 {
-		d.logger.Error("replicas are missing: a pack does not tell where they are", "disk", d.Name, "file", name, "replicas", lost)
+		d.logger.Error("replicas are missing: their entries in a pack are damaged", "disk", d.Name, "file", name, "replicas", lost)
 	}
 	k := &pack{packHeader: h, live: make([]*packed, h.slots), logs: len(logs) + lost, lost: lost}
 	for _, e := range logs {
@@ -628,7 +629,7 @@ func (st *openLog) copyOut() error {
 	r.setBytes(st.x.end)
 	st.leavePack()
 	if err := old.release(); err != nil {
-		r.s.logger.Warn("closing a log in a pack", "chunk", r.id, "error", err)
+		r.s.logger.Warn("cannot close log in pack", "chunk", r.id, "error", err)
 	}
 	return nil
 }

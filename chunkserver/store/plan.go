@@ -113,7 +113,7 @@ func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	d, name := r.onDisk(), chunkFile(r.id)
 	direct, ok := d.FS.(vfs.Direct)
 	if !ok {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %v: disk %s has no files to hand out", r.id, d.Name)
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %v: disk %s does not support local reads", r.id, d.Name)
 	}
 	var f *os.File
 	var err error

@@ -47,7 +47,7 @@ func (st *openLog) preallocateLocked() error {
 	if err == nil {
 		zeros := make([]byte, zeroPage)
 		if _, err = st.log.f.WriteVAt(slices.Repeat([][]byte{zeros}, int(n)), from); err != nil {
-			err = d.writeFailed("write room into "+chunkFile(st.r.id), err, st.truncateLocked())
+			err = d.writeFailed("preallocate "+chunkFile(st.r.id), err, st.truncateLocked())
 		}
 	}
 	if errors.Is(err, dfserr.ErrNoSpace) {
@@ -77,7 +77,7 @@ func (st *openLog) trimPreallocLocked() error {
 		return nil
 	}
 	if err := st.truncateLocked(); err != nil {
-		return st.r.disk.markFailed("cut the room off "+chunkFile(st.r.id), err)
+		return st.r.disk.markFailed("truncate the preallocation of "+chunkFile(st.r.id), err)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (s *Store) TrimIdlePrealloc() {
 	s.mu.Unlock()
 	for _, r := range idle {
 		if err := r.trimPrealloc(); err != nil {
-			s.logger.Warn("cutting off room", "chunk", r.id, "error", err)
+			s.logger.Warn("cannot truncate preallocation", "chunk", r.id, "error", err)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (s *Store) Receive(id dfs.ChunkID, opts ReceiveOptions) (*Receiver, error) 
 	case s.copying[id]:
 		return nil, dfserr.Errorf(dfserr.ErrBusy, "chunk %v is already being copied here", id)
 	case s.replicas[id] != r:
-		return nil, dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was made or deleted meanwhile", id)
+		return nil, dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was created or deleted in the meantime", id)
 	}
 	s.copying[id] = true
 	return rc, nil
@@ -106,7 +106,7 @@ func (rc *Receiver) consume() error {
 	used := 0
 	for used < len(rc.buf) {
 		if rc.end != nil {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the copy goes on after its end", rc.id)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the copy has data after its end marker", rc.id)
 		}
 		rec, need, err := decodeRecord(rc.buf[used:], rc.seed, rc.at)
 		if errors.Is(err, errShort) {
@@ -213,7 +213,7 @@ func (rc *Receiver) Commit() (*Replica, error) {
 		rc.err = dfserr.Errorf(dfserr.ErrClosed, "copy of chunk %v", rc.id)
 	}
 	if rc.err == nil && rc.end == nil {
-		rc.err = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the copy ends before its end", rc.id)
+		rc.err = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the copy has no end marker", rc.id)
 	}
 	if rc.err == nil {
 		if rc.whole {
@@ -253,7 +253,7 @@ func (rc *Receiver) commitWhole() error {
 	}
 	st, err := rc.r.pin()
 	if errors.Is(err, dfserr.ErrNotExist) {
-		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was deleted meanwhile", rc.id)
+		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was deleted in the meantime", rc.id)
 	}
 	if errors.Is(err, dfserr.ErrDiskFailed) { // the old log is unreadable, so there is nothing to preserve
 		return rc.commitNew()
@@ -303,7 +303,7 @@ func (rc *Receiver) commitNew() error {
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
 	if changed {
-		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was opened or deleted meanwhile", rc.id)
+		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was opened or deleted in the meantime", rc.id)
 	}
 	old := place{r.disk, r.packed.Load()}
 	if err := rc.b.publish(rc.id); err != nil {
@@ -350,7 +350,7 @@ func (rc *Receiver) finish() {
 	rc.buf = nil
 	if rc.b != nil {
 		if err := rc.b.abandon(); err != nil {
-			rc.s.logger.Warn("removing an unfinished copy", "chunk", rc.id, "error", err)
+			rc.s.logger.Warn("cannot remove unfinished copy", "chunk", rc.id, "error", err)
 		}
 		rc.b = nil
 	}

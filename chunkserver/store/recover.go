@@ -121,7 +121,7 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 		}
 		synced, rec.zeroTail = max(synced, later), blank
 		if end < synced {
-			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), before %d up to where it was durable",
+			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), although it was synced up to %d",
 				l.head.chunk, end, stuck, synced)
 		}
 	}

@@ -217,7 +217,7 @@ func (s *Store) closeEarly(limit int) {
 		for _, r := range victims {
 			wg.Go(func() {
 				if err := r.SyncBatched(); err != nil { // closeIdle meets the error again and logs it
-					s.logger.Debug("syncing a replica to be closed", "chunk", r.id, "error", err)
+					s.logger.Debug("cannot sync replica before closing it", "chunk", r.id, "error", err)
 				}
 				r.closeIdle()
 			})
@@ -270,7 +270,7 @@ func (r *Replica) closeIdle() {
 		return
 	}
 	if err := r.st.shutdown(clean, dfserr.Errorf(dfserr.ErrClosed, "log of chunk %v", r.id)); err != nil {
-		r.s.logger.Warn("closing a replica", "chunk", r.id, "error", err)
+		r.s.logger.Warn("cannot close replica", "chunk", r.id, "error", err)
 	}
 	r.st, r.closedClean = nil, r.st.closedClean
 }
@@ -332,7 +332,8 @@ func (r *Replica) openLocked() (*openLog, error) {
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
 		if !rec.zeroTail {
-			r.s.logger.Warn("cutting off a torn tail", "chunk", r.id, "disk", d.Name, "at", rec.tornAt, "last_seq", rec.x.lastSeq)
+			r.s.logger.Warn("truncating torn tail of replica log",
+				"chunk", r.id, "disk", d.Name, "at", rec.tornAt, "last_seq", rec.x.lastSeq)
 		}
 		// Sync the truncation before new records overwrite the torn tail.
 		err := f.Truncate(rec.tornAt)
@@ -340,7 +341,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 			err = f.Sync()
 		}
 		if err != nil {
-			return nil, errors.Join(d.markFailed("cut the torn tail of "+name, err), rec.log.release())
+			return nil, errors.Join(d.markFailed("truncate the torn tail of "+name, err), rec.log.release())
 		}
 		r.setBytes(rec.tornAt)
 	}
@@ -388,7 +389,7 @@ func (st *openLog) shutdownLocked(why error) {
 	}
 	st.ended = why
 	if err := st.log.release(); err != nil {
-		st.r.s.logger.Warn("closing a log", "chunk", st.r.id, "error", err)
+		st.r.s.logger.Warn("cannot close replica log", "chunk", st.r.id, "error", err)
 	}
 }
 

@@ -120,7 +120,7 @@ func decodeWriters(d *decoder) *writerTable {
 	for range writers {
 		id, highest := d.u64(), d.u64()
 		if id == 0 || t.byID[id] != nil {
-			d.fail("writer %d twice or invalid", id)
+			d.fail("writer %d is listed twice or is invalid", id)
 			return t
 		}
 		w := &writer{id: id, highest: highest, recent: map[uint64]done{}}

@@ -29,7 +29,7 @@ func TestMachineReplaced(t *testing.T) {
 	id := server(old)
 	first.must("dfs admin settings set dead_after=3s")
 	join := strings.TrimSpace(first.must("dfs admin token chunkserver")) + " --replace " + old.addr
-	if _, err := next.typed(join, next.dirs()...); err == nil || !strings.Contains(err.Error(), "is alive. 'dfs admin drain "+id+"'") {
+	if _, err := next.typed(join, next.dirs()...); err == nil || !strings.Contains(err.Error(), "is live. Run 'dfs admin drain "+id+"'") {
 		t.Errorf("while the old machine is alive: %v", err)
 	}
 	powerOff(old)
@@ -70,14 +70,14 @@ func TestMachineReplaced(t *testing.T) {
 	old.servers[0].start()
 	says("cannot reach any master")
 	old.plug()
-	says("has joined anew with another certificate")
+	says("has joined again with another certificate")
 	// The old machine tries to rejoin. With its data it would displace the new machine, and with it
 	// the replicas that only the new one has.
 	if err := os.Remove(filepath.Join(old.dir, "etc", "chunkserver.toml")); err != nil {
 		t.Fatal(err)
 	}
 	join = strings.TrimSpace(first.must("dfs admin token chunkserver"))
-	if _, err := old.typed(join, old.dirs()...); err == nil || !strings.Contains(err.Error(), "runs at "+next.addr) {
+	if _, err := old.typed(join, old.dirs()...); err == nil || !strings.Contains(err.Error(), "is running at "+next.addr) {
 		t.Errorf("the old machine joins anew: %v", err)
 	}
 	if got := server(next); got != id {

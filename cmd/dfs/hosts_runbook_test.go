@@ -179,7 +179,7 @@ func (r *runbook) scrape() {
 // handOver also tries to transfer leadership to masters that cannot take over.
 func (r *runbook) handOver() {
 	if r.first == off {
-		r.h2.refused("dfs admin masters lead "+r.h1.addr, "does not answer")
+		r.h2.refused("dfs admin masters lead "+r.h1.addr, "is unreachable")
 		r.check()
 	}
 	r.firstIsBack()
@@ -189,7 +189,7 @@ func (r *runbook) handOver() {
 		if err := d.cmd.Process.Signal(fault); err != nil {
 			r.t.Fatal(err)
 		}
-		r.h2.refused("dfs admin masters lead "+r.h3.addr, "does not answer")
+		r.h2.refused("dfs admin masters lead "+r.h3.addr, "is unreachable")
 		r.check()
 		_ = d.end(syscall.SIGKILL) // the error only reports the kill
 		d.start()
@@ -405,7 +405,7 @@ func (r *runbook) restore() {
 	_ = r.h1.server("chunkserver").end(syscall.SIGKILL) // so that neither master can finish
 	r.h2.server("master").start()
 	r.h3.server("master").start()
-	r.h2.server("master").awaitLog("A restore is for one master only")
+	r.h2.server("master").awaitLog("restore only one master")
 	r.h3.retire("master")
 	powerOn(r.h1)
 	r.h2.awaitMasters(r.h2)
@@ -425,10 +425,10 @@ func (r *runbook) salvage() {
 	}
 	powerOff(r.h1, r.h3)
 	last := r.h2.server("master")
-	last.awaitLog("waits for a second master")
+	last.awaitLog("waiting for a second master")
 	logged := strings.Count(last.logText(), "\n")
-	r.user.refused("dfs ls /", "Answering, but not leading: "+r.h2.addr, "Not answering: ", r.h1.addr, "start a missing one")
-	r.h2.refused("dfs admin health", "UNKNOWN", "Not answering: ", r.h3.addr)
+	r.user.refused("dfs ls /", "Reachable, but not the leader: "+r.h2.addr, "Unreachable: ", r.h1.addr, "start a missing one")
+	r.h2.refused("dfs admin health", "UNKNOWN", "Unreachable: ", r.h3.addr)
 	if more := strings.Count(last.logText(), "\n") - logged; more > 10 {
 		r.t.Errorf("the last master has logged %d lines while it waited", more)
 	}

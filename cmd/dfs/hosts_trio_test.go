@@ -329,7 +329,7 @@ func (c *trio) sameState() {
 		c.t.Errorf("the masters' states differ: %+v", all)
 	}
 	for _, h := range c.machines() {
-		if strings.Contains(h.server("master").logText(), "differs from") {
+		if strings.Contains(h.server("master").logText(), "has diverged") {
 			c.t.Errorf("the master on %s has reported a differing state", h.addr)
 		}
 	}

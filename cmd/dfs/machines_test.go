@@ -64,9 +64,9 @@ func firstDay(t *testing.T, hosts []*host) {
 	}{
 		{stranger, "dfs ls --masters " + first.addr + " /", "dfs login"},
 		{stranger, join[:len(join)-1] + "!", "copy it again"},
-		{user, "dfs admin token client ws2", "may not call"},
+		{user, "dfs admin token client ws2", "is not allowed to call"},
 		{user, join, "exists"},
-		{first, "dfs admin expel admin init", "No administrator would be left"},
+		{first, "dfs admin expel admin init", "would leave the cluster without an administrator"},
 		{first, "dfs admin expel client nobody", "dfs admin members"},
 		{first, "dfs join " + second.addr, "an operand is missing"},
 	} {

@@ -40,7 +40,7 @@ type Entry struct {
 type UnknownName string
 
 func (n UnknownName) Error() string {
-	return string(n) + ": no such user or group on this machine; give the number instead"
+	return string(n) + ": no such user or group on this machine; use the numeric id instead"
 }
 
 // Change is a change to the ACLs of an inode.
@@ -157,7 +157,8 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 		parts = []string{parts[0], "", parts[1]}
 	}
 	if len(parts) > 3 || withPerm != (len(parts) == 3 && parts[2] != "") {
-		return e, fmt.Errorf("%q is no entry such as %s", text, map[bool]string{true: "user:ann:rw-", false: "user:ann"}[withPerm])
+		return e, fmt.Errorf("%q is not a valid ACL entry; use a form such as %s",
+			text, map[bool]string{true: "user:ann:rw-", false: "user:ann"}[withPerm])
 	}
 	parts = append(parts, "", "")
 	name, known := parts[1], true
@@ -177,7 +178,7 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 	case is("other") && name == "":
 		e.Tag = client.ACLOther
 	default:
-		return e, fmt.Errorf("%q is for none of user, group, mask and other", text)
+		return e, fmt.Errorf("%q: the entry type must be user, group, mask or other", text)
 	}
 	if !known {
 		return e, UnknownName(name)
@@ -195,7 +196,7 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 		case c >= '0' && c <= '7' && len(parts[2]) == 1:
 			e.Perm = client.ACLPerm(c - '0')
 		case c != '-':
-			return e, fmt.Errorf("%q: permissions are made of r, w, x, X and -, or are one digit", text)
+			return e, fmt.Errorf("%q: permissions must be a combination of r, w, x, X and -, or one octal digit", text)
 		}
 	}
 	return e, nil

@@ -62,7 +62,7 @@ func NewKey() (key *ecdsa.PrivateKey, public []byte, err error) {
 		public, err = x509.MarshalPKIXPublicKey(key.Public())
 	}
 	if err != nil {
-		return nil, nil, dfserr.Errorf(dfserr.ErrUnsupported, "draw a key: %v", err)
+		return nil, nil, dfserr.Errorf(dfserr.ErrUnsupported, "generate a key: %v", err)
 	}
 	return key, public, nil
 }
@@ -77,11 +77,11 @@ func serial() *big.Int {
 func sign(template, parent *x509.Certificate, public crypto.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, key)
 	if err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "make a certificate: %v", err)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "create a certificate: %v", err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "make a certificate: %v", err)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "create a certificate: %v", err)
 	}
 	return cert, nil
 }
@@ -103,7 +103,7 @@ func parseKey(public []byte) (*ecdsa.PublicKey, error) {
 	}
 	p, ok := key.(*ecdsa.PublicKey)
 	if !ok || p.Curve != elliptic.P256() {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "public key: want one of ECDSA P-256")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "public key must be ECDSA P-256")
 	}
 	return p, nil
 }
@@ -186,7 +186,7 @@ func (ca *CA) Administrator(name string, now time.Time) (*Holder, error) {
 	}
 	var cluster uint64
 	if _, err := fmt.Sscanf(ca.cert.Subject.CommonName, clusterName+"%x", &cluster); err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "the CA of %q is not one of dfs", ca.cert.Subject.CommonName)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "the CA of %q is not a dfs CA", ca.cert.Subject.CommonName)
 	}
 	return ca.Admit(Identity{Cluster: dfs.ClusterID(cluster), Role: Admin, ID: name, Admission: byKey}, now, keyHolderLife)
 }
@@ -220,7 +220,7 @@ func ParseCA(text []byte) (*CA, error) {
 		return nil, err
 	}
 	if len(certs) != 1 || !certs[0].IsCA || !key.PublicKey.Equal(certs[0].PublicKey) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "want the key and the certificate of a CA")
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "expected the key and the certificate of a CA")
 	}
 	return &CA{certs[0], key}, nil
 }

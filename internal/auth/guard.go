@@ -114,10 +114,12 @@ func (g *Guard) identify(state *tls.ConnectionState) *Peer {
 	case state == nil:
 		v.Plain = true
 		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
-			"cluster %s takes encrypted connections only, and this one is not: use a dfs that can, and 'dfs login'", g.holder.Identity().Cluster)
+			"cluster %s accepts only encrypted connections: use a version of dfs that supports TLS, and run 'dfs login'",
+			g.holder.Identity().Cluster)
 	case len(state.PeerCertificates) == 0:
 		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
-			"cluster %s takes a certificate: 'dfs login' gets one for a token from 'dfs admin token client NAME'", g.holder.Identity().Cluster)
+			"cluster %s requires a certificate: run 'dfs login' with a token from 'dfs admin token client NAME'",
+			g.holder.Identity().Cluster)
 	default:
 		cert := state.PeerCertificates[0]
 		if v.refusal = checkIssued(g.holder.current.Load().ca, cert, x509.ExtKeyUsageClientAuth); v.refusal == nil {
@@ -142,7 +144,7 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 		return err
 	}
 	if v.Identity.Role != Master {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is no master", v.Identity)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not a master", v.Identity)
 	}
 	return nil
 }
@@ -152,7 +154,7 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 func (g *Guard) Admit(who any, method string) error {
 	v, _ := who.(*Peer)
 	if v == nil {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "nobody is known to call %s", method)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "an unauthenticated peer is not allowed to call %s", method)
 	}
 	roles := methods()[method]
 	if v.Plain && g.plain || slices.Contains(roles, Anybody) || !v.Plain && slices.Contains(roles, Newcomers) {
@@ -167,9 +169,10 @@ func (g *Guard) Admit(who any, method string) error {
 	if !slices.Contains(roles, v.Identity.Role) {
 		if slices.Equal(roles, []Role{Admin}) {
 			return dfserr.Errorf(dfserr.ErrNoAccess,
-				"%s %s may not call %s: that takes an administrator, who is made by 'dfs admin token admin NAME'", v.Identity.Role, v.Identity.ID, method)
+				"%s %s is not allowed to call %s: log in as an administrator, with a token from 'dfs admin token admin NAME'",
+				v.Identity.Role, v.Identity.ID, method)
 		}
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s may not call %s", v.Identity.Role, v.Identity.ID, method)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is not allowed to call %s", v.Identity.Role, v.Identity.ID, method)
 	}
 	return nil
 }
@@ -189,7 +192,7 @@ func (g *Guard) Open(method string) bool {
 // admitted returns an error if the certificate's admission was revoked or superseded.
 func (g *Guard) admitted(v *Peer) error {
 	if least := g.least.Load(); least != nil && v.Identity.Admission < (*least)[v.Admitted] {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined anew with another certificate: %s",
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined again with another certificate: %s",
 			v.Admitted.Role, v.Admitted.Name, v.Admitted.newToken())
 	}
 	return nil
@@ -201,7 +204,7 @@ func (a Admission) newToken() string {
 	if a.Role != Chunkserver { // chunkserver tokens have no name
 		command += " " + a.Name
 	}
-	return fmt.Sprintf("an administrator gives it a new token by '%s'", command)
+	return fmt.Sprintf("ask an administrator for a new token ('%s')", command)
 }
 
 // known returns an error unless the peer has shown a certificate that is valid at now.
@@ -210,13 +213,14 @@ func (v *Peer) known(now time.Time) error {
 	case v.refusal != nil:
 		return v.refusal
 	case now.After(v.until) && v.machineUser:
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of a user of %s %s ended on %s: %s",
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of a user of %s %s expired on %s: %s",
 			v.Admitted.Role, v.Admitted.Name, v.until.Format(time.DateTime), askMachine)
 	case now.After(v.until):
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of %s %s ended on %s: %s",
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %s %s expired on %s: %s",
 			i.Role, i.ID, v.until.Format(time.DateOnly), v.Admitted.newToken())
 	case now.Before(v.from):
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %s %s counts from %s on, and here it is %s: one of the two clocks is wrong",
+		return dfserr.Errorf(dfserr.ErrNoAccess,
+			"the certificate of %s %s is not valid before %s, and the server's time is %s: one of the two clocks is wrong",
 			i.Role, i.ID, v.from.Format(time.DateTime), now.Format(time.DateTime))
 	}
 	return nil
@@ -227,7 +231,7 @@ func (g *Guard) Covers(services map[string]grpc.ServiceInfo) error {
 	for service, info := range services {
 		for _, m := range info.Methods {
 			if name := "/" + service + "/" + m.Name; methods()[name] == nil {
-				return dfserr.Errorf(dfserr.ErrUnsupported, "who may call %s is not in the table of package method", name)
+				return dfserr.Errorf(dfserr.ErrUnsupported, "method %s has no access rule in the table of package method", name)
 			}
 		}
 	}
@@ -235,7 +239,7 @@ func (g *Guard) Covers(services map[string]grpc.ServiceInfo) error {
 }
 
 // askMachine is advice on how a machine's user gets a new certificate.
-const askMachine = "a mount on that machine gives another, to whom the machine still knows"
+const askMachine = "a mount on that machine issues a new one if the user still has an account there"
 
 // renewalGrace is how long after its expiry a certificate can be renewed, so that one on a
 // discarded disk does not grant access forever. Chunkservers are exempt, because they hold data.
@@ -248,11 +252,12 @@ func (g *Guard) Renews(who any) (Identity, error) {
 	v, _ := who.(*Peer)
 	switch now := time.Now(); {
 	case v == nil || v.Plain:
-		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a certificate is renewed for who has one")
+		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "only a caller that has a certificate can renew it")
 	case v.refusal != nil:
 		return Identity{}, v.refusal
 	case v.machineUser:
-		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a user of %s %s renews no certificate: %s", v.Admitted.Role, v.Admitted.Name, askMachine)
+		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a user of %s %s cannot renew a certificate: %s",
+			v.Admitted.Role, v.Admitted.Name, askMachine)
 	case v.Identity.Role != Chunkserver && now.After(v.until.Add(renewalGrace)):
 		return Identity{}, v.known(now)
 	}

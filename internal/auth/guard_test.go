@@ -258,7 +258,7 @@ func TestRefusals(t *testing.T) {
 		tls          func(string) *tls.Config
 		says         string
 	}{
-		{"plain", "/dfs.v1.Master/StatFs", nil, "takes encrypted connections only"},
+		{"plain", "/dfs.v1.Master/StatFs", nil, "accepts only encrypted connections"},
 		{"no certificate", "/dfs.v1.Master/StatFs", func(string) *tls.Config { return auth.Newcomer(authority.KeyHash()) }, "dfs login"},
 		{"expired", "/dfs.v1.Master/StatFs", member(t, authority, auth.Client, "old", now.Add(-9*time.Hour)).Client, "dfs admin token client old"},
 		{"wrong role", "/dfs.v1.Master/Backup", ws1.Client, "dfs admin token admin NAME"},

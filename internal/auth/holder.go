@@ -61,7 +61,7 @@ func newHolder(key *ecdsa.PrivateKey, leaf, root *x509.Certificate) (*Holder, er
 	c := &credential{identity: identity, users: users, key: key, cert: leaf, ca: root, roots: x509.NewCertPool()}
 	c.roots.AddCert(root)
 	if err := leaf.CheckSignatureFrom(root); err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %s is not one of its cluster's CA: %v", identity, err)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %s was not issued by its cluster's CA: %v", identity, err)
 	}
 	h := &Holder{}
 	h.current.Store(c)
@@ -74,7 +74,7 @@ func (h *Holder) Replace(o *Holder) error {
 	next, before := o.current.Load(), h.current.Load()
 	dials := !next.identity.Role.serves() && !before.identity.Role.serves()
 	if next.identity != before.identity && !(dials && next.identity.Cluster == before.identity.Cluster) {
-		return dfserr.Errorf(dfserr.ErrInvalid, "certificate of %s in place of %s", next.identity, before.identity)
+		return dfserr.Errorf(dfserr.ErrInvalid, "got a certificate of %s instead of %s", next.identity, before.identity)
 	}
 	h.current.Store(next)
 	return nil
@@ -137,7 +137,7 @@ func ParseHolder(text []byte) (*Holder, error) {
 		return nil, err
 	}
 	if len(certs) != 2 {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "%d certificates: want that of the holder, and that of the CA", len(certs))
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "found %d certificates, expected the holder's and the CA's", len(certs))
 	}
 	h, err := newHolder(key, certs[0], certs[1])
 	if err != nil {
@@ -169,7 +169,7 @@ func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, er
 		}
 	}
 	if key == nil {
-		return nil, nil, dfserr.Errorf(dfserr.ErrCorrupt, "there is no private key for ECDSA")
+		return nil, nil, dfserr.Errorf(dfserr.ErrCorrupt, "no ECDSA private key was found")
 	}
 	return key, certs, nil
 }

@@ -96,7 +96,8 @@ const maxName = 48
 func CheckName(name string) error {
 	allowed := func(r rune) bool { return r == '-' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9' }
 	if name == "" || len(name) > maxName || strings.ContainsFunc(name, func(r rune) bool { return !allowed(r) }) || strings.Trim(name, "-") != name {
-		return dfserr.Errorf(dfserr.ErrInvalid, "name %.100q: want 1 to %d small letters, digits and \"-\", as in the name of a host", name, maxName)
+		return dfserr.Errorf(dfserr.ErrInvalid, "invalid name %.100q: use 1 to %d lowercase letters, digits and \"-\", as in a host name",
+			name, maxName)
 	}
 	return nil
 }
@@ -117,13 +118,14 @@ func ParseIdentity(text string) (Identity, error) {
 			return i, nil
 		}
 	}
-	return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "identity %.200q: want dfs://CLUSTER/ROLE/ID/ADMISSION, perhaps with ?users=", text)
+	return Identity{}, dfserr.Errorf(dfserr.ErrInvalid,
+		"invalid identity %.200q: expected dfs://CLUSTER/ROLE/ID/ADMISSION, optionally with ?users=", text)
 }
 
 // IdentityOf returns the identity in a certificate.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if len(cert.URIs) != 1 {
-		return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %q is not one of dfs", cert.Subject)
+		return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %q is not a dfs certificate", cert.Subject)
 	}
 	i, err := ParseIdentity(cert.URIs[0].String())
 	if err != nil {
@@ -141,7 +143,7 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 			return Identity{}, err
 		}
 		if i.String() != uri {
-			return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %s has users %.100q", uri, i.Users)
+			return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %s has an invalid list of users %.100q", uri, i.Users)
 		}
 	}
 	return i, nil

@@ -30,7 +30,7 @@ func (ca *CA) Permits() (*Permits, error) {
 		key, err = hkdf.Key(sha256.New, key, nil, "dfs permits", sha256.Size)
 	}
 	if err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "derive the key of permits: %v", err)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "derive the permit key: %v", err)
 	}
 	return &Permits{key}, nil
 }

@@ -38,10 +38,10 @@ func (h *Holder) Client(name string) *tls.Config {
 // validity period.
 func checkIssued(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
 	if err := cert.CheckSignatureFrom(ca); err != nil {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q is of another cluster: %v", cert.Subject.CommonName, err)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q belongs to another cluster: %v", cert.Subject.CommonName, err)
 	}
 	if !slices.Contains(cert.ExtKeyUsage, use) {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q is not made for this", cert.Subject.CommonName)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q is not valid for this purpose", cert.Subject.CommonName)
 	}
 	return nil
 }
@@ -60,13 +60,13 @@ func Newcomer(ca KeyHash) *tls.Config {
 // because a joining machine's clock may be wrong.
 func checkMaster(certs []*x509.Certificate, ca KeyHash) error {
 	if len(certs) != 2 || sha256.Sum256(certs[1].RawSubjectPublicKeyInfo) != ca {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers is not of the cluster that made the token: check the address")
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the server does not belong to the cluster that issued the token: check the address")
 	}
 	if err := checkIssued(certs[1], certs[0], x509.ExtKeyUsageServerAuth); err != nil {
 		return err
 	}
 	if err := certs[0].VerifyHostname(MasterName); err != nil {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers is no master: %v", err)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the server is not a master: %v", err)
 	}
 	return nil
 }

@@ -74,15 +74,15 @@ func ParseToken(text string) (Token, error) {
 	}, text)
 	parts := strings.Split(text, "-")
 	if len(parts) != 3 || parts[0] != tokenPrefix || !slices.Contains(TokenRoles(), Role(parts[1])) {
-		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "this is not a token: want %s-…, as 'dfs admin token' prints it", tokenPrefix)
+		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "this is not a token: expected %s-…, as printed by 'dfs admin token'", tokenPrefix)
 	}
 	b, err := letters().DecodeString(strings.ToUpper(parts[2]))
 	role := Role(parts[1])
 	if err != nil || len(b) != tokenBytes || tokenSum(role, b[:tokenBytes-4]) != binary.BigEndian.Uint32(b[tokenBytes-4:]) {
-		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the token is damaged: a part is missing or was changed on the way; copy it again")
+		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the token is damaged: part of it is missing or was changed; copy it again")
 	}
 	if b[0] != tokenFormat {
-		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the token has format %d: it takes a newer dfs", b[0])
+		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the token has format %d, which requires a newer version of dfs", b[0])
 	}
 	t := Token{Role: role}
 	b = b[1+copy(t.CA[:], b[1:]):]

@@ -148,7 +148,7 @@ func TestUnauthenticatedPeersGetReason(t *testing.T) {
 		tls  func(string) *tls.Config
 		says string
 	}{
-		"plain":          {nil, "takes encrypted connections only"},
+		"plain":          {nil, "accepts only encrypted connections"},
 		"no certificate": {func(string) *tls.Config { return auth.Newcomer(authority.KeyHash()) }, "dfs login"},
 	} {
 		pool := rpc.NewPool(nil, rpc.PoolOptions{TLS: o.tls})

@@ -188,7 +188,7 @@ func ParseUsers(text string) (Users, error) {
 		case option == gatewayOption:
 			u.Gateway = true
 		default:
-			return Users{}, dfserr.Errorf(dfserr.ErrInvalid, "users %.100q: %.50q is not known", text, option)
+			return Users{}, dfserr.Errorf(dfserr.ErrInvalid, "users %.100q: unknown option %.50q", text, option)
 		}
 	}
 	return u, nil
@@ -198,7 +198,7 @@ func ParseUsers(text string) (Users, error) {
 func parsePath(escaped string) (string, error) {
 	path, err := url.PathUnescape(escaped)
 	if err != nil || path == "" {
-		return "", dfserr.Errorf(dfserr.ErrInvalid, "directory %.100q: want a path, escaped as in a URL", escaped)
+		return "", dfserr.Errorf(dfserr.ErrInvalid, "directory %.100q: expected a URL-escaped path", escaped)
 	}
 	return dfs.CleanLimit(path)
 }
@@ -208,7 +208,7 @@ func parseIDs(text string) (Users, error) {
 	if text == "" {
 		return Users{}, nil
 	}
-	bad := dfserr.Errorf(dfserr.ErrInvalid, "users %.100q: want FIRST-LAST or USER:GROUP,GROUP… in numbers", text)
+	bad := dfserr.Errorf(dfserr.ErrInvalid, "users %.100q: expected FIRST-LAST or USER:GROUP,GROUP… with numeric ids", text)
 	if strings.Contains(text, "-") {
 		r, ok := parseRange(text)
 		switch {
@@ -221,7 +221,7 @@ func parseIDs(text string) (Users, error) {
 	}
 	user, groups, _ := strings.Cut(text, ":")
 	if n := strings.Count(groups, ",") + 1; n > MaxGroups {
-		return Users{}, dfserr.Errorf(dfserr.ErrInvalid, "user %.20s is in %d groups, and dfs takes at most %d", user, n, MaxGroups)
+		return Users{}, dfserr.Errorf(dfserr.ErrInvalid, "user %.20s is in %d groups, but dfs supports at most %d", user, n, MaxGroups)
 	}
 	uid, ok := parseID(user)
 	if !ok {
@@ -265,7 +265,8 @@ func ParseRanges(text string) (ranges []Range, err error) {
 		}
 		r, ok := parseRange(s)
 		if !ok || r.First == 0 || len(ranges) == maxRanges {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "groups %.100q: want up to %d ids or ranges of them, as in 1000-1999,100, without 0", text, maxRanges)
+			return nil, dfserr.Errorf(dfserr.ErrInvalid,
+				"groups %.100q: expected up to %d ids or ranges other than 0, such as 1000-1999,100", text, maxRanges)
 		}
 		ranges = append(ranges, r)
 	}

@@ -29,11 +29,11 @@ func (c ChunkID) String() string { return fmt.Sprintf("%016x", uint64(c)) }
 // ParseChunkID reads the form that String prints.
 func ParseChunkID(s string) (ChunkID, error) {
 	if len(s) != 16 {
-		return 0, fmt.Errorf("chunk id %q: want 16 hexadecimal digits", s)
+		return 0, fmt.Errorf("chunk id %q: expected 16 hexadecimal digits", s)
 	}
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil {
-		return 0, fmt.Errorf("chunk id %q: want 16 hexadecimal digits", s)
+		return 0, fmt.Errorf("chunk id %q: expected 16 hexadecimal digits", s)
 	}
 	return ChunkID(n), nil
 }
@@ -49,7 +49,7 @@ func (s ServerID) String() string { return fmt.Sprintf("%016x", uint64(s)) }
 func ParseServerID(text string) (ServerID, error) {
 	n, err := strconv.ParseUint(text, 16, 64)
 	if err != nil || n == 0 || ServerID(n).String() != text {
-		return 0, fmt.Errorf("chunkserver id %.100q: want 16 hexadecimal digits", text)
+		return 0, fmt.Errorf("chunkserver id %.100q: expected 16 hexadecimal digits", text)
 	}
 	return ServerID(n), nil
 }

@@ -18,7 +18,7 @@ func CleanLimit(path string) (string, error) {
 	case err != nil:
 		return "", err
 	case path != "" && path[0] != '/', slices.ContainsFunc(names, func(name []byte) bool { return string(name) == ".." }):
-		return "", dfserr.Errorf(dfserr.ErrInvalid, "directory %.200q: want a path from the root, without \"..\"", path)
+		return "", dfserr.Errorf(dfserr.ErrInvalid, "directory %.200q: expected an absolute path without \"..\"", path)
 	case len(names) == 0:
 		return "", nil
 	}

@@ -16,6 +16,11 @@ import (
 // The sentinels. Those with an equivalent in io/fs wrap it, so that errors.Is(err, fs.ErrNotExist)
 // works for users of the SDK. "Behind" in ErrBehindLost means write-back, and ErrNamesHeld means
 // that another session holds a delegation on the directory.
+//
+// Two kinds of texts must not change. At apply level 0 the reply cache stores error texts, so the
+// text of a sentinel that such a command can return, ErrBehindLost among them, is part of the
+// replicated state. Other releases strip a sentinel's text from the errors that they receive (see
+// Words), for example that of ErrInvalid, ErrNoAccess, ErrNoSpace, ErrOutside and ErrUnavailable.
 var (
 	ErrNotExist       = sentinel("no such file or directory", fs.ErrNotExist)
 	ErrExist          = sentinel("file exists", fs.ErrExist)
@@ -27,7 +32,7 @@ var (
 	ErrPermission     = sentinel("permission denied", fs.ErrPermission)
 	ErrOutside        = sentinel("outside the limit", ErrPermission) // the caller is confined to a subtree
 	ErrNoAccess       = sentinel("no access to the cluster", fs.ErrPermission)
-	ErrNoPermit       = sentinel("without a permit that counts", fs.ErrPermission)
+	ErrNoPermit       = sentinel("no valid permit", fs.ErrPermission)
 	ErrNotPermitted   = sentinel("operation not permitted", fs.ErrPermission)
 	ErrNoSpace        = sentinel("no space left", nil)
 	ErrUnsupported    = sentinel("operation not supported", errors.ErrUnsupported)
@@ -36,11 +41,11 @@ var (
 	ErrFileTooLarge   = sentinel("file too large", nil)
 	ErrNoAttr         = sentinel("no such attribute", nil)
 	ErrRange          = sentinel("result too large", nil)
-	ErrNoSuchOffset   = sentinel("nothing from this offset on", nil)
+	ErrNoSuchOffset   = sentinel("no data or hole at or after this offset", nil)
 	ErrTooBig         = sentinel("argument too big", nil)
 	ErrReadOnly       = sentinel("read-only", nil)
 	ErrStaleInode     = sentinel("stale file handle", nil)
-	ErrBadHandle      = sentinel("handle does not allow this", nil)
+	ErrBadHandle      = sentinel("file handle does not allow this operation", nil)
 	ErrStaleVersion   = sentinel("stale chunk version", nil)
 	ErrNotPrimary     = sentinel("not the primary of this chunk", nil)
 	ErrLeaseExpired   = sentinel("lease expired", nil)
@@ -50,9 +55,9 @@ var (
 	ErrDuplicate      = sentinel("stale duplicate of a request", nil)
 	ErrNotLeader      = sentinel("not the leading master", nil)
 	ErrSafeMode       = sentinel("in safe mode", nil)
-	ErrLeaseHeld      = sentinel("lease held by another", nil)
+	ErrLeaseHeld      = sentinel("lease held by another chunkserver", nil)
 	ErrBusy           = sentinel("busy, try again", nil)
-	ErrNamesHeld      = sentinel("another client changes names there behind, try again", nil)
+	ErrNamesHeld      = sentinel("another client holds a delegation on the directory, try again", nil)
 	ErrUnavailable    = sentinel("not available", nil)
 	ErrRefused        = sentinel("connection refused", ErrUnavailable)
 	ErrCorrupt        = sentinel("data is corrupt", nil)

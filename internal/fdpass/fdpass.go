@@ -254,13 +254,13 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	case status == statusWrongProcess:
 		err = dfserr.Errorf(dfserr.ErrWrongCluster, "socket %s belongs to another process", path)
 	case status == statusNoLog:
-		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s has no log %016x (any more)", chunk, log)
+		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s has no log %016x", chunk, log)
 	case status != statusOK:
-		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s answers %d", path, status)
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s returned status %d", path, status)
 	case f == nil && flags&syscall.MSG_CTRUNC != 0:
-		err = dfserr.Errorf(dfserr.ErrBusy, "socket %s: this process can open no more files", path)
+		err = dfserr.Errorf(dfserr.ErrBusy, "socket %s: this process has too many open files", path)
 	case f == nil:
-		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s sends no descriptor", path)
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s sent no file descriptor", path)
 	default:
 		return f, nil
 	}
@@ -317,7 +317,7 @@ func encodeAnswer(status byte) []byte {
 
 func decodeAnswer(b []byte) (status byte, err error) {
 	if len(b) != answerSize || [4]byte(b) != magic || b[4] != version || b[6]|b[7] != 0 || b[5] >= statusReserved {
-		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "an answer of %d bytes is not understood", len(b))
+		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "malformed reply of %d bytes", len(b))
 	}
 	return b[5], nil
 }

@@ -61,7 +61,7 @@ func NewACL(entries []ACLEntry) (ACL, error) {
 		return "", nil
 	}
 	if len(entries) > MaxACLEntries {
-		return "", dfserr.Errorf(dfserr.ErrTooBig, "an ACL of %d entries, the limit is %d", len(entries), MaxACLEntries)
+		return "", dfserr.Errorf(dfserr.ErrTooBig, "ACL has %d entries, the limit is %d", len(entries), MaxACLEntries)
 	}
 	entries = slices.Clone(entries)
 	for i := range entries {
@@ -75,15 +75,16 @@ func NewACL(entries []ACLEntry) (ACL, error) {
 	for i, e := range entries {
 		switch {
 		case e.Tag == 0 || e.Tag > ACLOther || e.Tag&(e.Tag-1) != 0 || e.Perm > Read|Write|Exec || e.Named() && e.ID == noID:
-			return "", dfserr.Errorf(dfserr.ErrInvalid, "an ACL with the entry %+v", e)
+			return "", dfserr.Errorf(dfserr.ErrInvalid, "ACL has the invalid entry %+v", e)
 		case i > 0 && order(entries[i-1], e) == 0:
-			return "", dfserr.Errorf(dfserr.ErrInvalid, "an ACL with two entries for the same user or group")
+			return "", dfserr.Errorf(dfserr.ErrInvalid, "ACL has two entries for the same user or group")
 		}
 		has |= e.Tag
 	}
 	const needed = ACLOwner | ACLOwnerGroup | ACLOther
 	if has&needed != needed || has&(ACLUser|ACLGroup) != 0 && has&ACLMask == 0 {
-		return "", dfserr.Errorf(dfserr.ErrInvalid, "an ACL needs entries for user, group and other, and a mask if it names anybody")
+		return "",
+			dfserr.Errorf(dfserr.ErrInvalid, "an ACL needs entries for user, group and other, and a mask if it has named users or groups")
 	}
 	return encodeACL(entries), nil
 }
@@ -100,7 +101,7 @@ func encodeACL(entries []ACLEntry) ACL {
 // ParseACL validates the value of an ACL attribute. It returns the same errors as NewACL.
 func ParseACL(value []byte) (ACL, error) {
 	if len(value) > 0 && (len(value)%aclEntry != aclHeader || binary.LittleEndian.Uint32(value) != aclVersion) {
-		return "", dfserr.Errorf(dfserr.ErrInvalid, "%d bytes that are no ACL", len(value))
+		return "", dfserr.Errorf(dfserr.ErrInvalid, "value of %d bytes is not an ACL", len(value))
 	}
 	return NewACL(ACL(value).Entries())
 }
@@ -198,7 +199,7 @@ func setACL(tx Txn, env Env, ref Ref, name string, value []byte) (dfs.InodeID, I
 	case err != nil:
 		return 0, Inode{}, err
 	case name == DefaultACLName && acl != "" && !n.IsDir():
-		return 0, Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only a directory has a default ACL, and inode %d is none", id)
+		return 0, Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only a directory can have a default ACL, and inode %d is not one", id)
 	case name == DefaultACLName:
 		n.DefaultACL = acl
 	case acl == "":

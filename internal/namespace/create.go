@@ -427,7 +427,7 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrExist, "%q", name)
 	}
 	if env.Guards.Hardlinks && !MayLink(env.Caller, &n) {
-		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotPermitted, "hard link to inode %d, which is user %d's", id, n.UID)
+		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotPermitted, "hard link to inode %d, which belongs to user %d", id, n.UID)
 	}
 	if err := mayAdd(tx, env, p.Dir, &p.Parent); err != nil {
 		return 0, Inode{}, err

@@ -53,7 +53,8 @@ func CheckOpen(c Caller, id dfs.InodeID, n *Inode, want Access, appends bool) er
 func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 	switch {
 	case flags&^(protectionFlags|inherited) != 0, !n.IsRegular() && !n.IsDir():
-		return dfserr.Errorf(dfserr.ErrUnsupported, "flags %#x for inode %d: regular files and directories have i, a, d and A", flags, id)
+		return dfserr.Errorf(dfserr.ErrUnsupported,
+			"flags %#x for inode %d: only i, a, d and A are supported, on regular files and directories", flags, id)
 	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protectionFlags != 0 && !c.mayAsRoot(capImmutable),
 		flags != n.Flags && flags&n.Flags&Immutable != 0:
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change flags of inode %d", id)

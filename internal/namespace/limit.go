@@ -59,9 +59,9 @@ func (l *Limit) Above(id dfs.InodeID) bool { return l.level(id) >= 0 }
 // what is there.
 func (l *Limit) refusal() error {
 	if !l.exists() {
-		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, and there is no such directory: an administrator has to make it", l.path)
+		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, which does not exist: ask an administrator to create it", l.path)
 	}
-	return dfserr.Errorf(dfserr.ErrOutside, "access is limited to what is in %q", l.path)
+	return dfserr.Errorf(dfserr.ErrOutside, "access is limited to the contents of %q", l.path)
 }
 
 // CheckUse returns ErrOutside for an ancestor of the caller's directory. It is only valid for an

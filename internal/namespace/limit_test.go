@@ -156,7 +156,7 @@ func TestWithin(t *testing.T) {
 					t.Errorf("within %s, %s: %v, want %v", within, words, err, want)
 				}
 				if errors.Is(err, dfserr.ErrOutside) &&
-					(!strings.Contains(err.Error(), within) || strings.Contains(err.Error(), "no such directory") == (within == "/a/own")) {
+					(!strings.Contains(err.Error(), within) || strings.Contains(err.Error(), "which does not exist") == (within == "/a/own")) {
 					t.Errorf("within %s, %s is refused with %q", within, words, err)
 				}
 			}

@@ -90,7 +90,8 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 		}
 		if looked += at.n.Entries; looked > MaxTreeNames {
 			return dfserr.Errorf(dfserr.ErrTooBig,
-				"too much is in the directory to tell in one step whether all of it may be removed: remove what is in it first, or use a newer dfs")
+				"the directory has too many entries to check in one step whether all of them can be removed: "+
+					"remove its contents first, or use a newer dfs")
 		}
 		var entries []Dentry
 		err := tx.Dentries(at.id, nil, func(_ []byte, d Dentry) bool {

@@ -179,7 +179,7 @@ func (w *walker) lookup(dir dfs.InodeID, n *Inode, name []byte) (Dentry, bool, e
 func child(r Reader, d Dentry) (Inode, error) {
 	n, ok, err := r.Inode(d.Inode)
 	if err == nil && !ok {
-		err = dfserr.Errorf(dfserr.ErrCorrupt, "a name stands for inode %d, which does not exist", d.Inode)
+		err = dfserr.Errorf(dfserr.ErrCorrupt, "a directory entry points to inode %d, which does not exist", d.Inode)
 	}
 	return n, err
 }
@@ -343,7 +343,8 @@ func errTooDeep(env Env, dir dfs.InodeID) error {
 	if env.MaxDepth == 0 {
 		return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is more than %d levels below the root", dir, maxParents)
 	}
-	return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is %d levels below the root or more, and new names may be %d below it at most",
+	return dfserr.Errorf(dfserr.ErrNameTooLong,
+		"directory %d is at least %d levels below the root, and the depth limit for new entries is %d",
 		dir, env.MaxDepth, env.MaxDepth)
 }
 
@@ -404,7 +405,7 @@ func mayDelete(c Caller, dir dfs.InodeID, parent, n *Inode) error {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "directory %d is sticky", dir)
 	}
 	if n.Flags&protectionFlags != 0 {
-		return dfserr.Errorf(dfserr.ErrNotPermitted, "what is to lose its name in directory %d is immutable or append-only", dir)
+		return dfserr.Errorf(dfserr.ErrNotPermitted, "the entry to remove or rename in directory %d is immutable or append-only", dir)
 	}
 	return CheckFlags(dir, parent, AppendOnly)
 }

@@ -42,17 +42,17 @@ func (r *Resolver) NoLeader(last error) error {
 		}
 		return &noLeader{text, last}
 	}
-	text := "no leading master was found. Answering, but not leading: " + strings.Join(followers, ", ")
+	text := "no master is the leader. Reachable, but not the leader: " + strings.Join(followers, ", ")
 	if len(silent) > 0 {
-		text += ". Not answering: " + strings.Join(silent, ", ")
+		text += ". Unreachable: " + strings.Join(silent, ", ")
 	}
 	switch {
 	case leader != "":
 		text += fmt.Sprintf(". The others follow %s: check the network between it and this machine", leader)
 	case len(silent) > 0:
-		text += ". Two of three masters must run: start a missing one"
+		text += ". A quorum needs two of the three masters: start a missing one"
 	default:
-		text += ". Check their logs, and whether they reach each other"
+		text += ". Check their logs and the network between them"
 	}
 	return &noLeader{text, last}
 }

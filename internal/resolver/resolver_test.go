@@ -35,7 +35,7 @@ func TestTry(t *testing.T) {
 		{name: "the leader's refusal is final", seeds: "a b", answers: map[string]error{"a": dfserr.ErrExist}, asked: "a", want: dfserr.ErrExist},
 		{
 			name: "one of three", seeds: "a b", answers: map[string]error{"a": dfserr.ErrRefused, "b": follows(""), "c": dfserr.ErrUnavailable}, asked: "a b c",
-			want: dfserr.ErrNotLeader, says: "Answering, but not leading: b. Not answering: a, c. Two of three",
+			want: dfserr.ErrNotLeader, says: "Reachable, but not the leader: b. Unreachable: a, c. A quorum needs two",
 		},
 		{
 			name: "cut off from the leader", seeds: "a", answers: map[string]error{"a": follows("c"), "b": follows("c"), "c": dfserr.ErrUnavailable}, asked: "a c b",

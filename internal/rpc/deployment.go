@@ -39,8 +39,9 @@ func CallerDeployment(ctx context.Context) (d dfs.Deployment, named bool) {
 // WrongDeployment returns the error for a caller from another deployment. It wraps ErrUnavailable,
 // so that the caller tries its other addresses.
 func WrongDeployment(caller, own dfs.Deployment) error {
-	return dfserr.Errorf(dfserr.ErrUnavailable, "this server belongs to %s of the cluster, and the caller to %s. "+
-		"If the cluster has moved, run the same 'dfs relocate' on every machine; if one of the two is a clone, keep them apart",
+	return dfserr.Errorf(dfserr.ErrUnavailable,
+		"this server belongs to %s of the cluster, but the caller belongs to %s. If the cluster has moved, "+
+			"run the same 'dfs relocate' on every machine. If one of the two is a clone, keep their networks separate",
 		own.Describe(), caller.Describe())
 }
 

@@ -175,7 +175,7 @@ func (v *FailureDetector) call(ctx context.Context, id dfs.ServerID, askAfter ti
 }
 
 // errSilent is the cause of calls that were cancelled because their server was silent.
-var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "no sign of life")
+var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "not responding")
 
 // IsSilent reports whether err is from a call that was cancelled because its server was silent.
 func IsSilent(err error) bool { return errors.Is(err, errSilent) }

@@ -135,7 +135,7 @@ var (
 	errFrameTruncated = errors.New("frame ends inside a field")
 	errFrameTag       = errors.New("frame has an invalid field tag")
 	errFrameVarint    = errors.New("frame has an invalid number")
-	errFrameHeader    = errors.New("frame has too long a header")
+	errFrameHeader    = errors.New("frame header is too long")
 	errFrameGroup     = errors.New("frame has an unbalanced group")
 )
 

@@ -32,12 +32,14 @@ func (f *Frame) Divide(lengths []int64) ([]mem.BufferSlice, error) {
 	left := int64(f.Len())
 	for _, n := range lengths {
 		if n < 0 || n > left {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "a frame of %d bytes with %d pieces of other lengths", f.Len(), len(lengths))
+			return nil, dfserr.Errorf(dfserr.ErrInvalid, "frame of %d bytes does not match the lengths of its %d pieces",
+				f.Len(), len(lengths))
 		}
 		left -= n
 	}
 	if left > 0 {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a frame of %d bytes whose %d pieces have %d less", f.Len(), len(lengths), left)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "frame of %d bytes has %d pieces that are %d bytes too short",
+			f.Len(), len(lengths), left)
 	}
 	cur := cursor{bufs: f.Data, left: f.Len()}
 	pieces := make([]mem.BufferSlice, len(lengths))

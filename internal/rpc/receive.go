@@ -54,7 +54,7 @@ func (r *Receiver) Receive(f *Frame, admit func(n int) error) error {
 	}
 	n := int64(binary.BigEndian.Uint32(r.header[1:]))
 	if r.header[0] != 0 || n > MaxMessage {
-		return dfserr.Errorf(dfserr.ErrInvalid, "message of %d bytes, format %d: at most %d are taken, and none that are compressed",
+		return dfserr.Errorf(dfserr.ErrInvalid, "message of %d bytes, format %d: the limit is %d, and compression is not supported",
 			n, r.header[0], MaxMessage)
 	}
 	if err := admit(int(n)); err != nil {

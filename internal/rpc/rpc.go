@@ -119,7 +119,8 @@ func CheckListenAddr(addr string) error {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrInvalid,
-		"listen address %q is not a loopback address, and connections are not encrypted: use 127.0.0.1, [::1] or localhost, or make a cluster by 'dfs init'",
+		"listen address %q is not a loopback address, and connections are not encrypted: "+
+			"use 127.0.0.1, [::1] or localhost, or create a cluster with TLS by running 'dfs init'",
 		addr)
 }
 
@@ -127,7 +128,7 @@ func CheckListenAddr(addr string) error {
 func CheckListenAddrForTLS(addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return dfserr.Errorf(dfserr.ErrInvalid, "listen address %q: want HOST:PORT", addr)
+		return dfserr.Errorf(dfserr.ErrInvalid, "listen address %q: expected HOST:PORT", addr)
 	}
 	if port == "" {
 		return dfserr.Errorf(dfserr.ErrInvalid, "listen address %q has no port", addr)

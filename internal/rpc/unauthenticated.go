@@ -71,10 +71,10 @@ func (s *unauthServer) unknownMethod(_ any, stream grpc.ServerStream) error {
 	if p, ok := grpcpeer.FromContext(stream.Context()); ok {
 		if g := p.AuthInfo.(connInfo); s.guard.Knows(g.who) {
 			g.end()
-			return dfserr.Errorf(dfserr.ErrUnavailable, "the certificate counts since this connection was made: connect again")
+			return dfserr.Errorf(dfserr.ErrUnavailable, "the certificate became valid after this connection was opened: reconnect")
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrUnsupported, "there is no such method")
+	return dfserr.Errorf(dfserr.ErrUnsupported, "unknown method")
 }
 
 // serve starts the server. stop stops it and waits for it.

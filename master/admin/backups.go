@@ -41,7 +41,7 @@ func (a *Service) SendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply
 		case <-taken:
 			timeout.Reset(BackupSendTimeout)
 		case <-timeout.C:
-			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: nothing of it was taken for %v", BackupSendTimeout)
+			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: the receiver has read nothing for %v", BackupSendTimeout)
 		case <-a.Context().Done():
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", a.Addr)
 		}
@@ -135,7 +135,7 @@ func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Durati
 		return a.DB.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
 	})
 	if made.Name != "" {
-		a.Log.Info("backup made", "file", filepath.Join(dir, made.Name))
+		a.Log.Info("backup created", "file", filepath.Join(dir, made.Name))
 		err = errors.Join(err, a.cfg.DataDir.RecordBackup(made, a.cfg.DataDir.RemoteBackupAt()))
 	}
 	if err != nil {

@@ -22,7 +22,7 @@ func SettingsIn(v *fsm.View, defaults settings.Values, log hclog.Logger) (settin
 	}
 	values, wrong := settings.Records(records).Values(defaults)
 	if wrong != nil {
-		log.Warn("a setting of the cluster is not allowed any more, and its default holds", "error", wrong)
+		log.Warn("cluster setting has an invalid value; using its default", "error", wrong)
 	}
 	return values, nil
 }
@@ -100,8 +100,8 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	}
 	a.cfg.Replicas.Adopt(values)
 	for name, next := range changes {
-		a.Log.Info("a setting of the cluster is changed", "name", name,
-			"value", settings.Display(next.GetValue()), "was", settings.Display(records[name].GetValue()), "by", by)
+		a.Log.Info("cluster setting changed", "name", name,
+			"value", settings.Display(next.GetValue()), "previous", settings.Display(records[name].GetValue()), "by", by)
 	}
 	return &dfsv1.SetSettingsReply{}, nil
 }

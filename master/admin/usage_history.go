@@ -27,7 +27,7 @@ func (a *Service) Run(ctx context.Context) {
 			return
 		}
 		if err := a.recordUsed(ctx); err != nil {
-			a.Log.Debug("how full the chunkservers are is not noted", "error", err)
+			a.Log.Debug("cannot record the chunkservers' disk usage", "error", err)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (t *Limiter) acquireAs(ctx context.Context, member string) (over func(), er
 		taken = more
 	case <-ctx.Done():
 		t.leave(member, m)
-		return nil, dfserr.Errorf(ctx.Err(), "wait for a turn")
+		return nil, dfserr.Errorf(ctx.Err(), "wait for an admission slot")
 	}
 	end := sync.OnceFunc(func() {
 		<-taken

@@ -35,7 +35,7 @@ func New(t *term.Term, authority *pki.Authority, sessions *session.Table, keys *
 // CheckSessionOwner returns an error if a call names another member's session.
 func (az *Authorizer) CheckSessionOwner(ctx context.Context, id dfs.SessionID) error {
 	if v := pki.PeerOf(ctx); id != 0 && v != nil && !v.Plain && !az.sessions.BelongsTo(id, v.Holder()) {
-		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d is not one of %s", id, v.Member)
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d does not belong to %s", id, v.Member)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 	}
 	v := pki.PeerOf(ctx)
 	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
-		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s reports as a client", v.Identity.ID)
+		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s sent a report as a client", v.Identity.ID)
 	}
 	if err := az.applyKeyLimits(ctx, req); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 			change := claim.Change(c)
 			err := checkPermits(change)
 			if err == nil && v.Users.ReadOnly { // it became read-only after it made the changes
-				err = dfserr.Errorf(dfserr.ErrPermission, "client %s may only read", v.Identity.ID)
+				err = dfserr.Errorf(dfserr.ErrPermission, "client %s has read-only access", v.Identity.ID)
 			}
 			if err == nil {
 				err = az.authorizeCaller(v, session, change, c.GetCaller())
@@ -133,9 +133,9 @@ func refuseChange(who string, req any) error {
 	case method.NeedsRead:
 		return nil
 	case method.NeedsExclusiveLock:
-		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: %s may only read", who)
+		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: %s has read-only access", who)
 	}
-	return dfserr.Errorf(dfserr.ErrReadOnly, "%s may only read", who)
+	return dfserr.Errorf(dfserr.ErrReadOnly, "%s has read-only access", who)
 }
 
 // inodePermitChecker returns a function that fails unless the member has a permit for each inode
@@ -161,7 +161,7 @@ func (az *Authorizer) inodePermitChecker(v *auth.Peer, session dfs.SessionID) fu
 		}
 		for _, id := range unknown {
 			if !own(id) {
-				return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d, of which %s has not been told", id, v.Member)
+				return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d, for which %s has no permit", id, v.Member)
 			}
 		}
 		return nil

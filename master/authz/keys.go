@@ -28,7 +28,7 @@ func (az *Authorizer) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Calle
 		return err
 	}
 	if _, behind := req.(*dfsv1.ChangeNamesRequest); behind {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "no names are changed behind by a key")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "write-back directory operations are not available with a key")
 	}
 	v, err := az.View()
 	if err != nil {
@@ -43,12 +43,12 @@ func (az *Authorizer) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Calle
 		why = keys.GatewayRefusal(pki.PeerUsers(ctx), k)
 	}
 	if err != nil || why != "" {
-		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
+		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s is not valid: %s", c.GetKey(), why))
 	}
 	if !k.GetProxy() {
 		c.Uid = k.GetUid()
 	} else if !k.Limits.Has(c.GetUid()) || !pki.PeerUsers(ctx).Has(c.GetUid()) {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s does not ask for user %d at this gateway", k.DisplayID(), c.GetUid())
+		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s is not allowed to act for user %d at this gateway", k.DisplayID(), c.GetUid())
 	}
 	c.Key, c.Capabilities = k.DisplayID(), nil
 	c.Gid, c.Groups = k.Limits.Among(c.GetGid(), c.GetGroups())

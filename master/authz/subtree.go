@@ -27,7 +27,7 @@ func (az *Authorizer) confine(v *auth.Peer, req any) (err error) {
 	limit := v.Path()
 	if limit != "" {
 		if _, ok := req.(*dfsv1.ChangeNamesRequest); ok {
-			return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, and no names are changed behind", limit)
+			return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, which rules out write-back directory operations", limit)
 		}
 		claim.NameCaller(req, &dfsv1.Caller{Uid: auth.Nobody, Gid: auth.Nobody})
 	}
@@ -51,9 +51,9 @@ func (az *Authorizer) narrow(c *dfsv1.Caller, limit string) error {
 	both, ok := dfs.Narrower(own, limit)
 	switch {
 	case !ok:
-		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q and to %q, which have nothing in common", limit, own)
+		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to both %q and %q, which do not overlap", limit, own)
 	case both != "" && az.Level < fsm.LevelGateway:
-		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know callers that stay below a directory: upgrade them")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support limiting access to a directory: upgrade them")
 	}
 	c.Within = []byte(both)
 	return nil

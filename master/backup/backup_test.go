@@ -81,9 +81,9 @@ func TestWhatIsNoBackupIsNamed(t *testing.T) {
 	newer := bytes.Replace(encode(t, header(7), "state"), []byte("format 1"), []byte("format 2"), 1)
 	for _, c := range []struct{ name, content, want string }{
 		{"empty", "", "empty"},
-		{"text", "hello", "no backup"},
-		{"gzip", "\x1f\x8b\x08", "gzip: unpack"},
-		{"newer", string(newer), "format 2, this program knows 1"},
+		{"text", "hello", "not a dfs master backup"},
+		{"gzip", "\x1f\x8b\x08", "gzip: decompress"},
+		{"newer", string(newer), "format 2, but this version of dfs supports 1"},
 	} {
 		if _, err := openBytes([]byte(c.content)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)

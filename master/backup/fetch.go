@@ -66,12 +66,12 @@ func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer)
 			err := s.attempt(attempt, addr, req, w, func() { begun = true; keep() })
 			switch {
 			case errors.Is(err, dfserr.ErrUnsupported):
-				final = dfserr.Errorf(dfserr.ErrUnsupported, "the master at %s is of a version that makes no backups", addr)
+				final = dfserr.Errorf(dfserr.ErrUnsupported, "the master at %s runs a version that does not support backups", addr)
 			case !begun:
 				return err
 			case dfserr.ClassOf(err) == dfserr.Backoff || errors.Is(err, context.Canceled):
 				final = dfserr.Errorf(dfserr.ErrUnavailable,
-					"the master at %s has stopped, or cannot be reached any more, in the middle of the backup; begin again (%v)", addr, err)
+					"the master at %s stopped or became unreachable during the backup; start the backup again (%v)", addr, err)
 			default:
 				final = err
 			}

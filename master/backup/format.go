@@ -44,7 +44,7 @@ func parseHeader(b []byte) (h Header, err error) {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its header is damaged (%v)", err)
 	}
 	if !bytes.HasPrefix(b, []byte(magic)) {
-		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is no backup of a dfs master%s", compressionHint(b))
+		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is not a dfs master backup%s", compressionHint(b))
 	}
 	var version int
 	if _, err := fmt.Sscanf(string(b[len(magic):]), "format %d\n", &version); err != nil {
@@ -52,7 +52,7 @@ func parseHeader(b []byte) (h Header, err error) {
 	}
 	if version != format {
 		return Header{}, dfserr.Errorf(dfserr.ErrFormat,
-			"it has format %d, this program knows %d (use the version of dfs that made it, or a later one)", version, format)
+			"it has format %d, but this version of dfs supports %d (use the version that created it, or a later one)", version, format)
 	}
 	text, _, _ := bytes.Cut(b, []byte("\ncrc "))
 	for line := range strings.Lines(string(text) + "\n") {
@@ -81,7 +81,7 @@ func parseHeader(b []byte) (h Header, err error) {
 func compressionHint(b []byte) string {
 	for mark, name := range map[string]string{"\x1f\x8b": "gzip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ": "xz", "BZh": "bzip2"} {
 		if strings.HasPrefix(string(b), mark) {
-			return " but compressed with " + name + ": unpack it first"
+			return "; it is compressed with " + name + ": decompress it first"
 		}
 	}
 	return ""
@@ -156,9 +156,10 @@ func (c *Checker) Close() (Header, error) {
 	}
 	var end total
 	if _, err := fmt.Sscanf(string(c.tail), endLayout, &end.bytes, &end.crc); err == nil && end.bytes == c.before.bytes {
-		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its bytes have changed since it was made")
+		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its contents have changed since it was created")
 	}
-	return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "it is cut off, or something follows its end: there are %d bytes", c.before.bytes+int64(len(c.tail)))
+	return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "it is truncated or has trailing data: its length is %d bytes",
+		c.before.bytes+int64(len(c.tail)))
 }
 
 // File is a backup that has been read completely and verified.

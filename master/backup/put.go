@@ -93,7 +93,7 @@ func fill(f vfs.File, name string, write func(w io.Writer) error) (Header, error
 	}
 	written, err := Open(f, out.size)
 	if err != nil {
-		return Header{}, dfserr.Errorf(err, "what was written to %s is no backup", name)
+		return Header{}, dfserr.Errorf(err, "the data written to %s is not a valid backup", name)
 	}
 	return written.Header, nil
 }
@@ -116,7 +116,7 @@ func (a *appender) Write(p []byte) (int, error) {
 
 func diskError(name string, err error) error {
 	if vfs.IsNoSpace(err) {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "no room for backup %s", name)
+		return dfserr.Errorf(dfserr.ErrNoSpace, "not enough free space for backup %s", name)
 	}
 	return dfserr.Errorf(err, "write backup %s", name)
 }

@@ -189,7 +189,7 @@ func checkNoPendingTruncation(tx Txn, f *File, length int64) error {
 	if err != nil || !ok || r.TruncateVersion == 0 {
 		return err
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.TruncateLength)
+	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s must first be truncated to %d", id, r.TruncateLength)
 }
 
 // orderTruncation records a pending truncation in the chunk that contains the new end of a file

@@ -232,7 +232,7 @@ func (s *State) Forget(id dfs.ServerID) {
 // serving lease; ErrInvalid if the id or the address is missing.
 func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	if h.Server == 0 || h.Addr == "" {
-		return 0, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: id and address are needed", h.Server, h.Addr)
+		return 0, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: an id and an address are required", h.Server, h.Addr)
 	}
 	sv := s.servers[h.Server]
 	if sv == nil {

@@ -84,7 +84,7 @@ func (t *Table) UpdateKernelNames(id dfs.SessionID, stream uint64, forgotten, ke
 		for range len(t.kernelNames.order) / 2 {
 			t.kernelNames.expire(now)
 		}
-		return dfserr.Errorf(dfserr.ErrBusy, "session %d keeps the names of %d more directories", id, len(kept))
+		return dfserr.Errorf(dfserr.ErrBusy, "session %d cannot cache the entries of %d more directories", id, len(kept))
 	}
 	for _, dir := range kept {
 		t.kernelNames.add(id, dir, now)

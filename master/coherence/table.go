@@ -174,7 +174,7 @@ func (t *Table) KeepAlive(id dfs.SessionID, stream, recalled uint64, asks bool, 
 	}
 	switch since, owes := s.oldestUnconfirmed(); {
 	case owes && now.Sub(since) > dfs.CacheWait:
-		return false, dfserr.Errorf(dfserr.ErrBusy, "session %d does not confirm recalls", id)
+		return false, dfserr.Errorf(dfserr.ErrBusy, "session %d does not acknowledge recalls", id)
 	case !asks || owes && now.Sub(since) > ConfirmTimeout:
 		return false, nil
 	}

@@ -103,7 +103,7 @@ func Open(path string, want dfs.ClusterID) (*Dir, error) {
 	d := &Dir{path: path, lock: lock}
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, errors.Join(dfserr.Errorf(dfserr.ErrInUse,
-			"master data directory %s is used by a running master (stop that one, or choose another directory)", path), lock.Close())
+			"master data directory %s is in use by a running master (stop that master, or choose another directory)", path), lock.Close())
 	}
 	if err := d.loadIdentity(want); err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -157,16 +157,20 @@ func (d *Dir) loadIdentity(want dfs.ClusterID) error {
 // RetireSuperseded retires a directory that a later master has superseded. The error includes
 // advice.
 func (d *Dir) RetireSuperseded(why error) error {
-	return d.retire(fmt.Sprintf("is an old copy, or a later master has taken its place: %s\nUse the later one. If that is lost: 'dfs admin restore' of its latest backup; "+
-		"without one, of what 'dfs admin salvage' makes of this directory", dfserr.Words(why)))
+	return d.retire(fmt.Sprintf("is an old copy, or a newer master has replaced it: %s\nUse the newer master. If it is lost, "+
+		"run 'dfs admin restore' with its latest backup. If there is no backup, create one from this directory with 'dfs admin salvage'",
+		dfserr.Words(why)))
 }
 
 // RetireMistaken retires the directory of a cluster that should not have been created. Its advice
 // is to move the directory, not to delete it: by the time an operator follows it, the real disk may
 // be mounted there.
 func (d *Dir) RetireMistaken(why error) error {
-	return d.retire(fmt.Sprintf("had nothing in it, and %s\nIs its disk not mounted? Mount it, and start again. If the data of that cluster's master are lost: move the directory away, "+
-		"and 'dfs admin restore' the latest backup. If this is to be another cluster's master: correct the address of the master for that chunkserver, and begin in another directory", dfserr.Words(why)))
+	return d.retire(fmt.Sprintf(
+		"was empty, but %s\nIf the master's disk is not mounted, mount it and start again. If the data of that cluster's "+
+			"master is lost, move this directory away and run 'dfs admin restore' with the latest backup. "+
+			"If this master is meant for a new cluster, correct the master's address on that chunkserver and use another directory",
+		dfserr.Words(why)))
 }
 
 // retire records why no master may start in this directory again, and returns that as an error.
@@ -182,8 +186,8 @@ func (d *Dir) refuseRetired(why string) error {
 func CheckExisting(path string) error {
 	_, err := os.Stat(filepath.Join(path, IdentityFile))
 	if errors.Is(err, fs.ErrPermission) { // for example, a mount point that root created with a strict umask
-		return fmt.Errorf("the disk with the master's data is not mounted, as it seems: %s cannot be read by the master's user. Mount it, and start again. "+
-			"If it is mounted, give the directory to that user, with chown", path)
+		return fmt.Errorf("it appears that the disk with the master's data is not mounted: the master's user cannot read %s. "+
+			"Mount the disk and start again. If it is mounted, use chown to give the directory to that user", path)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil // Open reports any other problem
@@ -191,8 +195,10 @@ func CheckExisting(path string) error {
 	if err := checkEmpty(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return fmt.Errorf("the disk with the master's data is not mounted, as it seems: there is nothing in %s, where this cluster's master has had them. Mount it, and start again. "+
-		"Only if that disk is lost: where other masters work, 'dfs admin masters remove' this one, and have it join anew; else 'dfs admin restore' puts the latest backup there", path)
+	return fmt.Errorf("it appears that the disk with the master's data is not mounted: %s is empty, "+
+		"but this cluster's master kept its data there. Mount the disk and start again. "+
+		"Only if the disk is lost: if other masters are running, remove this one with 'dfs admin "+
+		"masters remove' and join it again; otherwise restore the latest backup with 'dfs admin restore'", path)
 }
 
 // checkEmpty rejects a directory that has content but no identity file. It runs before anything is
@@ -207,10 +213,12 @@ func checkEmpty(path string) error {
 	}
 	for _, e := range entries {
 		if n := e.Name(); n == BackupFile || n == BackupFile+backup.PartSuffix {
-			return dfserr.Errorf(dfserr.ErrFormat, "master data directory %s holds a restore that was cut short (repeat 'dfs admin restore')", path)
+			return dfserr.Errorf(dfserr.ErrFormat, "master data directory %s holds an interrupted restore (run 'dfs admin restore' again)",
+				path)
 		} else if n != LockFile && n != IdentityFile+".tmp" && n != newDisk {
 			return dfserr.Errorf(dfserr.ErrFormat,
-				"master data directory %s has no %s file but holds %q. If it was a master's: 'dfs admin salvage', then 'dfs admin restore'; else choose an empty directory",
+				"master data directory %s has no %s file but holds %q. If it belonged to a master, "+
+					"run 'dfs admin salvage' and then 'dfs admin restore'; otherwise choose an empty directory",
 				path, IdentityFile, n)
 		}
 	}
@@ -330,11 +338,12 @@ func parseIdentity(text []byte) (Identity, error) {
 	}
 	at := bytes.LastIndex(text, []byte("crc "))
 	if at < 0 || !bytes.HasPrefix(text, []byte("dfs master\n")) {
-		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s is not a dfs master's", IdentityFile)
+		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s does not belong to a dfs master", IdentityFile)
 	}
 	if want := fmt.Sprintf("crc %08x\n", crc32.Checksum(text[:at], castagnoli)); string(text[at:]) != want {
 		return i, dfserr.Errorf(dfserr.ErrCorrupt,
-			"file %s fails its checksum. Nothing else need be lost: 'dfs admin salvage' takes it out, 'dfs admin restore' puts it into an empty directory",
+			"file %s fails its checksum. The metadata may be intact: extract it with 'dfs admin salvage', "+
+				"and restore it into an empty directory with 'dfs admin restore'",
 			IdentityFile)
 	}
 	for line := range strings.Lines(string(text[:at])) {
@@ -360,7 +369,8 @@ func parseIdentity(text []byte) (Identity, error) {
 		}
 	}
 	if i.Format < dirFormat || i.Format > joiningFormat {
-		return i, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, this program knows %d (use the version of dfs that wrote it)", i.Format, joiningFormat)
+		return i, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d (use the version that wrote it)",
+			i.Format, joiningFormat)
 	}
 	if i.Cluster == 0 || i.Node == 0 {
 		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s names no cluster or no node", IdentityFile)

@@ -31,7 +31,8 @@ func PutBackup(path string, cluster dfs.ClusterID, without []dfs.ServerID, from 
 	defer func() { err = errors.Join(err, disk.Close()) }()
 	lock, err := disk.Lock(LockFile)
 	if errors.Is(err, vfs.ErrLocked) {
-		return dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master (stop that one, or choose another directory)", path)
+		return dfserr.Errorf(dfserr.ErrInUse,
+			"master data directory %s is in use by a running master (stop that master, or choose another directory)", path)
 	}
 	if err != nil {
 		return fmt.Errorf("master data directory %s is not writable: %w", path, err)
@@ -65,11 +66,12 @@ func checkRestorable(dir string) error {
 			return nil
 		}
 		return dfserr.Errorf(dfserr.ErrNotEmpty,
-			"directory %s is a master's: move it away and keep it, for a restore needs an empty one (or name another with --dir)", dir)
+			"directory %s holds a master's data, and a restore needs an empty directory: "+
+				"move it away and keep it, or choose another with --dir", dir)
 	}
 	for _, e := range entries {
 		if !slices.Contains([]string{newDisk, LockFile, IdentityFile + ".tmp", BackupFile, BackupFile + backup.PartSuffix}, e.Name()) {
-			return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s holds %q: a restore needs an empty one", dir, e.Name())
+			return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s holds %q: a restore needs an empty directory", dir, e.Name())
 		}
 	}
 	return nil

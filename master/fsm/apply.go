@@ -37,10 +37,11 @@ func Encode(cmd *dfsv1.Command) ([]byte, error) {
 func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	cmd := &dfsv1.Command{}
 	if err := proto.Unmarshal(data, cmd); err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrFormat, "entry %d does not decode: %v", index, err)
+		return nil, dfserr.Errorf(dfserr.ErrFormat, "cannot decode entry %d: %v", index, err)
 	}
 	if cmd.GetOp() == nil || len(cmd.ProtoReflect().GetUnknown()) > 0 {
-		return nil, dfserr.Errorf(dfserr.ErrFormat, "entry %d of the log holds a command that this version of dfs does not know: use a newer dfs", index)
+		return nil, dfserr.Errorf(dfserr.ErrFormat,
+			"entry %d of the log holds a command that this version of dfs does not support: use a newer dfs", index)
 	}
 	if cmd.GetReclaim() != nil {
 		defer f.orphans.time()()
@@ -53,7 +54,7 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	if t.rules.strict {
 		if name, number := commandShape.unknown(data); number != 0 {
 			return nil, dfserr.Errorf(dfserr.ErrFormat,
-				"entry %d of the log has field %d in a %s, which this version of dfs does not know: use a newer dfs",
+				"entry %d of the log has field %d in a %s, which this version of dfs does not support: use a newer dfs",
 				index, number, name.Name())
 		}
 	}
@@ -355,7 +356,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_Level:
 		return o.raiseLevel(c.Level)
 	}
-	return nil, dfserr.Errorf(dfserr.ErrFormat, "the log holds a command %T, which this version of dfs does not know: use a newer dfs", cmd.GetOp())
+	return nil, dfserr.Errorf(dfserr.ErrFormat, "the log holds a command %T, which this version of dfs does not support: use a newer dfs",
+		cmd.GetOp())
 }
 
 // op is one running command.
@@ -402,7 +404,8 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 				return nil, err
 			}
 			if n.DelegatedTo != 0 && uint64(n.DelegationIndex) != o.cmd.GetBehindEnded() {
-				return nil, dfserr.Errorf(dfserr.ErrBusy, "create %q: inode %d has got the name, and may be written behind", r.GetName(), c.ID)
+				return nil, dfserr.Errorf(dfserr.ErrBusy,
+					"create %q: inode %d has that name, and a client may hold a write delegation on it", r.GetName(), c.ID)
 			}
 			if res.More, res.Dropped, err = o.truncateFile(&f, 0); err != nil {
 				return nil, err

@@ -55,7 +55,8 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 			return err
 		}
 		if _, err = o.create(c.Create); o.t.truncated != 0 || errors.Is(err, dfserr.ErrBusy) { // truncating chunks needs fencing
-			err = dfserr.Errorf(dfserr.ErrFileTooLarge, "%q has chunks, and a batch cuts none off: remove it first", c.Create.GetName())
+			err = dfserr.Errorf(dfserr.ErrFileTooLarge, "%q has chunks, which a batch cannot truncate: remove the file first",
+				c.Create.GetName())
 		}
 	case *dfsv1.BatchChange_Remove:
 		err = namespace.Remove(tx, o.env, RefOf(c.Remove.GetParent()), c.Remove.GetName(), namespace.Any)
@@ -72,7 +73,7 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 	case *dfsv1.BatchChange_SetAttr:
 		_, err = o.setAttr(c.SetAttr)
 	default:
-		err = dfserr.Errorf(dfserr.ErrUnsupported, "a change that this master does not know")
+		err = dfserr.Errorf(dfserr.ErrUnsupported, "this master does not support this kind of change")
 	}
 	return err
 }
@@ -113,7 +114,8 @@ func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*
 				return dfserr.Errorf(dfserr.ErrConflict, "%q has changed", ref.GetPath())
 			}
 			if n.TailOpen {
-				return dfserr.Errorf(dfserr.ErrInvalid, "%q is being written, and changes unseen until it is closed", ref.GetPath())
+				return dfserr.Errorf(dfserr.ErrInvalid, "%q is open for writing, so a change to it cannot be detected until it is closed",
+					ref.GetPath())
 			}
 		case dfsv1.Condition_LOCKED:
 			held, _, err := r.Locks(id)
@@ -125,7 +127,7 @@ func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*
 				return dfserr.Errorf(dfserr.ErrLocksLost, "the lock on %q", ref.GetPath())
 			}
 		default:
-			return dfserr.Errorf(dfserr.ErrUnsupported, "a condition that this master does not know")
+			return dfserr.Errorf(dfserr.ErrUnsupported, "this master does not support this kind of condition")
 		}
 	}
 	return nil

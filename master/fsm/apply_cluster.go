@@ -155,7 +155,7 @@ func (o op) drain(r *dfsv1.DrainCommand) (*dfsv1.Result, error) {
 // It skips chunkservers that were forgotten.
 func (o op) recordServerIndexes(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
 	if len(r.GetNotes()) > maxItems {
-		return nil, dfserr.Errorf(dfserr.ErrTooBig, "notes of %d chunkservers, the limit is %d", len(r.GetNotes()), maxItems)
+		return nil, dfserr.Errorf(dfserr.ErrTooBig, "recorded indexes of %d chunkservers, the limit is %d", len(r.GetNotes()), maxItems)
 	}
 	for _, n := range r.GetNotes() {
 		id := dfs.ServerID(n.GetServer())

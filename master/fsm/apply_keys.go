@@ -52,7 +52,7 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 	case k == nil:
 		return "it was removed", nil
 	case nowNs >= k.GetEndsNs():
-		return "it has ended on " + time.Unix(0, k.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"), nil
+		return "it expired on " + time.Unix(0, k.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"), nil
 	case k.GetOf() != "":
 		of, err := r.Key(k.GetOf())
 		if err != nil || of == nil {
@@ -62,7 +62,7 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 	if role, name, ok := strings.Cut(k.GetMaker(), "/"); ok {
 		maker, err := r.Member(role, name)
 		if err != nil || k.GetMakerAdmission() < MinAdmission(maker) {
-			return "it was made on " + role + " " + name + ", which was expelled or has logged in anew", err
+			return "it was created on " + role + " " + name + ", which was expelled or has logged in again", err
 		}
 	}
 	return "", nil
@@ -116,12 +116,12 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	case err != nil:
 		return nil, err
 	case why != "":
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the key would not count: %s", why)
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the key would not be valid: %s", why)
 	}
 	limit := maxKeys
 	if code := r.GetCode(); code != "" {
 		if !slices.Contains(live, code) {
-			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the link was used, or has ended")
+			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the link was used before or has expired")
 		}
 		gone, limit = append(gone, code), maxKeys+1
 	} else if k.GetOf() != "" {
@@ -129,7 +129,8 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	}
 	if len(live) >= limit {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig,
-			"user %d has %d keys and tokens, which is the limit: 'dfs key list --tokens' shows them, 'dfs key remove' takes them away",
+			"user %d has reached the limit of %d keys and tokens: "+
+				"list them with 'dfs key list --tokens', and remove some with 'dfs key remove'",
 			k.GetUid(), limit)
 	}
 	for _, id := range gone {

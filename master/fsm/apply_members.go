@@ -32,14 +32,14 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 		most = maxUsersText
 	}
 	if t := r.GetToken(); len(r.GetSecretHash()) != 32 || t.GetRole() == "" || t.GetJoins() == 0 || len(t.GetRole())+len(t.GetName())+len(t.GetUsers()) > most {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "token for %.100q %.100q, good for %d", t.GetRole(), t.GetName(), t.GetJoins())
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "token for %.100q %.100q with %d uses", t.GetRole(), t.GetName(), t.GetJoins())
 	}
 	maker, err := o.t.member(append(bytes.Clone(keyMembers), r.GetToken().GetMaker()...))
 	if err != nil {
 		return nil, err
 	}
 	if r.GetToken().GetMakerAdmission() < MinAdmission(maker) {
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s was expelled, or has joined anew", r.GetToken().GetMaker())
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s was expelled or has joined again", r.GetToken().GetMaker())
 	}
 	var old [][]byte
 	count := 0
@@ -70,7 +70,8 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 		if r.GetRole() != "chunkserver" && r.GetRole() != "master" {
 			another += " NAME"
 		}
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s. An administrator makes another by '%s'", fmt.Sprintf(format, args...), another)
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s. Ask an administrator for a new one ('%s')",
+			fmt.Sprintf(format, args...), another)
 	}
 	if len(r.GetSecretHash()) != 32 || len(r.GetKeyHash()) != 32 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "join: hashes of %d and %d bytes", len(r.GetSecretHash()), len(r.GetKeyHash()))
@@ -82,7 +83,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	}
 	token, _ := v.(*dfsv1.TokenRecord)
 	if token == nil || token.GetRole() != r.GetRole() {
-		return refuse("This token is not known here; it may have ended long ago")
+		return refuse("This token is unknown; it may have expired long ago")
 	}
 	name := r.GetName()
 	if token.GetName() != "" {
@@ -100,13 +101,13 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	}
 	switch {
 	case o.env.Now > token.GetEndsNs():
-		return refuse("This token has ended on %s", time.Unix(0, token.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"))
+		return refuse("This token expired on %s", time.Unix(0, token.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"))
 	case len(token.GetJoined()) >= int(token.GetJoins()):
 		names := make([]string, len(token.GetJoined()))
 		for i, j := range token.GetJoined() {
 			names[i] = j.GetName()
 		}
-		return refuse("This token was good for %d, and %s used it", token.GetJoins(), strings.Join(names, ", "))
+		return refuse("This token has reached its limit of uses (%d); it was used by %s", token.GetJoins(), strings.Join(names, ", "))
 	}
 	next := &dfsv1.MemberRecord{Admission: known.GetAdmission() + 1, SinceNs: o.env.Now, Users: token.GetUsers(), AdmittedBy: token.GetMaker()}
 	token = proto.CloneOf(token)
@@ -188,7 +189,8 @@ func (o op) checkOtherAdmin(name string) error {
 	})
 	if err == nil && !found {
 		err = dfserr.Errorf(dfserr.ErrInvalid,
-			"no administrator would be left to let anybody in. Make another first: 'dfs admin token admin NAME', and 'dfs login' with that")
+			"this would leave the cluster without an administrator. Add another one first: "+
+				"run 'dfs admin token admin NAME', then 'dfs login' with that token")
 	}
 	return err
 }

@@ -185,14 +185,15 @@ func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.I
 	var inner error
 	err := within.Dentries(v, id, after, func(name []byte, d namespace.Dentry) bool {
 		if p.count == p.size && p.size < limit {
-			inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d counts %d entries, and has more", id, dir.Entries))
+			inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has more entries than its count of %d", id, dir.Entries))
 			return false
 		}
 		var n *namespace.Inode
 		if !namesOnly && p.count < p.size {
 			n, inner = v.inode(d.Inode)
 			if inner == nil && n == nil {
-				inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d stands for inode %d, which does not exist", name, id, d.Inode))
+				inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d points to inode %d, which does not exist",
+					name, id, d.Inode))
 			}
 			if inner != nil {
 				return false

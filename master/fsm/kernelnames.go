@@ -35,7 +35,7 @@ func (o op) checkUnlinksBelow(made dfs.InodeID, rule func(namespace.Txn) error) 
 	for _, dir := range tx.dirs {
 		if !slices.Contains(o.cmd.GetUnnamed().GetInodes(), dir) {
 			o.t.unlinkedDirs = tx.dirs
-			return dfserr.Errorf(dfserr.ErrBusy, "the name of directory %d may be in use", dir)
+			return dfserr.Errorf(dfserr.ErrBusy, "a client may have cached the name of directory %d", dir)
 		}
 	}
 	return nil

@@ -85,7 +85,8 @@ func rulesOf(level uint32) rules {
 // checkLevel returns ErrFormat for a level that this version does not support.
 func checkLevel(level uint32) error {
 	if level > Level {
-		return dfserr.Errorf(dfserr.ErrFormat, "the metadata have reached level %d, and this version of dfs knows levels up to %d: use a newer dfs",
+		return dfserr.Errorf(dfserr.ErrFormat,
+			"the metadata is at apply level %d, but this version of dfs supports levels up to %d: use a newer dfs",
 			level, Level)
 	}
 	return nil

@@ -43,27 +43,27 @@ func TestTokens(t *testing.T) {
 
 	token("a", "client", "ws1", 1)
 	token("b", "chunkserver", "", 2)
-	refused(join("c", "client", "", "k"), "not known")
-	refused(join("a", "chunkserver", "s1", "k"), "not known")
+	refused(join("c", "client", "", "k"), "is unknown")
+	refused(join("a", "chunkserver", "s1", "k"), "is unknown")
 	joined(join("a", "client", "", "k1"), "ws1", 1)
 	joined(join("a", "client", "", "k1"), "ws1", 1) // the first answer was lost
-	refused(join("a", "client", "", "k2"), "good for 1, and ws1 used it")
+	refused(join("a", "client", "", "k2"), "limit of uses (1); it was used by ws1")
 	joined(join("b", "chunkserver", "s1", "k3"), "s1", 1)
 	m.restart()
 	joined(join("b", "chunkserver", "s2", "k4"), "s2", 1)
-	refused(join("b", "chunkserver", "s3", "k5"), "s1, s2 used it")
+	refused(join("b", "chunkserver", "s3", "k5"), "used by s1, s2")
 
 	m.must(expel("client", "ws1"))
-	refused(join("a", "client", "", "k1"), "used it") // the token that admitted it does not admit it again
+	refused(join("a", "client", "", "k1"), "was used by") // the token that admitted it does not admit it again
 	token("d", "client", "ws1", 1)
 	if res := join("d", "client", "", "k6"); res.GetName() != "ws1" || res.GetAdmission() <= uint64(now) {
 		t.Errorf("%+v: a certificate that was given out before may count again", res)
 	}
-	refused(join("a", "client", "", "k1"), "used it") // nor as its successor
+	refused(join("a", "client", "", "k1"), "was used by") // nor as its successor
 
 	token("e", "admin", "ann", 1)
 	m.now += int64(2 * time.Hour)
-	refused(join("e", "admin", "", "k7"), "has ended")
+	refused(join("e", "admin", "", "k7"), "expired on")
 	m.now += int64(tokenRetention)
 	now = m.now
 	token("f", "admin", "ann", 1)

@@ -340,7 +340,7 @@ func (p *restorer) flush(before []byte) error {
 		}
 		next := (*queue)[0]
 		if bytes.Equal(next.key, before) {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "the backup has key %q, which is not given out yet", before)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "the backup has key %q, whose id has not been allocated yet", before)
 		}
 		if before != nil && bytes.Compare(next.key, before) > 0 {
 			return nil

@@ -77,7 +77,8 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 			return err
 		}
 		if child == nil {
-			return v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d stands for inode %d, which does not exist", e.name, top.dir, e.inode))
+			return v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d points to inode %d, which does not exist",
+				e.name, top.dir, e.inode))
 		}
 		path = append(path[:top.pathLen], e.name...)
 		if !fn(path, e.inode, within.Shown(e.inode, child)) {

@@ -96,7 +96,7 @@ func (c *Collector) Run(ctx context.Context) {
 			if err != nil {
 				c.releaseAll()
 				if ctx.Err() == nil {
-					c.Log.Warn("removing unlinked inodes failed", "error", err)
+					c.Log.Warn("cannot remove unlinked inodes", "error", err)
 				}
 				break
 			}

@@ -56,13 +56,15 @@ func (l *Leader) Admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 	}
 	switch {
 	case r.GetRecord().GetLevel() < level:
-		return nil, dfserr.Errorf(dfserr.ErrFormat, "the metadata are of level %d, and the software of master %s knows levels up to %d: use a newer dfs",
+		return nil, dfserr.Errorf(dfserr.ErrFormat,
+			"the metadata is at apply level %d, but master %s supports levels up to %d: use a newer dfs",
 			level, r.GetRecord().GetName(), r.GetRecord().GetLevel())
 	case known.GetRemoved():
 		return nil, dfserr.Errorf(dfserr.ErrServerConflict,
-			"master %s was removed from this cluster: join it anew with an empty directory", FormatID(r.GetMaster()))
+			"master %s was removed from this cluster: join it again with an empty directory", FormatID(r.GetMaster()))
 	case known == nil && others >= maxMasters:
-		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "there are %d masters already: remove one first ('dfs admin masters')", others)
+		return nil, dfserr.Errorf(dfserr.ErrServerConflict,
+			"the cluster already has %d masters: remove one first (see 'dfs admin masters')", others)
 	}
 	r.Record.Noted = known.GetNoted()
 	if !proto.Equal(known, r.GetRecord()) {
@@ -71,7 +73,7 @@ func (l *Leader) Admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 		}
 	}
 	if known.GetRaftAddr() != r.GetRecord().GetRaftAddr() || known.GetSoftware() != r.GetRecord().GetSoftware() {
-		l.Log.Info("a master has come", "master", FormatID(r.GetMaster()),
+		l.Log.Info("master registered", "master", FormatID(r.GetMaster()),
 			"name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
 	}
 	if err := l.Raft.Add(ctx, FormatID(r.GetMaster())); err != nil || !r.GetWantsLead() {
@@ -90,12 +92,13 @@ func (l *Leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 	for _, m := range l.Raft.Members() {
 		if m.ID == id && time.Since(m.LastContact) < upToDateWithin {
 			return dfserr.Errorf(dfserr.ErrServerConflict,
-				"master %s runs at %s (was its directory copied? To have this machine join, empty it. To make a separate cluster of clones, see 'dfs relocate')",
+				"master %s is already running at %s (was its directory copied? To join this machine, "+
+					"empty the directory. To run the clones as a separate cluster, see 'dfs relocate')",
 				id, known.GetAddr())
 		}
 	}
 	if time.Since(l.Started) < upToDateFor {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s may still run at %s", id, known.GetAddr())
+		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s may still be running at %s", id, known.GetAddr())
 	}
 	return nil
 }
@@ -105,7 +108,7 @@ func (l *Leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 func (l *Leader) returnLeadership(ctx context.Context, id string) error {
 	for _, m := range l.Raft.Members() {
 		if m.ID == id && m.Voter && l.keepsUp(m) {
-			l.Log.Info("the lead goes to the master that programs of earlier builds know", "master", id)
+			l.Log.Info("transferring leadership to the master that clients of earlier releases know", "master", id)
 			return l.Raft.TransferLeadership(ctx, id)
 		}
 	}

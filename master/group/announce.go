@@ -40,7 +40,7 @@ func (n *Node) AnnounceLoop() {
 	reported := time.Now().Add(noLeaderAfter - noLeaderEvery)
 	for announced := false; ; {
 		if err := n.saveAddresses(); err != nil {
-			n.Log.Debug("where the masters are is not kept", "error", err)
+			n.Log.Debug("cannot save the master addresses", "error", err)
 		}
 		err := n.announce(n.ctx, &announced)
 		switch {
@@ -48,11 +48,11 @@ func (n *Node) AnnounceLoop() {
 		case !isRefusal(err):
 			refused = time.Time{}
 			if err != nil {
-				n.Log.Debug("the leading master does not know this one yet", "error", err)
+				n.Log.Debug("cannot register with the leader yet", "error", err)
 			}
 		case refused.IsZero():
 			refused = time.Now()
-			n.Log.Warn("the other masters refuse this one", "error", err)
+			n.Log.Warn("the other masters reject this master", "error", err)
 		case time.Since(refused) > refusalTimeout:
 			n.stopRefused(err)
 			return
@@ -75,10 +75,11 @@ func (n *Node) reportNoLeader(reported *time.Time, why error) {
 	case time.Since(*reported) < noLeaderEvery || n.ctx.Err() != nil:
 	case n.atRecordedAddress():
 		*reported = time.Now()
-		n.Log.Warn("no master leads: this one waits for a second master", "error", why)
+		n.Log.Warn("no leader: waiting for a second master to form a quorum", "error", why)
 	default:
 		*reported = time.Now()
-		n.Log.Warn("this master is at a new address, and waits for another one to accept that. If two or three masters have moved, see 'dfs relocate'",
+		n.Log.Warn("this master has a new address and is waiting for another master to accept it; "+
+			"if two or three masters have moved, see 'dfs relocate'",
 			"error", why)
 	}
 }

@@ -86,7 +86,7 @@ func (l *Leader) findMaster(ctx context.Context, name string) (found *dfsv1.List
 	case 0:
 		return nil, fmt.Sprintf("there is no master %q: 'dfs admin masters' lists them", name), nil
 	}
-	return nil, fmt.Sprintf("%d masters are %q: name one by its id ('dfs admin masters' lists them)", n, name), nil
+	return nil, fmt.Sprintf("%d masters are named %q: specify one by its id ('dfs admin masters' lists them)", n, name), nil
 }
 
 // isCalled reports whether name is a master's id, host name, address or host.
@@ -108,7 +108,7 @@ func (l *Leader) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		return &dfsv1.RemoveMasterReply{Refusal: refusal}, err
 	}
 	if m.GetLeads() {
-		return &dfsv1.RemoveMasterReply{Refusal: "it leads. Hand the lead over first: 'dfs admin masters lead OTHER'"}, nil
+		return &dfsv1.RemoveMasterReply{Refusal: "it is the leader. Transfer the leadership first: 'dfs admin masters lead OTHER'"}, nil
 	}
 	id, spare := FormatID(m.GetId()), ""
 	left, answer := 0, 0 // remaining voters, and how many of them respond
@@ -126,10 +126,10 @@ func (l *Leader) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 	}
 	switch {
 	case answer <= left/2:
-		return &dfsv1.RemoveMasterReply{Refusal: "the others would have no majority that answers"}, nil
+		return &dfsv1.RemoveMasterReply{Refusal: "too few of the remaining masters are reachable to form a quorum"}, nil
 	case r.GetReplace() && spare == "":
-		return &dfsv1.RemoveMasterReply{Refusal: "no master without a vote is up to date, which could take its place. " +
-			"Have one join ('dfs admin token master'), and wait until 'dfs admin masters' shows it so"}, nil
+		return &dfsv1.RemoveMasterReply{Refusal: "there is no up-to-date non-voting master to replace it. Join one ('dfs admin token master'), " +
+			"and wait until 'dfs admin masters' shows that it is up to date"}, nil
 	}
 	ctx, release := l.Detach(ctx)
 	defer release()
@@ -162,7 +162,7 @@ func (l *Leader) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 	err = l.Raft.TransferLeadership(ctx, id)
 	l.self.legacy.setHandedOver(err == nil || !l.Raft.IsLeader())
 	if errors.Is(err, dfserr.ErrBusy) {
-		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
+		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader is unchanged; see 'dfs admin masters'"}, nil
 	}
 	return &dfsv1.HandOverReply{}, err
 }
@@ -184,9 +184,9 @@ func (l *Leader) prepareSuccessor(ctx context.Context, id string) (refusal strin
 	case successor.Voter:
 		return "", nil
 	case voters > 1:
-		return "it has no vote. 'dfs admin masters replace OLD' gives it the vote of another master", nil
+		return "it is a non-voting master. 'dfs admin masters replace OLD' gives it the vote of another master", nil
 	case !l.keepsUp(successor):
-		return "it does not answer, or is not up to date yet; see 'dfs admin masters'", nil
+		return "it is unreachable or not up to date yet; see 'dfs admin masters'", nil
 	}
 	if err := l.endIntents(ctx); err != nil {
 		return "", err

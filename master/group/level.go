@@ -31,9 +31,9 @@ func (n *Node) ensureLevel(ctx context.Context) error {
 		return nil
 	}
 	if err := n.ProposeFirst(ctx, &dfsv1.Command{Op: &dfsv1.Command_Level{Level: &dfsv1.LevelCommand{Level: highest}}}); err != nil {
-		return dfserr.Errorf(err, "raise the level of the metadata to %d", highest)
+		return dfserr.Errorf(err, "raise the apply level to %d", highest)
 	}
-	n.Log.Info("the metadata have reached a new level: an older dfs cannot read them any more", "from", level, "to", highest)
+	n.Log.Info("apply level raised; older versions of dfs can no longer read the metadata", "from", level, "to", highest)
 	return nil
 }
 

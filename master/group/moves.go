@@ -114,7 +114,7 @@ func (n *Node) AnswerAnnouncement(id string, announced *dfsv1.MasterRecord) erro
 	next := move{from: recorded.GetRaftAddr(), to: announced.GetRaftAddr()}
 	next.elsewhere = next.from != "" && recorded.GetAddr() != announced.GetAddr()
 	notYet := dfserr.Redirected(dfserr.Errorf(dfserr.ErrUnavailable,
-		"master %s is known at %s, not at %s", id, recorded.GetAddr(), announced.GetAddr()), n.redirect())
+		"master %s is registered at %s, not at %s", id, recorded.GetAddr(), announced.GetAddr()), n.redirect())
 	switch {
 	case n.LeaderKnown() && next.from == "":
 		return n.NotLeader()
@@ -130,7 +130,7 @@ func (n *Node) AnswerAnnouncement(id string, announced *dfsv1.MasterRecord) erro
 	case !accepted:
 		return notYet
 	case next.from != "":
-		n.Log.Warn("no master leads, and one is at another address now", "master", id, "was", next.from, "is", next.to)
+		n.Log.Warn("no leader, and a master has a new address", "master", id, "from", next.from, "to", next.to)
 	}
 	if n.atRecordedAddress() { // the caller may be the only other master that runs
 		n.moves.welcome.Store(true)
@@ -143,5 +143,6 @@ const relocateAdvice = "Stop the servers, and run 'dfs relocate ADDRESS,ADDRESS,
 	"If these machines are clones, run it on the clones only"
 
 func movedTogether(a, b string) error {
-	return dfserr.Errorf(dfserr.ErrServerConflict, "masters %s and %s are both at new addresses, as clones would be. %s", min(a, b), max(a, b), relocateAdvice)
+	return dfserr.Errorf(dfserr.ErrServerConflict, "masters %s and %s both have new addresses, so they may be clones. %s",
+		min(a, b), max(a, b), relocateAdvice)
 }

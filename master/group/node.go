@@ -80,7 +80,7 @@ func (n *Node) TrackLegacy(ctx context.Context) (end func()) { return n.legacy.t
 func (n *Node) Elected() error {
 	if !n.moves.welcome.Load() && !n.atRecordedAddress() && !n.IsSingleMaster() { // the only voter elects itself
 		return dfserr.Errorf(dfserr.ErrServerConflict,
-			"this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice)
+			"this master is the only voter and has a new address, so it may be a clone. %s", relocateAdvice)
 	}
 	n.moves.welcome.Store(true)
 	n.moves.setLeaderKnown(true)

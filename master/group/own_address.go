@@ -140,7 +140,7 @@ func (n *Node) stopRefused(refusal error) {
 	why := dfserr.Words(refusal)
 	if !n.atRecordedAddress() {
 		if err := datadir.WriteFile(n.Dir.Path(), refusedFile, fmt.Appendf(nil, "%s\n%s\n", n.Deployment, why)); err != nil {
-			n.Log.Warn("cannot record the refusal", "error", err)
+			n.Log.Warn("cannot record that this master was rejected", "error", err)
 		}
 	}
 	n.Fail(refusal)
@@ -158,5 +158,6 @@ func (n *Node) CheckRefused() error {
 	if dfs.Deployment(deployment) != n.Deployment || n.atRecordedAddress() {
 		return os.Remove(path)
 	}
-	return dfserr.Errorf(dfserr.ErrServerConflict, "the other masters have refused this one: %s. To try again, remove %s", strings.TrimSpace(why), path)
+	return dfserr.Errorf(dfserr.ErrServerConflict, "the other masters have rejected this master: %s. To try again, remove %s",
+		strings.TrimSpace(why), path)
 }

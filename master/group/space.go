@@ -32,13 +32,13 @@ func (l *Leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 	}
 	if len(full) > voters/2 {
 		now.Full = dfserr.Errorf(dfserr.ErrNoSpace,
-			"the disks of %d of %d masters are nearly full (%s): make room there", len(full), voters, strings.Join(full, ", "))
+			"the disks of %d of %d masters are nearly full (%s): free some space on them", len(full), voters, strings.Join(full, ", "))
 	}
 	l.Disks.Store(&now)
 	if now.Successor == "" || l.Space.Check() == nil {
 		return nil
 	}
-	l.Log.Warn("this master's disk is nearly full: another one is to lead", "dir", l.Dir, "to", now.Successor)
+	l.Log.Warn("this master's disk is nearly full; transferring leadership", "dir", l.Dir, "to", now.Successor)
 	return l.Raft.TransferLeadership(ctx, now.Successor)
 }
 
@@ -46,6 +46,6 @@ func (l *Leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 // sends, and Badger would kill the process in the middle of a write.
 func (n *Node) checkOwnDisk() {
 	if err := n.Space.CheckAny(); err != nil && len(n.raft.Members()) > 1 {
-		n.Fail(fmt.Errorf("this master cannot follow the others: %w", err))
+		n.Fail(fmt.Errorf("this master cannot follow the leader: %w", err))
 	}
 }

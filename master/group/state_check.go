@@ -73,11 +73,12 @@ func (l *Leader) checkStates(ctx context.Context, records map[string]*dfsv1.Mast
 		return "", nil
 	}
 	if diverged == l.Raft.ID() {
-		l.Log.Error("the state of this master differs from that of the two others: another one is to lead")
+		l.Log.Error("this master's metadata has diverged from the other two; transferring leadership")
 		return diverged, l.Raft.TransferLeadership(ctx, "")
 	}
 	if slices.ContainsFunc(all, func(m raftlog.Member) bool { return m.ID == diverged && m.Voter }) {
-		l.Log.Error("the state of one master differs from that of the two others: it is to copy theirs", "master", diverged, "addr", records[diverged].GetAddr())
+		l.Log.Error("one master's metadata has diverged from the other two; it must copy theirs",
+			"master", diverged, "addr", records[diverged].GetAddr())
 		return diverged, l.Raft.Demote(ctx, diverged)
 	}
 	return diverged, nil
@@ -88,7 +89,8 @@ func (l *Leader) checkStates(ctx context.Context, records map[string]*dfsv1.Mast
 func (n *Node) stopForResync() error {
 	err := n.Dir.MarkResync()
 	if err == nil {
-		err = dfserr.Errorf(dfserr.ErrCorrupt, "the state in %s differs from that of the two other masters. Start this one again: it copies theirs", n.Dir.Path())
+		err = dfserr.Errorf(dfserr.ErrCorrupt,
+			"the metadata in %s has diverged from that of the other two masters. Restart this master, and it will copy theirs", n.Dir.Path())
 	}
 	n.Fail(err)
 	return err

@@ -166,7 +166,7 @@ func (n *Node) ensureRecord(ctx context.Context) error {
 		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(o raftlog.Member) bool { return o.ID == FormatID(id) }) || id == n.Dir.Identity.Node {
 			continue
 		}
-		n.Log.Warn("a master is not in the group any more, which may have been restored without it: it must not start again",
+		n.Log.Warn("master is no longer in the Raft group, which may have been restored without it; do not start that master again",
 			"master", FormatID(id), "name", r.GetName(), "addr", r.GetAddr())
 		if err := n.ProposeFirst(ctx, masterCommand(id, nil)); err != nil {
 			return err
@@ -253,10 +253,10 @@ func (l *Leader) Run(ctx context.Context) {
 			return
 		}
 		if err := l.adjustVoters(ctx, seen); err != nil && ctx.Err() == nil {
-			l.Log.Warn("the votes of the masters are not settled", "error", err)
+			l.Log.Warn("cannot update the set of voting masters", "error", err)
 		}
 		if err := l.recordProgress(ctx, &recorded); err != nil && ctx.Err() == nil {
-			l.Log.Debug("how far the masters have come is not noted", "error", err)
+			l.Log.Debug("cannot record the progress of the masters", "error", err)
 		}
 		unlock()
 	}
@@ -361,7 +361,7 @@ func (l *Leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	}
 	ready := slices.DeleteFunc(seen.update(all, l.keepsUp), func(id string) bool { return id == diverged })
 	if old := displaced(records, all, ready); old != "" {
-		l.Log.Info("a master has joined at the address of a silent one, and takes its place", "silent", old, "addr", records[old].GetAddr())
+		l.Log.Info("new master replaces an unreachable master at the same address", "replaced", old, "addr", records[old].GetAddr())
 		return l.dismiss(ctx, old)
 	}
 	var voters []string // other than the leader
@@ -380,7 +380,7 @@ func (l *Leader) adjustVoters(ctx context.Context, seen upToDate) error {
 				return err
 			}
 		}
-		l.Log.Info("there are three masters now, and any one may fail")
+		l.Log.Info("the cluster has three voting masters and tolerates the failure of one")
 	case len(voters) == 1 && len(ready) > 0:
 		return l.Raft.Promote(ctx, ready[0])
 	case len(voters) == 1:

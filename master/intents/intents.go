@@ -150,7 +150,7 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 	for _, in := range list {
 		bytes += int64(len(in.Data))
 		if l.frozen[in.Session] > 0 || l.bytes+bytes > maxBytes {
-			return dfserr.Errorf(dfserr.ErrBusy, "session %d can leave no intents now", in.Session)
+			return dfserr.Errorf(dfserr.ErrBusy, "session %d cannot log intents at the moment", in.Session)
 		}
 	}
 	if check != nil {
@@ -160,7 +160,7 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 	}
 	if l.end > max(fileBytes, 2*l.bytes) {
 		if err := l.compactLocked(); err != nil {
-			return fmt.Errorf("intents: begin %s anew: %w", l.name, err)
+			return fmt.Errorf("intents: re-create %s: %w", l.name, err)
 		}
 	}
 	b, sum := appendRecords(nil, list, l.sum)

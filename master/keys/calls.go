@@ -39,7 +39,8 @@ type keyUser struct {
 
 func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 	if c == nil || c.GetKey() != "" {
-		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
+		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess,
+			"only a user can create, list and remove keys; a request that is authenticated by a key cannot")
 	}
 	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // package authz has already mapped the caller
 	if v := pki.PeerOf(ctx); v != nil && !v.Plain {
@@ -83,7 +84,7 @@ func (s *Service) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.
 	defer v.Close()
 	k, why, err := s.Lookup(v, id)
 	if err != nil || why != "" {
-		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "the new key does not count: %s", why))
+		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "the new key is not valid: %s", why))
 	}
 	return &dfsv1.MakeKeyReply{Key: k.info(s.Now().UnixNano()), Secret: secret, Gateways: s.gateways.serving(k)}, nil
 }
@@ -113,11 +114,12 @@ func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
 	case len(r.GetNonce()) != 32, (r.GetKind() == dfsv1.KeyKind_KEY_KIND_TOKEN) != (r.GetOf() != ""):
 		return dfserr.Errorf(dfserr.ErrInvalid, "%s with a nonce of %d bytes, for %.40q", what, len(r.GetNonce()), r.GetOf())
 	case r.GetLifeMs() < 1000 || r.GetLifeMs() > longest.Milliseconds():
-		return dfserr.Errorf(dfserr.ErrInvalid, "a %s lasts a second at least, and %.0f days at most", what, longest.Hours()/24)
+		return dfserr.Errorf(dfserr.ErrInvalid, "the lifetime of a %s must be between one second and %.0f days", what, longest.Hours()/24)
 	case r.GetLastUid() < r.GetFirstUid(), r.GetLastUid() != 0 && (r.GetFirstUid() == 0 || r.GetKind() != dfsv1.KeyKind_KEY_KIND_KEY):
-		return dfserr.Errorf(dfserr.ErrInvalid, "%s for the users %d-%d: a key can be for a range of them, without root", what, r.GetFirstUid(), r.GetLastUid())
+		return dfserr.Errorf(dfserr.ErrInvalid,
+			"%s for users %d-%d: only a key can act for a range of users, and the range must not include root", what, r.GetFirstUid(), r.GetLastUid())
 	case len(r.GetName()) > maxKeyName || !utf8.ValidString(r.GetName()):
-		return dfserr.Errorf(dfserr.ErrInvalid, "the name of a key is text of up to %d bytes", maxKeyName)
+		return dfserr.Errorf(dfserr.ErrInvalid, "the name of a key must be UTF-8 text of at most %d bytes", maxKeyName)
 	}
 	return nil
 }
@@ -165,7 +167,8 @@ func (s *Service) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.K
 		return nil, err
 	}
 	if !u.may.Has(u.uid) || u.uid == auth.Nobody {
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "you count as nobody on this machine, and nobody has no keys: see 'dfs admin token --help'")
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess,
+			"you are mapped to the user nobody on this machine, and that user cannot have keys: see 'dfs admin token --help'")
 	}
 	if err := s.CheckSpace(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // sign-in must still work, so that users can see that the disk is full
 		return nil, err
@@ -176,13 +179,13 @@ func (s *Service) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.K
 	}
 	may, ok := u.may, false
 	if may.Path, ok = dfs.Narrower(u.may.Path, path); !ok {
-		return nil, dfserr.Errorf(dfserr.ErrPermission, "this machine stays below %q, and so do its keys", u.may.Path)
+		return nil, dfserr.Errorf(dfserr.ErrPermission, "this machine is limited to %q, and so are its keys", u.may.Path)
 	}
 	may.ReadOnly = may.ReadOnly || r.GetReadOnly()
 	proxy := r.GetFirstUid() != 0
 	if proxy {
 		if !u.admin || !u.may.Everybody() {
-			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "a key that asks for other users is for administrators to make")
+			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "only an administrator can create a proxy key, which acts for other users")
 		}
 		may.First, may.Last = r.GetFirstUid(), r.GetLastUid()
 	}
@@ -199,11 +202,11 @@ func (s *Service) keyOfToken(ctx context.Context, v *fsm.View, r *dfsv1.MakeKeyR
 	} else {
 		var u keyUser
 		if u, k, err = s.ownKey(ctx, v, r.GetCaller(), r.GetOf()); err == nil && (k.GetUid() != u.uid || k.GetMaker() != u.member) {
-			refusal = "tokens of a key are made by its user, on the machine that has made it"
+			refusal = "only the key's user can create tokens for it, on the machine that created the key"
 		}
 	}
 	if err == nil && refusal == "" && k.GetKind() == dfsv1.KeyKind_KEY_KIND_TOKEN {
-		refusal = "a token makes no further tokens: that takes its key"
+		refusal = "a token cannot create further tokens: use its key"
 	}
 	if err == nil && refusal != "" {
 		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
@@ -234,7 +237,7 @@ func (s *Service) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv
 	whose := &u.uid
 	if r.GetAll() {
 		if whose = nil; !u.admin {
-			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the keys of all users are for administrators to list")
+			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "only an administrator can list the keys of all users")
 		}
 	}
 	v, err := s.Read(ctx, 0)
@@ -271,7 +274,7 @@ func (s *Service) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*df
 	if refusal := ""; r.GetSecret() == "" {
 		_, k, err = s.ownKey(ctx, v, r.GetCaller(), r.GetId())
 	} else if k, refusal, err = s.verifyKey(ctx, v, r.GetId(), r.GetSecret()); err == nil && (refusal != "" || k.GetKind() != dfsv1.KeyKind_KEY_KIND_TOKEN) {
-		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", cmp.Or(refusal, "a key is removed by 'dfs key remove'"))
+		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", cmp.Or(refusal, "use 'dfs key remove' to remove a key"))
 	}
 	v.Close()
 	if err == nil {

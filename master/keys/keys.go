@@ -65,7 +65,7 @@ func (s *Service) Lookup(v *fsm.View, id string) (k Key, why string, err error) 
 		why, err = v.KeyEnded(record, s.Now().UnixNano())
 	}
 	if why == "" && record.GetMaker() == "" && s.authority != nil && !s.insecure {
-		why = "it was made without a certificate, and the cluster takes one now"
+		why = "it was created without a certificate, and the cluster has since started to require one"
 	}
 	if err != nil || why != "" {
 		return Key{}, why, err
@@ -82,11 +82,11 @@ func (s *Service) verifyKey(ctx context.Context, v *fsm.View, id, secret string)
 	}
 	record, err := v.Key(id)
 	if hash := sha256.Sum256([]byte(secret)); err != nil || !hmac.Equal(hash[:], record.GetSecretHash()) {
-		return Key{}, "the key or its secret is wrong, or it was removed", err
+		return Key{}, "the key or its secret is wrong, or the key was removed", err
 	}
 	k, why, err := s.Lookup(v, id)
 	if err != nil || why != "" {
-		return Key{}, "the key does not count: " + why, err
+		return Key{}, "the key is not valid: " + why, err
 	}
 	return k, GatewayRefusal(pki.PeerUsers(ctx), k), nil
 }
@@ -95,7 +95,7 @@ func (s *Service) verifyKey(ctx context.Context, v *fsm.View, id, secret string)
 func CheckGateway(ctx context.Context) error {
 	if v := pki.PeerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
 		return dfserr.Errorf(dfserr.ErrNoAccess,
-			"%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
+			"%s %s is not a gateway: log in with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}
 	return nil
 }
@@ -104,10 +104,10 @@ func CheckGateway(ctx context.Context) error {
 func GatewayRefusal(gateway auth.Users, k Key) string {
 	uids := k.uids()
 	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
-		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", nearest)
+		return fmt.Sprintf("this gateway is not allowed to act for user %d: see 'dfs admin members'", nearest)
 	}
 	if _, ok := dfs.Narrower(gateway.Path, k.Limits.Path); !ok {
-		return fmt.Sprintf("this gateway stays below %q, and the key is for %q", gateway.Path, k.Limits.Path)
+		return fmt.Sprintf("this gateway is limited to %q, but the key is for %q", gateway.Path, k.Limits.Path)
 	}
 	return ""
 }
@@ -123,7 +123,7 @@ func (s *Service) Run(ctx context.Context) {
 			return
 		}
 		if err := s.forgetEndedKeys(ctx); err != nil && ctx.Err() == nil {
-			s.Log.Debug("keys that have ended stay for another hour", "error", err)
+			s.Log.Debug("cannot remove expired keys; retrying in an hour", "error", err)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (s *Service) forgetEndedKeys(ctx context.Context) error {
 // CheckLevel returns ErrUnsupported unless all masters support keys.
 func (s *Service) CheckLevel() error {
 	if s.Level < fsm.LevelGateway {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know keys: upgrade them")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support keys: upgrade them")
 	}
 	return nil
 }

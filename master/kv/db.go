@@ -138,7 +138,7 @@ func (db *DB) retire(old *generation) {
 	db.retiring.Go(func() {
 		<-old.done
 		if err := errors.Join(old.bdb.Close(), os.RemoveAll(old.path)); err != nil {
-			db.opts.Logger.Warn("replaced metadata cannot be removed before the next start", "dir", old.path, "error", err)
+			db.opts.Logger.Warn("cannot remove replaced metadata until the next start", "dir", old.path, "error", err)
 		}
 	})
 }
@@ -411,7 +411,7 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 		return err
 	}
 	if sum != want.hash || keys != want.keys {
-		err := dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s",
+		err := dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected %d with %s",
 			want.index, keys, sum, want.keys, want.hash)
 		return db.fail(errors.Join(err, writeMark(txn.gen.path, damagedFile, want)))
 	}

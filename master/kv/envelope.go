@@ -47,10 +47,11 @@ func unseal(key, stored []byte) ([]byte, error) {
 	}
 	value := stored[envelopeSize:]
 	if got, want := envelopeSum(key, stored[:1], value), binary.BigEndian.Uint32(stored[1:]); got != want {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q has CRC %08x, stored is %08x", key, got, want)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q has CRC %08x, but the stored value is %08x", key, got, want)
 	}
 	if stored[0] != envelopeFormat {
-		return nil, dfserr.Errorf(dfserr.ErrFormat, "value of key %q has envelope format %d, known is %d", key, stored[0], envelopeFormat)
+		return nil, dfserr.Errorf(dfserr.ErrFormat, "value of key %q has envelope format %d, but this version of dfs supports %d",
+			key, stored[0], envelopeFormat)
 	}
 	return value, nil
 }

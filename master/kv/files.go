@@ -63,7 +63,7 @@ func checkSum(name string, b []byte) ([]byte, error) {
 	}
 	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s has CRC %08x, stored is %08x", name, got, sum)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s has CRC %08x, but the stored value is %08x", name, got, sum)
 	}
 	return body, nil
 }

@@ -20,7 +20,8 @@ func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, 
 		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s is missing", path)
 	}
 	if found, damaged, err := readMark(path, damagedFile); err != nil || damaged {
-		return nil, rec, synced, false, errors.Join(err, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was found to be wrong at index %d",
+		return nil, rec, synced, false, errors.Join(err, dfserr.Errorf(dfserr.ErrCorrupt,
+			"metadata generation %s failed verification at index %d",
 			path, found.index))
 	}
 	left, clean, err := readMark(path, cleanFile)
@@ -50,7 +51,8 @@ func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, 
 		return nil, rec, synced, false, err
 	}
 	if clean && rec != left {
-		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was closed at index %d and comes back at index %d",
+		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt,
+			"metadata generation %s was closed at index %d but reopened at index %d",
 			path, left.index, rec.index)
 	}
 	if !fresh && !clean && rec.index == 0 && synced.index > 0 {
@@ -91,13 +93,15 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 			newestRec = rec
 			stop = max(stop, rec.floor)
 			if rec.index < synced.index {
-				return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata comes back at index %d, index %d was synced", rec.index, synced.index)
+				return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata reopened at index %d, but index %d was synced",
+					rec.index, synced.index)
 			}
 		} else if above.prev != rec.index {
 			return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata lost index %d: the one before %d is %d", above.prev, above.index, rec.index)
 		}
 		if rec.index == synced.index && rec != synced {
-			return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has hash %s, synced was %s", rec.index, rec.hash, synced.hash)
+			return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has hash %s, but the synced hash was %s",
+				rec.index, rec.hash, synced.hash)
 		}
 		above = rec
 		if rec.index <= stop {
@@ -106,7 +110,7 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 	}
 	switch {
 	case newestRec.index == 0 && synced.index > 0:
-		return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata comes back empty, index %d was synced", synced.index)
+		return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata is empty, but index %d was synced", synced.index)
 	case above.prev > 0 && above.prev > stop:
 		return newestRec, dfserr.Errorf(dfserr.ErrCorrupt, "metadata lost index %d, the one before %d", above.prev, above.index)
 	case above.prev > 0 && above.prev == synced.index:

@@ -178,10 +178,10 @@ func (db *DB) RenewLoop(ctx context.Context, repin func(context.Context)) {
 		case ctx.Err() != nil || db.Err() != nil:
 			return
 		case errors.Is(err, context.Canceled):
-			db.opts.Logger.Debug("gave up renewing the metadata, of which much is being deleted", "keys", db.Keys())
+			db.opts.Logger.Debug("postponed metadata compaction while many keys are being deleted", "keys", db.Keys())
 		case err != nil:
 			after = time.Now().Add(renewRetryDelay)
-			db.opts.Logger.Warn("old versions of metadata stay on the disk for now", "bytes", db.growth.stale.Load(), "error", err)
+			db.opts.Logger.Warn("cannot compact metadata; old versions remain on disk", "bytes", db.growth.stale.Load(), "error", err)
 		}
 	}
 }

@@ -479,7 +479,7 @@ func TestSpaceAdvice(t *testing.T) {
 	must(t, err)
 	must(t, os.MkdirAll(filepath.Join(dir, "state", "corrupt"), 0o700))
 	free = 200 << 20
-	for _, c := range []struct{ name, want string }{{ballastFile, "BALLAST"}, {"state/corrupt", "state/corrupt"}, {"", "make room"}} {
+	for _, c := range []struct{ name, want string }{{ballastFile, "BALLAST"}, {"state/corrupt", "state/corrupt"}, {"", "free some space"}} {
 		for _, err := range []error{s.Check(), s.CheckTemporary(1 << 20), s.CheckTemporary(0)} {
 			if !errors.Is(err, dfserr.ErrNoSpace) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %q", err, c.want)

@@ -55,7 +55,7 @@ const (
 )
 
 // errReplaced says that a snapshot from the leader has replaced the state meanwhile.
-var errReplaced = errors.New("the state was replaced meanwhile")
+var errReplaced = errors.New("the state was replaced in the meantime")
 
 // Renew copies the state into a new generation without history, except for pinned states, and
 // switches to it. Open views keep the old generation until they are closed. Readers are not
@@ -88,9 +88,9 @@ func (db *DB) Renew(ctx context.Context) error {
 		if !r.named {
 			err = errors.Join(err, os.RemoveAll(r.next.path))
 		}
-		return fmt.Errorf("renew the metadata: %w", err)
+		return fmt.Errorf("compact the metadata: %w", err)
 	}
-	db.opts.Logger.Debug("renewed the metadata without their history",
+	db.opts.Logger.Debug("metadata compacted",
 		"keys", db.Keys(), "bytes", r.live, "history", before, "took", time.Since(began), "writer_waited", waited)
 	return nil
 }
@@ -336,7 +336,7 @@ func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, valu
 // finish ends a round. The copy must have the hash that the writer recorded.
 func (r *renewal) finish(batch *badger.WriteBatch, rec appliedRecord, sum Hash, keys uint64) error {
 	if sum != rec.hash || keys != rec.keys {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "the copy as of index %d has %d keys with hash %s, expected are %d with %s",
+		return dfserr.Errorf(dfserr.ErrCorrupt, "the copy as of index %d has %d keys with hash %s, expected %d with %s",
 			rec.index, keys, sum, rec.keys, rec.hash)
 	}
 	err := batch.SetEntry(badger.NewEntry(appliedKey, seal(appliedKey, rec.encode())))
@@ -388,7 +388,7 @@ func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error
 			return time.Since(began), nil
 		}
 	}
-	return 0, r.rollBack(errors.New("the writer was always faster"))
+	return 0, r.rollBack(errors.New("the copy never caught up with new writes"))
 }
 
 // rollBack makes the old generation current on disk again. If that fails, it is unknown which one
@@ -417,7 +417,7 @@ func (r *renewal) replayJournal(ctx context.Context, mayEnd bool) (ended bool, e
 	}
 	commits, whole := db.w.journal.take()
 	if !whole {
-		return false, errors.New("the writer was too fast")
+		return false, errors.New("new writes arrived too fast")
 	}
 	if ended = mayEnd && len(commits) <= lastCommits; !ended {
 		unlock()

@@ -97,7 +97,8 @@ func fillGeneration(ctx context.Context, bdb *badger.DB, opts Options, r io.Read
 	}()
 	begin := func(info SnapshotInfo) error {
 		if opts.Cluster != 0 && info.Cluster != 0 && info.Cluster != opts.Cluster {
-			return dfserr.Errorf(dfserr.ErrWrongCluster, "snapshot of cluster %s, this is %s", info.Cluster, opts.Cluster)
+			return dfserr.Errorf(dfserr.ErrWrongCluster, "snapshot belongs to cluster %s, but this is cluster %s",
+				info.Cluster, opts.Cluster)
 		}
 		if info.Index == 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "snapshot with keys as of index 0")
@@ -148,7 +149,8 @@ func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p
 		return err
 	}
 	if sum != rec.hash || keys != rec.keys {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "new metadata generation has %d keys with hash %s, expected are %d with %s", keys, sum, rec.keys, rec.hash)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "new metadata generation has %d keys with hash %s, expected %d with %s",
+			keys, sum, rec.keys, rec.hash)
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 		err := catchPanic(func() error { return verifyTable(name, opts.Compression, opts) })
 		if err != nil && holdsTable(gen.bdb, t.ID) { // otherwise a compaction has just removed the table
 			err = dfserr.Errorf(dfserr.ErrCorrupt,
-				"metadata table %s went bad on the disk while the master was running: %v (the next start rebuilds the metadata from the log)",
+				"metadata table %s was corrupted on disk while the master was running: %v (the next start rebuilds the metadata from the log)",
 				name, err)
 			return db.fail(errors.Join(err, writeMark(gen.path, damagedFile, *db.visible.Load())))
 		}

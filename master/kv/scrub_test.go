@@ -56,7 +56,7 @@ func TestKeyGoneBadWhileRunning(t *testing.T) {
 	db.Scrub(ctx)
 	select {
 	case err := <-failed:
-		if !errors.Is(err, dfserr.ErrCorrupt) || !strings.Contains(err.Error(), "went bad on the disk") {
+		if !errors.Is(err, dfserr.ErrCorrupt) || !strings.Contains(err.Error(), "was corrupted on disk") {
 			t.Fatal(err)
 		}
 	default:

@@ -70,7 +70,7 @@ func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (
 		return info, fmt.Errorf("write snapshot as of index %d: %w", index, err)
 	}
 	if sum != rec.hash || keys != rec.keys {
-		return info, db.fail(dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s",
+		return info, db.fail(dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected %d with %s",
 			rec.index, keys, sum, rec.keys, rec.hash))
 	}
 	return info, out.end()
@@ -215,7 +215,7 @@ func (f *frameReader) read() (typ byte, body []byte, err error) {
 		return 0, nil, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot ends in frame %d (%v)", f.n, err)
 	}
 	if got, want := frameSum(f.n, head[0], body), binary.BigEndian.Uint32(head[5:]); got != want {
-		return 0, nil, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot frame %d has CRC %08x, stored is %08x", f.n, got, want)
+		return 0, nil, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot frame %d has CRC %08x, but the stored value is %08x", f.n, got, want)
 	}
 	f.n++
 	return head[0], body, nil

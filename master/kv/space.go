@@ -149,7 +149,7 @@ func (s *Space) CheckTemporary(bytes int64) error {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "disk usage of %s: %v", s.dir, err)
 	}
 	if keep := 2 * s.opts.MinFree / floorShare; free-bytes < keep {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "disk of %s has %d MiB free, wanted are %d, and %d must stay%s",
+		return dfserr.Errorf(dfserr.ErrNoSpace, "disk of %s has %d MiB free, but %d are needed and %d must remain free%s",
 			s.dir, free>>20, bytes>>20, keep>>20, s.advice())
 	}
 	return nil
@@ -171,7 +171,7 @@ func (s *Space) advice() string {
 			return fmt.Sprintf(" (delete %s, which holds no data that is in use)", path)
 		}
 	}
-	return " (make room on that disk)"
+	return " (free some space on that disk)"
 }
 
 func exists(path string) bool {

@@ -115,7 +115,7 @@ func verifyIndex(data []byte) error {
 func cutTail(b []byte) (tail, rest []byte, err error) {
 	end := len(b) - 4
 	if end < 0 || uint64(binary.BigEndian.Uint32(b[end:])) > uint64(end) {
-		return nil, nil, fmt.Errorf("no table ends like its %d bytes", len(b))
+		return nil, nil, fmt.Errorf("its %d bytes do not end in a valid table footer", len(b))
 	}
 	start := end - int(binary.BigEndian.Uint32(b[end:]))
 	return b[start:end], b[:start], nil

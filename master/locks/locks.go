@@ -140,7 +140,7 @@ func order(a, b Lock) int {
 func (r *Record) Check() error {
 	bad := func(what string) error { return dfserr.Errorf(dfserr.ErrCorrupt, "locks of a file: %s", what) }
 	if n := len(r.Flock) + len(r.Posix); n == 0 || n > MaxPerFile {
-		return bad("their number")
+		return bad("wrong number of locks")
 	}
 	for _, list := range [][]Lock{r.Flock, r.Posix} {
 		last := map[Owner]*Lock{}
@@ -148,18 +148,18 @@ func (r *Record) Check() error {
 		for i := range list {
 			l := &list[i]
 			if l.Owner.Session == 0 || l.First < 0 || l.Last < l.First || l.Mode > Exclusive {
-				return bad("an impossible lock")
+				return bad("an invalid lock")
 			}
 			if i > 0 && order(list[i-1], *l) >= 0 {
-				return bad("their order")
+				return bad("locks out of order")
 			}
 			if before := last[l.Owner]; before != nil && (before.Last >= l.First || before.Last+1 == l.First && before.Mode == l.Mode) {
-				return bad("two of one owner that overlap, or should be one")
+				return bad("two locks of one owner overlap or are not merged")
 			}
 			last[l.Owner] = l
 			// An earlier lock that overlaps this one belongs to another owner, by the check above.
 			if exclusive >= l.First || l.Mode == Exclusive && shared >= l.First {
-				return bad("two that exclude one another")
+				return bad("two locks conflict")
 			}
 			if l.Mode == Exclusive {
 				exclusive = max(exclusive, l.Last)

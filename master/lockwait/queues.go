@@ -84,11 +84,12 @@ func (q *Queues) Join(place Place, inode dfs.InodeID, k locks.Kind, want locks.L
 	defer q.mu.Unlock()
 	w = q.places[place]
 	if w != nil && (w.inode != inode || w.kind != k || w.want != want) {
-		return nil, nil, dfserr.Errorf(dfserr.ErrInvalid, "place %d of session %d is for another lock", place.Wait, place.Session)
+		return nil, nil, dfserr.Errorf(dfserr.ErrInvalid, "queue position %d of session %d is for another lock", place.Wait, place.Session)
 	}
 	if w == nil {
 		if len(q.files[inode]) >= maxLockQueue {
-			return nil, nil, dfserr.Errorf(dfserr.ErrNoLocks, "%d wait for locks on inode %d, the limit", maxLockQueue, inode)
+			return nil, nil, dfserr.Errorf(dfserr.ErrNoLocks, "%d requests are waiting for locks on inode %d, which is the limit",
+				maxLockQueue, inode)
 		}
 		w = &Waiter{place: place, inode: inode, kind: k, want: want, arrived: time.Now(), news: make(chan struct{})}
 		q.files[inode] = append(q.files[inode], w)

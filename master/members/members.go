@@ -48,7 +48,7 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 	// Validate first, so that a request for an impossible certificate does not use up the token.
 	switch {
 	case !slices.Contains(auth.Roles(), role):
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "nobody joins as a %.20q", role)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "cannot join with role %.20q", role)
 	case replaces:
 	case role == auth.Chunkserver:
 		if id, err = dfs.ParseServerID(name); err != nil {
@@ -102,7 +102,7 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 	}
 	taken = true
 	who := auth.Identity{Cluster: s.Cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers()}
-	s.Log.Info("a member has joined", "member", who.String(), "replaces", r.GetReplace())
+	s.Log.Info("member joined", "member", who.String(), "replaces", r.GetReplace())
 	reply, err := s.authority.Issue(who, r.GetPublicKey())
 	if err == nil && old != nil {
 		reply.Rack = old.Rack
@@ -140,7 +140,7 @@ func (s *Service) replaceServer(ctx context.Context, node string, secret, key []
 		return nil, "", err
 	}
 	if !admits {
-		return nil, "this token is not known here, has ended, or was used. An administrator makes another by 'dfs admin token chunkserver'", nil
+		return nil, "this token is unknown, has expired or was already used. Ask an administrator for a new one ('dfs admin token chunkserver')", nil
 	}
 	return s.replicas.BeginReplacement(ctx, node)
 }
@@ -186,7 +186,8 @@ func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 			return machine, nil
 		}
 	}
-	return machine, dfserr.Errorf(dfserr.ErrNoAccess, "%s %s gives no certificate for users %.100q", machine.Role, machine.ID, users)
+	return machine, dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is not allowed to request a certificate for users %.100q",
+		machine.Role, machine.ID, users)
 }
 
 // Bounds of a token.
@@ -221,21 +222,23 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 	case s.authority == nil:
 		return auth.Token{}, NoCA()
 	case !slices.Contains(auth.TokenRoles(), role):
-		return bad("token for a %q: want one of %s", role, auth.TokenRoles())
+		return bad("invalid token role %q: expected one of %s", role, auth.TokenRoles())
 	case life < time.Second || life > MaxTokenLife:
-		return bad("token for %v: want 1s to %.0fh", life, MaxTokenLife.Hours())
+		return bad("invalid token lifetime %v: expected 1s to %.0fh", life, MaxTokenLife.Hours())
 	case joins < 1 || joins > maxTokenJoins:
-		return bad("token for %d members: want 1 to %d", joins, maxTokenJoins)
+		return bad("invalid token for %d members: expected 1 to %d", joins, maxTokenJoins)
 	case role.Numbered() && name != "":
-		return bad("a %s is known by its id: its token has no name", role)
+		return bad("a %s is identified by its id, so its token takes no name", role)
 	case role != auth.Client && (o.Users.Limited() || o.Users.Gateway):
-		return bad("a token for a %s that asks on behalf of some users, only reads, stays below a directory or is a gateway: only clients do", role)
+		return bad("a token for a %s cannot be limited to users, to reading or to a directory, or be for a gateway: only a client token can", role)
 	case (o.Users.Path != "" || o.Users.Gateway) && s.Level < fsm.LevelGateway:
-		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know gateways, and clients that stay below a directory: upgrade them")
+		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported,
+			"some masters do not support gateways or clients that are limited to a directory: upgrade them")
 	case o.Users.Gateway && o.Users.Groups != nil:
-		return bad("a token for a gateway on which everybody counts as one user: name its users by --uids")
+		return bad("a gateway token cannot map all users to one user: specify its users with --uids")
 	case !role.Numbered() && joins != 1:
-		return bad("token for %d members called %s: each would put out the one before; make a token for each, with a name of its own", joins, name)
+		return bad("token for %d members named %s: each would replace the previous one; create a token with a different name for each",
+			joins, name)
 	}
 	if !role.Numbered() {
 		if err := auth.CheckName(name); err != nil {
@@ -261,7 +264,8 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 
 // NoCA returns the error of a master without certificates.
 func NoCA() error {
-	return dfserr.Errorf(dfserr.ErrUnsupported, "this cluster has no certificates: it is for one machine ('dfs init' makes one for many)")
+	return dfserr.Errorf(dfserr.ErrUnsupported,
+		"this cluster does not use certificates and is limited to one machine ('dfs init' creates a cluster for several machines)")
 }
 
 // ListTokens returns the tokens that can still be used.

@@ -49,7 +49,7 @@ func checkBatch(r *dfsv1.BatchRequest) error {
 		create, set := c.GetCreate(), c.GetSetAttr()
 		if create.GetOpen() || create.GetWantChunk() || create.GetUnnamed() ||
 			create.GetMakeParents() || set != nil && (set.Replication != nil || set.Flags != nil) {
-			return dfserr.Errorf(dfserr.ErrInvalid, "a batch opens no files, makes no parents, and sets neither replication nor flags")
+			return dfserr.Errorf(dfserr.ErrInvalid, "a batch cannot open files, create parent directories, or set replication or flags")
 		}
 	}
 	return nil

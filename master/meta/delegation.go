@@ -91,7 +91,8 @@ func (s *Service) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *names
 // revokeDelegation fences an unresponsive holder's unfinished changes and ends its delegation. It
 // retries until it succeeds or ctx ends.
 func (s *Service) revokeDelegation(ctx context.Context, r *coherence.Delegation) {
-	s.Log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
+	s.Log.Warn("client with a delegation is not responding; revoking it and discarding its unfinished changes",
+		"inode", uint64(r.Inode), "session", uint64(r.Holder))
 	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
 		err := s.fenceDelegation(ctx, r)
@@ -99,7 +100,7 @@ func (s *Service) revokeDelegation(ctx context.Context, r *coherence.Delegation)
 			s.Coherence.Fenced(r, time.Now())
 			return
 		}
-		s.Log.Debug("the writes of a silent client are not fenced yet", "inode", uint64(r.Inode), "error", err)
+		s.Log.Debug("cannot fence the writes of an unresponsive client yet", "inode", uint64(r.Inode), "error", err)
 		if p.Wait(ctx) != nil {
 			return
 		}
@@ -193,7 +194,8 @@ func (s *Service) Resume(
 	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
 ) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
 	if len(dirty) > coherence.MaxDelegations {
-		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), coherence.MaxDelegations)
+		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d reports write-back on %d files, the limit is %d",
+			id, len(dirty), coherence.MaxDelegations)
 	}
 	if len(dirty) > 0 {
 		// Confirm the leadership, so that the state is current.

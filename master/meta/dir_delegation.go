@@ -52,7 +52,7 @@ func (s *Service) onlyUser(id dfs.SessionID, dir dfs.InodeID, now time.Time) boo
 // checkFiles bounds the list of files whose use by other sessions a session asks about.
 func checkFiles(files []uint64) error {
 	if len(files) > dfs.FilesAsked {
-		return dfserr.Errorf(dfserr.ErrTooBig, "a question about %d files, the limit is %d", len(files), dfs.FilesAsked)
+		return dfserr.Errorf(dfserr.ErrTooBig, "a query about %d files, the limit is %d", len(files), dfs.FilesAsked)
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ const maxChange = 64 * dfs.KiB
 
 func checkChanges(r *dfsv1.ChangeNamesRequest) error {
 	if n := max(len(r.GetChanges()), len(r.GetRights())); n > fsm.MaxNameChanges {
-		return dfserr.Errorf(dfserr.ErrTooBig, "%d changes of names, the limit is %d", n, fsm.MaxNameChanges)
+		return dfserr.Errorf(dfserr.ErrTooBig, "%d directory operations, the limit is %d", n, fsm.MaxNameChanges)
 	}
 	if err := checkFiles(r.GetFiles()); err != nil {
 		return err
@@ -132,17 +132,17 @@ func checkChanges(r *dfsv1.ChangeNamesRequest) error {
 			return err
 		}
 		if n := proto.Size(c); n > maxChange {
-			return dfserr.Errorf(dfserr.ErrTooBig, "a change of names of %d bytes, the limit is %d", n, maxChange)
+			return dfserr.Errorf(dfserr.ErrTooBig, "a directory operation of %d bytes, the limit is %d", n, maxChange)
 		}
 		if made := c.GetCreate(); made.GetMode()&namespace.TypeMask == namespace.TypeDir && (made.GetOpen() || made.GetWantChunk()) {
-			return dfserr.Errorf(dfserr.ErrInvalid, "directory %.32q is to be made as a file is", made.GetName())
+			return dfserr.Errorf(dfserr.ErrInvalid, "directory %.32q cannot be created with options that are for files", made.GetName())
 		}
 		for _, ref := range []*dfsv1.Ref{
 			c.GetCreate().GetParent(), c.GetRemove().GetParent(), c.GetRename().GetOldParent(),
 			c.GetRename().GetNewParent(), c.GetLink().GetTarget(), c.GetLink().GetParent(), c.GetSetAttr().GetRef(),
 		} {
 			if len(ref.GetPath()) > 0 {
-				return dfserr.Errorf(dfserr.ErrInvalid, "a change of names behind with the path %.32q", ref.GetPath())
+				return dfserr.Errorf(dfserr.ErrInvalid, "a write-back directory operation cannot use the path %.32q", ref.GetPath())
 			}
 		}
 	}

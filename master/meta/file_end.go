@@ -93,14 +93,14 @@ func (s *Service) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespa
 	}
 	last, ok, err := s.fileChunk(id, n.Chunks-1)
 	if err == nil && !ok {
-		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk has gone", id)
+		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk no longer exists", id)
 	}
 	if err != nil || !s.replicas.MayOrder(last) {
 		return err
 	}
 	_, err = s.replicas.Length(ctx, last, true)
 	if isGone(err) {
-		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: chunk %s has gone", id, last)
+		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: chunk %s no longer exists", id, last)
 	}
 	return err
 }
@@ -161,7 +161,7 @@ func (s *Service) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID
 	defer moved()
 	done, ok := s.sessions.BeginTrimming(id)
 	if !ok {
-		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: somebody is told where to write", id)
+		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: a client is being given a chunk to write to", id)
 	}
 	defer done()
 	version := dfs.Version(0)

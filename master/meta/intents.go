@@ -49,12 +49,12 @@ func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*d
 		// Clients of earlier releases offer the data of files that need a chunk. The master cannot
 		// guarantee that a chunkserver will have space for it. After this error the client waits
 		// for the replicas; after ErrInvalid it would send no intents at all.
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master keeps no file data on its way to a chunk")
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master does not log intents with data for chunks")
 	}
 	number := uint64(0)
 	for _, c := range r.GetChanges() {
 		if c.GetNumber() <= number {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "change %d of names after %d", c.GetNumber(), number)
+			return nil, dfserr.Errorf(dfserr.ErrInvalid, "directory operation %d after %d", c.GetNumber(), number)
 		}
 		number = c.GetNumber()
 	}
@@ -70,7 +70,7 @@ func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*d
 	// the client, which may send the changes only after that, would believe them committed.
 	check := func() error {
 		if s.MultiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client then waits for the commit
-			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
+			return dfserr.Errorf(dfserr.ErrInvalid, "intents are not supported with several masters")
 		}
 		if !s.sessions.Alive(session) {
 			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", session)
@@ -197,7 +197,7 @@ func (s *Service) commitIntent(ctx context.Context, in intents.Intent) error {
 		return err
 	}
 	s.audit.Intents(s.sessions.MemberOf(in.Session), r, res)
-	const lost = "changes of names came to nothing that a client had made and not told"
+	const lost = "write-back directory operations that a client had logged as intents failed and are lost"
 	if refused := res.GetRefused(); err != nil {
 		s.Log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
 	} else if len(refused) > 0 { // the audit log lists each one
@@ -244,7 +244,7 @@ func (s *Service) intentsLoop(ctx context.Context) {
 		for _, session := range s.intents.Older(time.Now().Add(-intentsTimeout)) {
 			list, reopen := s.intents.Freeze(session)
 			if err := s.commitChanges(ctx, list); err != nil && ctx.Err() == nil {
-				s.Log.Warn("changes that a client has made and not told are not made yet", "session", uint64(session), "error", err)
+				s.Log.Warn("cannot commit a client's intents yet", "session", uint64(session), "error", err)
 			}
 			reopen()
 			for _, in := range list {

@@ -21,7 +21,8 @@ func checkHeader(h *dfsv1.MutationHeader) error {
 
 func checkCaller(c *dfsv1.Caller) error {
 	if len(c.GetGroups()) > auth.MaxGroups {
-		return dfserr.Errorf(dfserr.ErrTooBig, "user %d is in %d groups, and dfs takes at most %d", c.GetUid(), len(c.GetGroups()), auth.MaxGroups)
+		return dfserr.Errorf(dfserr.ErrTooBig, "user %d is in %d groups, but dfs supports at most %d",
+			c.GetUid(), len(c.GetGroups()), auth.MaxGroups)
 	}
 	return checkCapabilities(c.GetCapabilities())
 }

@@ -91,7 +91,7 @@ func (s *Service) AwaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*df
 	session := dfs.SessionID(r.GetSession())
 	place := lockwait.Place{Session: session, Wait: r.GetWait()}
 	if r.GetWait() == 0 {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "waiting for a lock needs a number")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a request that waits for a lock needs a wait number")
 	}
 	if r.GetLeave() {
 		s.locks.Leave(place)

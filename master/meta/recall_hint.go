@@ -72,7 +72,7 @@ func ReadRecallHint(dir string, cluster dfs.ClusterID, last dfs.Index, log hclog
 		index = 0
 	}
 	if err != nil {
-		log.Warn("how far cache leases were called back is not known: the first answers take up to 3 s", "file", path, "error", err)
+		log.Warn("cannot read the cache recall index; the first requests may take up to 3 s", "file", path, "error", err)
 		return 0
 	}
 	return index
@@ -96,7 +96,7 @@ func (s *Service) recordRecalledLoop(ctx context.Context) {
 		}
 		err := writeRecalled(path, s.Cluster, index)
 		if err != nil && !failed {
-			s.Log.Warn("how far cache leases are called back cannot be noted: after the next start the first answers take up to 3 s",
+			s.Log.Warn("cannot record the cache recall index; after the next start the first requests may take up to 3 s",
 				"file", path, "error", err)
 		}
 		if failed = err != nil; !failed {

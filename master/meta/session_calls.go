@@ -24,7 +24,7 @@ import (
 // OpenSession begins a session.
 func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (*dfsv1.OpenSessionReply, error) {
 	if id := dfs.ClusterID(r.GetClusterId()); id != 0 && id != s.Cluster {
-		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "the client wants cluster %s, this is %s", id, s.Cluster)
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "the client expects cluster %s, but this is cluster %s", id, s.Cluster)
 	}
 	if len(r.GetClient()) > fsm.MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), fsm.MaxClientText)

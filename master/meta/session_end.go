@@ -45,7 +45,7 @@ func (s *Service) endExpired(ctx context.Context, id dfs.SessionID) {
 	if _, err := s.endSession(ctx, id); err != nil {
 		s.sessions.Revive(id)
 		if ctx.Err() == nil {
-			s.Log.Warn("ending a session failed", "session", uint64(id), "error", err)
+			s.Log.Warn("cannot end session", "session", uint64(id), "error", err)
 		}
 		return
 	}

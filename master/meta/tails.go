@@ -91,12 +91,12 @@ func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.
 		if waited, err := s.awaitWriteRecall(ctx, id, n); err != nil {
 			return 0, err
 		} else if waited {
-			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: writes behind have ended since it was read", id)
+			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: a write delegation has ended since it was read", id)
 		}
 	} else if s.beginWriteRecall(ctx, id, n) != nil {
 		// The writes in flight may need a new chunk, and the caller keeps the file's end from
 		// moving, so waiting for them could deadlock.
-		return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d is written behind again", id)
+		return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d has a write delegation again", id)
 	}
 	if !n.TailOpen || n.Chunks == 0 {
 		return n.Length, nil
@@ -110,7 +110,7 @@ func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.
 		return 0, err
 	}
 	if !ok {
-		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk has gone", id)
+		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk no longer exists", id)
 	}
 	length, err := s.lengthUpTo(ctx, n, n.Chunks-1, last, hold)
 	if err != nil || length > 0 {
@@ -136,7 +136,7 @@ func (s *Service) lengthUpTo(ctx context.Context, n *namespace.Inode, index int6
 	length, err := s.replicas.Length(ctx, chunk, hold)
 	switch {
 	case isGone(err):
-		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, the file's %d., has gone", chunk, index)
+		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, at index %d of the file, no longer exists", chunk, index)
 	case err != nil || length == 0:
 		return 0, err
 	}
@@ -261,7 +261,7 @@ func (s *Service) finalizeLoop(ctx context.Context) {
 			}
 			g.Go(func() error {
 				if err := s.finalizeTail(ctx, id); err != nil {
-					s.Log.Debug("tail not settled yet", "inode", uint64(id), "error", err)
+					s.Log.Debug("cannot finalize open tail yet", "inode", uint64(id), "error", err)
 					s.openTails.later(id)
 				} else {
 					s.openTails.forget(id)
@@ -303,7 +303,7 @@ func (s *Service) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 		if s.sessions.Writers(id) > 0 {
 			return nil
 		}
-		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: somebody is told where to write", id)
+		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: a client is being given a chunk to write to", id)
 	}
 	defer done()
 	n, err = s.Inode(id)

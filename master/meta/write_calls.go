@@ -55,16 +55,17 @@ func checkCreate(r *dfsv1.CreateRequest) error {
 	}
 	switch {
 	case r.GetUnnamed() && (len(r.GetName()) > 0 || !r.GetOpen() || r.GetTruncate()):
-		return dfserr.Errorf(dfserr.ErrInvalid, "a file without a name is made open, and has none")
+		return dfserr.Errorf(dfserr.ErrInvalid, "an unnamed file must be created open, without a name and without truncation")
 	case r.GetOpen() && r.GetMode()&namespace.TypeMask == namespace.TypeDir:
-		return dfserr.Errorf(dfserr.ErrInvalid, "directory %q is not opened for writing", r.GetName())
+		return dfserr.Errorf(dfserr.ErrInvalid, "directory %q cannot be opened for writing", r.GetName())
 	case len(r.GetData()) > dfs.InlineMax:
 		return dfserr.Errorf(dfserr.ErrFileTooLarge, "create %q with %d bytes of data, the limit is %d", r.GetName(), len(r.GetData()), dfs.InlineMax)
 	case len(r.GetSymlinkTarget()) > dfs.SymlinkMax:
 		return dfserr.Errorf(dfserr.ErrNameTooLong, "link target of %q is %d bytes long, the limit is %d",
 			r.GetName(), len(r.GetSymlinkTarget()), dfs.SymlinkMax)
 	case r.GetChunkSize() != 0 && !dfs.ValidChunkSize(r.GetChunkSize()):
-		return dfserr.Errorf(dfserr.ErrInvalid, "chunk size %d: want a power of two from %d to %d", r.GetChunkSize(), dfs.MinChunkSize, dfs.MaxChunkSize)
+		return dfserr.Errorf(dfserr.ErrInvalid, "chunk size %d: expected a power of two from %d to %d",
+			r.GetChunkSize(), dfs.MinChunkSize, dfs.MaxChunkSize)
 	case r.GetReplication() > dfs.MaxReplication:
 		return dfserr.Errorf(dfserr.ErrInvalid, "replication %d, the limit is %d", r.GetReplication(), dfs.MaxReplication)
 	}
@@ -474,7 +475,7 @@ func (s *Service) applyTruncation(ctx context.Context, id dfs.InodeID, length in
 		return err
 	}
 	if err := s.replicas.ApplyTruncation(ctx, chunk); err != nil && !isGone(err) {
-		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be cut now (%v)", id, chunk, err)
+		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (c *Config) Create(state *fsm.FSM) (*Authority, error) {
 // MissingKey returns the error for a missing CA key.
 func (c *Config) MissingKey() error {
 	return dfserr.Errorf(dfserr.ErrNotExist,
-		"the key of the cluster's CA, %s, is missing, and machines have certificates that it made: put the file back from a copy",
+		"the key of the cluster's CA, %s, is missing, but machines hold certificates that it signed: restore the file from a copy",
 		filepath.Join(c.KeyDir, CAFile))
 }
 
@@ -175,7 +175,7 @@ func (a *Authority) RenewLoop(ctx context.Context, log hclog.Logger) {
 			err = a.Holder.Replace(next)
 		}
 		if err != nil {
-			log.Error("the master's certificate could not be renewed", "error", err)
+			log.Error("cannot renew the master's certificate", "error", err)
 		}
 	}
 }

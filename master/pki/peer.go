@@ -21,7 +21,7 @@ func CheckServerIdentity(ctx context.Context, id dfs.ServerID) error {
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver && v.Identity.ID == id.String() {
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s speaks for chunkserver %s", v.Identity.Role, v.Identity.ID, id)
+	return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is not allowed to act as chunkserver %s", v.Identity.Role, v.Identity.ID, id)
 }
 
 // PeerUsers returns the users for which the sender of a call may act, and its limits.

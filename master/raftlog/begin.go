@@ -33,7 +33,7 @@ func Begin(ctx context.Context, fsys vfs.FS, dir, id string, index dfs.Index, st
 		}
 	}
 	if entries, err := fsys.ReadDir(snap); err != nil || len(entries) > 0 {
-		return errors.Join(err, dfserr.Errorf(dfserr.ErrNotEmpty, "begin a raft log in %s", dir))
+		return errors.Join(err, dfserr.Errorf(dfserr.ErrNotEmpty, "create a raft log in %s", dir))
 	}
 	if err := beginCheckpoint(ctx, fsys, snap, index, state); err != nil {
 		return err
@@ -84,7 +84,7 @@ func beginCheckpoint(ctx context.Context, fsys vfs.FS, snap string, index dfs.In
 
 func beginError(err error) error {
 	if vfs.IsNoSpace(err) {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "no room for the first checkpoint")
+		return dfserr.Errorf(dfserr.ErrNoSpace, "not enough free space for the first checkpoint")
 	}
 	return dfserr.Errorf(err, "write the first checkpoint")
 }

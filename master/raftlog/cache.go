@@ -133,7 +133,8 @@ func (c *logCache) keepAfterSnapshot(rec record, first, last uint64) error {
 	if !c.follows(rec) {
 		err := c.segmentLog.DeleteRange(first, last)
 		return c.latch.fail(errors.Join(err, dfserr.Errorf(dfserr.ErrUnavailable,
-			"raft log: entries up to %d contradict the leader's snapshot of index %d and were dropped: the master starts again without them",
+			"raft log: entries up to %d contradict the leader's snapshot of "+
+				"index %d and were dropped: the master must restart without them",
 			last, rec.index)))
 	}
 	c.cacheMu.RLock()
@@ -141,7 +142,7 @@ func (c *logCache) keepAfterSnapshot(rec record, first, last uint64) error {
 	c.cacheMu.RUnlock()
 	if conf > rec.index { // Raft has reverted to the snapshot's members, and rereads later configurations only at startup
 		return c.latch.fail(dfserr.Errorf(dfserr.ErrUnavailable,
-			"raft log: entry %d changes the members after the leader's snapshot of index %d: the master starts again with them",
+			"raft log: entry %d changes the membership after the leader's snapshot of index %d: the master must restart to apply it",
 			conf, rec.index))
 	}
 	return nil

@@ -75,7 +75,7 @@ func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	switch {
 	case err == nil:
 	case errors.Is(err, dfserr.ErrNoSpace):
-		s.logger.Warn("the raft log stays long for now: no room for a checkpoint", "error", err)
+		s.logger.Warn("cannot compact the raft log: not enough free space for a checkpoint", "error", err)
 		s.mu.Lock()
 		s.retryAt = time.Now().Add(checkpointRetryDelay)
 		s.mu.Unlock()
@@ -253,7 +253,7 @@ func (s *snapshotStore) openCheckpoint(ctx context.Context) (dfs.Index, io.ReadC
 		h := crc32.New(castagnoli)
 		_, err = io.Copy(h, &ctxReader{ctx, &fileReader{f: f, off: ckptHeadSize, size: ckptHeadSize + size}})
 		if err == nil && h.Sum32() != sum {
-			err = dfserr.Errorf(dfserr.ErrCorrupt, "stream has CRC %08x, stored is %08x", h.Sum32(), sum)
+			err = dfserr.Errorf(dfserr.ErrCorrupt, "stream has CRC %08x, but the stored value is %08x", h.Sum32(), sum)
 		}
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			err = dfserr.Errorf(dfserr.ErrCorrupt, "shorter than the %d bytes it announces", size)

@@ -45,7 +45,7 @@ func unseal(index uint64, data []byte) ([]byte, error) {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "log entry %d has %d bytes", index, len(data))
 	}
 	if got, want := envelopeSum(data), binary.BigEndian.Uint32(data[4:]); got != want {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "log entry %d has CRC %08x, stored is %08x", index, got, want)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "log entry %d has CRC %08x, but the stored value is %08x", index, got, want)
 	}
 	if binary.BigEndian.Uint16(data) != envelopeMagic || data[2] != envelopeFormat {
 		return nil, dfserr.Errorf(dfserr.ErrFormat, "log entry %d begins with %x", index, data[:4])

@@ -131,7 +131,7 @@ func (m *stateMachine) Restore(r io.ReadCloser) error {
 		return m.latch.fail(err)
 	}
 	if got := m.cfg.State.Applied(); got > rec.state {
-		return m.latch.fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot of index %d brought state %d", rec.index, got))
+		return m.latch.fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot of index %d restored the state to index %d", rec.index, got))
 	}
 	if err := m.snaps.loaded(m.cfg.State.Applied()); err != nil {
 		return m.latch.fail(err)

@@ -87,16 +87,17 @@ func (s *layer) check(c net.Conn) error {
 	case g.cluster != s.cfg.Cluster:
 		return dfserr.Errorf(dfserr.ErrWrongCluster, "master %s of cluster %s", g.from, g.cluster)
 	case g.to != s.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
-		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s looks for master %s, which has been here before", g.from, g.to)
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s is trying to reach master %s, which previously had this address",
+			g.from, g.to)
 	}
 	if last, alone := s.isSoleVoter(); alone && last < g.calleeMinIndex { // it would become the leader without those entries
 		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict,
-			"master %s knows it with entries up to %d, and it has %d, from before there were others",
+			"master %s knows that this master had entries up to %d, but it has only %d, from before other masters joined",
 			g.from, g.calleeMinIndex, last))
 	}
 	s.minIndex.Store(max(s.minIndex.Load(), g.calleeMinIndex))
 	if had := uint64(s.cfg.KnownIndex(g.from)); g.callerLastIndex < had {
-		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy",
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s had entries up to %d, but connects with only %d: its disk is an old copy",
 			g.from, had, g.callerLastIndex)
 	}
 	return nil

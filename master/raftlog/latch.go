@@ -25,7 +25,7 @@ func (l *latch) fail(err error) error {
 	}
 	l.once.Do(func() {
 		l.cause.Store(&err)
-		l.logger.Error("raft storage failed, nothing is acknowledged any more", "error", err)
+		l.logger.Error("raft storage failed; this master has stopped acknowledging entries", "error", err)
 		close(l.ch)
 	})
 	return l.err()

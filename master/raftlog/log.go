@@ -144,7 +144,7 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 		return errors.Join(err, f.Close())
 	}
 	if seg == nil { // the segment was created, but holds nothing that was acknowledged
-		s.logger.Warn("removing a raft log segment that was never finished", "file", name)
+		s.logger.Warn("removing unfinished raft log segment", "file", name)
 		return errors.Join(f.Close(), s.remove(first))
 	}
 	if n := len(s.segments); n > 0 {
@@ -153,7 +153,7 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 		}
 	}
 	if torn {
-		s.logger.Warn("cutting the torn tail of the raft log", "file", name, "offset", seg.end)
+		s.logger.Warn("truncating torn tail of the raft log", "file", name, "offset", seg.end)
 	}
 	if err := seg.truncateToEnd(); err != nil {
 		return errors.Join(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: %v", err), f.Close())

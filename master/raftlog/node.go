@@ -136,7 +136,8 @@ func (n *Node) mayVote() error {
 	}
 	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
 		return dfserr.Errorf(dfserr.ErrUnavailable,
-			"master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up",
+			"master %s had entries up to %d, but restarted with only %d: "+
+				"its disk is an old copy, and it will not vote until it has caught up",
 			n.cfg.ID, had, last)
 	}
 	return nil
@@ -280,7 +281,7 @@ func (n *Node) snapshotLoop() {
 			continue
 		}
 		if err := n.snapshot(); err != nil && n.ctx.Err() == nil {
-			n.cfg.Logger.Warn("the log cannot be shortened for now", "error", err)
+			n.cfg.Logger.Warn("cannot compact the raft log yet", "error", err)
 		}
 	}
 }

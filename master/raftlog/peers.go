@@ -61,7 +61,7 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 		err := o.NetworkTransport.AppendEntries(id, target, args, resp)
 		if err == nil {
 			if failed {
-				o.logger.Info("another master is reached again", "master", id, "addr", target)
+				o.logger.Info("another master is reachable again", "master", id, "addr", target)
 			}
 			if resp.Term == args.Term { // otherwise it does not follow this leader
 				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
@@ -74,7 +74,7 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 			return nil
 		}
 		if !failed {
-			o.logger.Warn("another master cannot be reached", "master", id, "addr", target, "error", err)
+			o.logger.Warn("cannot reach another master", "master", id, "addr", target, "error", err)
 		}
 		select {
 		case <-time.After(redialPause):
@@ -201,7 +201,8 @@ func (o *peerTransport) watchAppend(l *latch) (end func()) {
 	began, term := o.next(), r.CurrentTerm()
 	hangs := time.AfterFunc(appendTimeout, func() {
 		if o.confirm(began, term, "") {
-			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: an append has taken %v, and the other masters can go on without this one", appendTimeout))
+			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed,
+				"raft log: an append has taken %v, and the other masters can continue without this one", appendTimeout))
 		}
 	})
 	return func() { hangs.Stop() }

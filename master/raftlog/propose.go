@@ -112,7 +112,7 @@ func (n *Node) translate(err error) error {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout):
 		return dfserr.Errorf(dfserr.ErrNotLeader, "master %s", n.cfg.ID)
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
-		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s lost the lead before the outcome was known", n.cfg.ID)
+		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s lost the leadership before the outcome was known", n.cfg.ID)
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return errClosed()
 	}

@@ -121,7 +121,7 @@ func (l *leadership) covers(commit dfs.Index) dfs.Index {
 
 func (n *Node) notLeading() error {
 	_, id := n.raft.LeaderWithID()
-	return dfserr.Errorf(dfserr.ErrNotLeader, "master %s; leading is %q", n.cfg.ID, id)
+	return dfserr.Errorf(dfserr.ErrNotLeader, "master %s; the leader is %q", n.cfg.ID, id)
 }
 
 // barrierLoop runs one round at a time. Callers that arrive during a round share the next one.

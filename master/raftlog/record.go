@@ -47,7 +47,7 @@ func decodeSegmentHead(b []byte, first uint64) (chain uint32, err error) {
 	}
 	b = b[:segmentHeadSize]
 	if got, want := crc32.Checksum(b[:20], castagnoli), binary.BigEndian.Uint32(b[20:]); got != want {
-		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "segment head has CRC %08x, stored is %08x", got, want)
+		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "segment head has CRC %08x, but the stored value is %08x", got, want)
 	}
 	if string(b[:8]) != segmentMagic {
 		return 0, dfserr.Errorf(dfserr.ErrFormat, "segment begins with %q", b[:8])

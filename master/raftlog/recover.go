@@ -15,7 +15,8 @@ import (
 
 // recoveryAdvice tells the operator what to do when the current state cannot be recovered from the
 // disk.
-const recoveryAdvice = "keep this directory, have 'dfs admin salvage' make a backup of what is whole in it, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost"
+const recoveryAdvice = "keep this directory, run 'dfs admin salvage' to create a backup from its intact parts, " +
+	"then restore that or a newer backup into an empty directory with 'dfs admin restore'; changes made after the backup are lost"
 
 // checkEnd compares the log with the clean-shutdown marker, if there is one, and removes the
 // marker.
@@ -30,7 +31,8 @@ func (n *Node) checkEnd() error {
 		return err
 	}
 	if last != wantLast || chain != wantChain {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log was closed at entry %d and comes back with entry %d; %s", wantLast, last, recoveryAdvice)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log was closed at entry %d but reopened at entry %d; %s",
+			wantLast, last, recoveryAdvice)
 	}
 	return nil
 }
@@ -115,7 +117,7 @@ func (n *Node) takeReceived(ctx context.Context) error {
 func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) error {
 	applied := n.cfg.State.Applied()
 	reaches := func(from dfs.Index) bool { return first > 0 && first <= uint64(from)+1 && last >= rec.index }
-	n.cfg.Logger.Warn("the state lacks entries that a snapshot covers, rebuilding it", "applied", applied, "snapshot", rec.state)
+	n.cfg.Logger.Warn("metadata store lacks entries that a snapshot covers; rebuilding it", "applied", applied, "snapshot", rec.state)
 	if !reaches(applied) {
 		ckpt := n.snaps.checkpointOnDisk()
 		if ckpt == 0 || ckpt <= applied || !(reaches(ckpt) || ckpt >= rec.state) {
@@ -131,7 +133,7 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 			return fmt.Errorf("rebuild the state from the checkpoint of index %d: %w", ckpt, err)
 		}
 		if got := n.cfg.State.Applied(); got != ckpt {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "checkpoint of index %d brought state %d", ckpt, got)
+			return dfserr.Errorf(dfserr.ErrCorrupt, "checkpoint of index %d restored the state to index %d", ckpt, got)
 		}
 	}
 	// All entries up to the record are committed, because snapshots cover only committed entries.

@@ -121,7 +121,7 @@ func (w *window) record(off int64, first, index uint64, chain uint32) (p place, 
 		return p, nil, err
 	}
 	if got := chainSum(chain, index, b[recordHeadSize:]); got != h.bodySum {
-		return p, fmt.Errorf("entry %d has CRC %08x, stored is %08x", index, got, h.bodySum), nil
+		return p, fmt.Errorf("entry %d has CRC %08x, but the stored value is %08x", index, got, h.bodySum), nil
 	}
 	if size > int64(^uint32(0)) || off > maxSegment {
 		return p, fmt.Errorf("entry %d at offset %d", index, off), nil

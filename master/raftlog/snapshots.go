@@ -391,7 +391,8 @@ func (k *sink) Close() error {
 	s.finishing.Lock()
 	defer s.finishing.Unlock()
 	if rec, _ := s.newest(); k.local && rec.index > k.rec.index {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "snapshot of index %d: one of index %d has come from the leader meanwhile", k.rec.index, rec.index)
+		return dfserr.Errorf(dfserr.ErrUnavailable,
+			"snapshot of index %d: a snapshot of index %d has arrived from the leader in the meantime", k.rec.index, rec.index)
 	}
 	return s.latch.fail(k.finish())
 }
@@ -453,7 +454,7 @@ func (s *snapshotStore) finishSnapshot() error {
 	if err := s.state.Pin(newest.state); err != nil {
 		// History below the state's floor cannot be streamed; a follower that needs it waits for
 		// the next snapshot.
-		s.logger.Warn("state as of the newest snapshot cannot be pinned", "index", newest.state, "error", err)
+		s.logger.Warn("cannot pin the state of the newest snapshot", "index", newest.state, "error", err)
 	} else {
 		s.mu.Lock()
 		s.pinned = newest.state

@@ -164,7 +164,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "stable value %q of %d bytes is no number", key, len(v))
+		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "stable value %q of %d bytes is not a number", key, len(v))
 	}
 	return binary.BigEndian.Uint64(v), nil
 }
@@ -205,7 +205,7 @@ func (s *stableStore) takeEnd() (last uint64, chain uint32, found bool, err erro
 		return 0, 0, false, nil
 	}
 	if len(v) != 12 {
-		return 0, 0, false, dfserr.Errorf(dfserr.ErrCorrupt, "mark of the clean end has %d bytes", len(v))
+		return 0, 0, false, dfserr.Errorf(dfserr.ErrCorrupt, "clean shutdown marker has %d bytes", len(v))
 	}
 	delete(s.values, endKey)
 	if err := writeDurable(s.fs, s.dir, stableFile, encodeStable(s.values)); err != nil {
@@ -226,7 +226,7 @@ func checkSum(b []byte) ([]byte, error) {
 	}
 	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "CRC %08x, stored is %08x", got, sum)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "CRC %08x, but the stored value is %08x", got, sum)
 	}
 	return body, nil
 }

@@ -44,7 +44,7 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) error {
 		return !m.Voter || m.ID == n.cfg.ID || id != "" && m.ID != id
 	})
 	if len(candidates) == 0 {
-		return dfserr.Errorf(dfserr.ErrBusy, "no other master with a vote can take over")
+		return dfserr.Errorf(dfserr.ErrBusy, "no other voting master can take over")
 	}
 	requestSeq, last := n.trans.next(), n.Last()
 	ready := pollUntil(ctx, catchUpTimeout, func() bool {
@@ -55,7 +55,7 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) error {
 		})
 	})
 	if !ready {
-		return n.transferFailed(ctx, t, "does not answer, or lags behind")
+		return n.transferFailed(ctx, t, "is unreachable or lags behind")
 	}
 	select {
 	case n.transfers <- t:
@@ -95,7 +95,7 @@ func (n *Node) transfer(t *transfer) error {
 		return leader != "" && leader != n.cfg.ID
 	})
 	if !succeeded {
-		return n.transferFailed(n.intake, t, "has not won an election in time")
+		return n.transferFailed(n.intake, t, "did not win an election in time")
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func (n *Node) transfer(t *transfer) error {
 func (n *Node) transferFailed(ctx context.Context, t *transfer, why string) error {
 	switch {
 	case ctx.Err() != nil:
-		return dfserr.Errorf(ctx.Err(), "hand the lead to master %s", t.to)
+		return dfserr.Errorf(ctx.Err(), "transfer leadership to master %s", t.to)
 	case !n.IsLeader() || n.Term() != t.term:
 		return n.notLeading()
 	}

@@ -149,7 +149,7 @@ type latchedConn struct {
 func (c *latchedConn) Read(p []byte) (int, error) {
 	if !c.handshakeDone {
 		if err := c.layer.check(c.Conn); err != nil {
-			c.layer.cfg.Logger.Warn("a connection from another master is ended", "from", c.RemoteAddr(), "error", err)
+			c.layer.cfg.Logger.Warn("closing a connection from another master", "from", c.RemoteAddr(), "error", err)
 			return 0, err
 		}
 		c.handshakeDone = true

@@ -102,11 +102,11 @@ func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason
 	rs.background(func(ctx context.Context) {
 		state, err := rs.statVerified(ctx, server, chunk, false)
 		if err != nil {
-			rs.cfg.Log.Warn("a replica said to be corrupt could not be verified",
+			rs.cfg.Log.Warn("cannot verify replica that was reported as corrupt",
 				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
 			return
 		}
-		rs.cfg.Log.Warn("a replica said to be corrupt was verified",
+		rs.cfg.Log.Warn("verified replica that was reported as corrupt",
 			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
 		if state.GetState() == "corrupt" {
 			rs.repairs.corrupt(chunk, server)

@@ -39,7 +39,7 @@ func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error 
 		case verifyErr != nil:
 			err = verifyErr
 		case state.GetState() == "valid" && (r.isCorrupt(c.Chunk, s) || !takesCorrupt()):
-			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being mended", c.Chunk)
+			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being repaired", c.Chunk)
 		case state.GetState() == "valid":
 			return nil
 		case state.GetState() == "corrupt":

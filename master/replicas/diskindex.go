@@ -70,7 +70,7 @@ func (rs *Replicas) diskIndexLoop(ctx context.Context) {
 		}
 		for cmd := rs.diskIndexes.command(); cmd != nil; cmd = rs.diskIndexes.command() {
 			if _, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: cmd}}); err != nil {
-				rs.cfg.Log.Debug("what chunkservers have noted is not committed", "error", err)
+				rs.cfg.Log.Debug("cannot commit the indexes that chunkservers have recorded", "error", err)
 				break
 			}
 		}

@@ -51,9 +51,9 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 	}
 	switch {
 	case s.State == cluster.Dead:
-		return nil, "it is dead: its replicas are made anew already. 'dfs admin forget' removes it", nil
+		return nil, "it is dead, and its chunks are already being re-replicated. Remove it with 'dfs admin forget'", nil
 	case s.State != cluster.Live:
-		return nil, "the master does not hear it. Start it again; or wait: its replicas are made anew when it is dead", nil
+		return nil, "the master receives no heartbeats from it. Start it again, or wait until it is declared dead and its chunks are re-replicated", nil
 	}
 	if plan, err = rs.sketchDrain(ctx, id); err != nil {
 		return nil, "", err
@@ -79,7 +79,7 @@ func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining b
 	delete(rs.repairs.left, id)
 	delete(rs.repairs.toCopy.drain, id)
 	rs.repairs.mu.Unlock()
-	rs.cfg.Log.Info("draining of a chunkserver", "server", id.String(), "on", draining)
+	rs.cfg.Log.Info("chunkserver drain state changed", "server", id.String(), "draining", draining)
 	rs.repairs.wake()
 	return nil
 }
@@ -147,11 +147,12 @@ func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	need := max(plan.Want, dfs.DefaultReplication)
 	switch {
 	case plan.Lack == repair.LackServers, others < need:
-		return fmt.Sprintf("there are too few other chunkservers that take replicas: %d, and it takes %d. Start another one first", others, need)
+		return fmt.Sprintf("too few other chunkservers accept replicas: there are %d, and %d are needed. Start another chunkserver first",
+			others, need)
 	case plan.Lack == repair.LackRacks:
-		return "replicas would be in one rack only, and are in two now. Start another chunkserver in a second rack first"
+		return "replicas that span two racks would end up in one. Start another chunkserver in a second rack first"
 	case plan.Lack == repair.LackSpace:
-		return "the other chunkservers have no room for what it has. Add one, or a disk, or remove files"
+		return "the other chunkservers do not have enough free space for its replicas. Add a chunkserver or a disk, or remove files"
 	}
 	return ""
 }

@@ -49,7 +49,7 @@ func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 	}
 	if len(keep) < len(r.Replicas) {
 		if !rs.mayReduceTo(id, &r, keep) {
-			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the failed disk", id)
+			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the failed disk", id)
 		}
 		if r, err = rs.reconfigure(ctx, id, r, keep, "its last replica is on a failed disk"); err != nil {
 			return err

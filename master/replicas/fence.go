@@ -90,7 +90,7 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 	if err != nil || r.Version > version {
 		return err
 	}
-	_, err = rs.reconfigure(ctx, id, r, chain(r.Replicas, rs.fleet.alive), "writers have gone")
+	_, err = rs.reconfigure(ctx, id, r, chain(r.Replicas, rs.fleet.alive), "its writers are gone")
 	if errors.Is(err, dfserr.ErrStaleVersion) {
 		return nil // a truncation has already given it a new version
 	}
@@ -172,7 +172,7 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 	for _, id := range dropped {
 		rs.fleet.forgetLeases(id)
 		if err := rs.fleet.awaitFence(ctx, id, inherited); err != nil {
-			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was cut off and may still be read (%v)", id, err)
+			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 		}
 	}
 	return nil
@@ -186,7 +186,7 @@ func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []re
 		items = items[len(batch):]
 		done, err := rs.deleteReplicas(ctx, server, batch, fenceOnly)
 		if err != nil {
-			rs.cfg.Log.Debug("chunks that were cut off are not fenced yet", "server", server.String(), "chunks", len(batch), "error", err)
+			rs.cfg.Log.Debug("cannot fence truncated chunks yet", "server", server.String(), "chunks", len(batch), "error", err)
 			return
 		}
 		for _, it := range batch {

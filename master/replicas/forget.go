@@ -25,9 +25,10 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 	}
 	switch silent := time.Since(s.HeardAt).Round(time.Second); {
 	case s.State == cluster.Live:
-		return fmt.Sprintf("it is live. Stop it, and repeat this when it has been silent for %v", rs.Settings().DeadAfter), nil
+		return fmt.Sprintf("it is live. Stop it, and try again when it has been down for %v", rs.Settings().DeadAfter), nil
 	case s.State != cluster.Dead:
-		return fmt.Sprintf("the master has not heard it for %v, and gives it up after %v. Repeat this then", silent, rs.Settings().DeadAfter), nil
+		return fmt.Sprintf("the master has had no heartbeat from it for %v, and declares it dead after %v. Try again then",
+			silent, rs.Settings().DeadAfter), nil
 	}
 	if !rs.fleet.beginForget(id) {
 		return "", dfserr.Errorf(dfserr.ErrBusy, "forget chunkserver %s", id)
@@ -40,11 +41,13 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 		return "", err
 	case last > 0:
 		return fmt.Sprintf(
-			"no other chunkserver that is not dead has a replica of %d of its chunks. Start it again with its disks. If it cannot come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that",
+			"%d of its chunks have no replica on any other chunkserver that is not dead. Start it again with its disks. "+
+				"If that is impossible, 'dfs admin fsck /' shows what is left of each file and how to recover it",
 			last), nil
 	case listed > 0:
 		return fmt.Sprintf(
-			"%d of its chunks have not got another replica elsewhere yet. Repeat this when 'dfs admin report' counts no under replicated blocks. For that it takes as many other chunkservers with room as files have replicas",
+			"%d of its chunks have not been re-replicated yet. Try again when 'dfs admin report' shows no under-replicated blocks. "+
+				"That requires as many other chunkservers with free space as the files have replicas",
 			listed), nil
 	}
 	if plan {
@@ -55,7 +58,7 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 		return "", err
 	}
 	forgotten = true
-	rs.cfg.Log.Info("chunkserver is forgotten", "server", id.String(), "addr", s.Addr)
+	rs.cfg.Log.Info("chunkserver forgotten", "server", id.String(), "addr", s.Addr)
 	return "", nil
 }
 

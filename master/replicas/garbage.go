@@ -76,7 +76,7 @@ func (rs *Replicas) garbageLoop(ctx context.Context) {
 			continue
 		}
 		if err := rs.handOver(ctx, &w); err != nil && ctx.Err() == nil {
-			rs.cfg.Log.Warn("removing deleted chunks failed", "error", err)
+			rs.cfg.Log.Warn("cannot remove deleted chunks", "error", err)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 			}
 			done, err := rs.deleteReplicas(ctx, server, items, deleteLazily)
 			if err != nil {
-				rs.cfg.Log.Debug("deleting replicas failed", "server", server.String(), "error", err)
+				rs.cfg.Log.Debug("cannot delete replicas", "server", server.String(), "error", err)
 				return nil
 			}
 			results <- result{indexes, done}

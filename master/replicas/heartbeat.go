@@ -88,8 +88,10 @@ func (rs *Replicas) checkReachable(ctx context.Context, h cluster.Hello) error {
 		return nil
 	}
 	if err := rs.cfg.Pool.Probe(ctx, h.Addr); err != nil {
-		rs.cfg.Log.Warn("a chunkserver cannot be reached where it says, and does not count", "server", h.Server.String(), "addr", h.Addr, "error", err)
-		return dfserr.Errorf(dfserr.ErrUnavailable, "the master does not reach this chunkserver at %s: open the port, or correct 'advertise' (%s)",
+		rs.cfg.Log.Warn("cannot reach chunkserver at its advertised address; not registering it",
+			"server", h.Server.String(), "addr", h.Addr, "error", err)
+		return dfserr.Errorf(dfserr.ErrUnavailable,
+			"the master cannot reach this chunkserver at %s: open the port, or correct 'advertise' (%s)",
 			h.Addr, dfserr.Words(err))
 	}
 	return nil
@@ -153,9 +155,9 @@ func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) e
 	if err != nil || highestIndex <= at {
 		return err
 	}
-	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and chunkserver %s at %s has obeyed one at index %d",
+	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, but chunkserver %s at %s has seen a master at index %d",
 		rs.cfg.Addr, at, h.Server, h.Addr, highestIndex)
-	rs.cfg.Log.Error("this master is an old copy, or another has taken its place: stop it", "error", err)
+	rs.cfg.Log.Error("this master is an old copy or has been replaced by another; stop it", "error", err)
 	if rs.cfg.Superseded != nil {
 		rs.cfg.Superseded(err)
 	}
@@ -178,7 +180,7 @@ func (rs *Replicas) index() (dfs.Index, error) {
 // may be the newest, but would be treated as stale or deleted.
 func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *dfsv1.HeartbeatRequest) (known *dfsv1.ServerRecord, err error) {
 	if h.Server == 0 || h.Addr == "" {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: id and address are needed", h.Server, h.Addr)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: an id and an address are required", h.Server, h.Addr)
 	}
 	v, err := rs.read(ctx)
 	if err != nil {
@@ -191,10 +193,12 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 	}
 	if known == nil && first.GetClusterId() != 0 && first.GetChunks() > 0 {
 		err := dfserr.Errorf(dfserr.ErrBusy,
-			"chunkserver %s at %s has data of this cluster and is not in its metadata: the master was restored from a backup that is older than this server, while it was away. "+
-				"Its data are left alone. Repeat 'dfs admin restore' of that backup with this server running; or, to give them up, empty its directories",
+			"chunkserver %s at %s has data of this cluster but is not in its metadata: "+
+				"the master was restored, while this server was unreachable, from a backup that is older than the server. "+
+				"The data has not been touched. To keep it, run 'dfs admin restore' with that backup "+
+				"again while this server is running. To discard it, empty the server's directories",
 			h.Server, h.Addr)
-		rs.cfg.Log.Error("a chunkserver is refused", "error", err)
+		rs.cfg.Log.Error("chunkserver rejected", "error", err)
 		return nil, err
 	}
 	if err := cmp.Or(rs.fleet.conflict(h), rs.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
@@ -228,7 +232,9 @@ func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highe
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrServerConflict,
-		"register chunkserver %s at %s: its disks are an old copy of those at %s, which was heard %v ago. If that machine is gone for good, repeat this when it has been silent for %v; otherwise join this one anew with empty disks",
+		"register chunkserver %s at %s: its disks are an old copy of those at %s, "+
+			"whose last heartbeat was %v ago. If that machine is permanently gone, "+
+			"try again when it has been down for %v; otherwise join this one again with empty disks",
 		h.Server, h.Addr, known.GetAddr(), time.Since(before.HeardAt).Round(time.Second), cloneTimeout)
 }
 
@@ -241,11 +247,13 @@ func (rs *Replicas) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, erro
 	}
 	if id := dfs.ClusterID(req.GetClusterId()); id != 0 && id != rs.cfg.ClusterID {
 		return h, dfserr.Errorf(dfserr.ErrWrongCluster,
-			"chunkserver %s at %s belongs to cluster %s, this is %s (correct the address of the master. If the master's disk was not mounted, mount it; if it is lost: 'dfs admin restore'; the chunkserver's data are needed for that)",
+			"chunkserver %s at %s belongs to cluster %s, but this is cluster %s (correct the master's address. "+
+				"If the master's disk was not mounted, mount it. If that disk is lost, "+
+				"run 'dfs admin restore', which needs the chunkserver's data)",
 			h.Server, h.Addr, id, rs.cfg.ClusterID)
 	}
 	if h.Incarnation == 0 {
-		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s names no incarnation", h.Server)
+		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s sent no incarnation number", h.Server)
 	}
 	if len(h.Addr) > maxAddrBytes || len(h.Rack) > maxTextBytes || len(h.Software) > maxTextBytes {
 		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s: address, rack or version is too long", h.Server)
@@ -257,7 +265,7 @@ func (rs *Replicas) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, erro
 func checkBeat(req *dfsv1.HeartbeatRequest) error {
 	if len(req.GetDisks()) > maxDisks || len(req.GetRenewLeases()) > maxHeartbeatItems ||
 		len(req.GetReleaseLeases()) > maxHeartbeatItems || len(req.GetCorruptChunks()) > maxHeartbeatItems || len(req.GetUnsynced()) > maxHeartbeatItems {
-		return dfserr.Errorf(dfserr.ErrInvalid, "heartbeat lists more than it may")
+		return dfserr.Errorf(dfserr.ErrInvalid, "heartbeat has too many items")
 	}
 	for _, d := range req.GetDisks() {
 		if d.GetCapacityBytes() < 0 || d.GetFreeBytes() < 0 || d.GetUsedBytes() < 0 {
@@ -376,7 +384,7 @@ func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatReques
 		}
 		rs.recordReportedUnsynced(c, id) // even if the grant fails
 		if _, _, err := rs.fleet.grantLease(c, r.Inode, r.Version, id); err != nil {
-			rs.cfg.Log.Debug("a lease that a heartbeat tells of is not granted", "chunk", c.String(), "server", id.String(), "error", err)
+			rs.cfg.Log.Debug("cannot grant a lease that a heartbeat reports", "chunk", c.String(), "server", id.String(), "error", err)
 		}
 	}
 	for _, c := range req.GetUnsynced() {
@@ -447,7 +455,7 @@ func (rs *Replicas) watchProcess(ctx context.Context, h cluster.Hello) {
 		}
 		dialedAt := time.Now()
 		if err := rs.probe(ctx, h.Server, h.Addr); rpc.IsRefused(err) {
-			rs.cfg.Log.Warn("chunkserver's process has gone", "server", h.Server.String(), "addr", h.Addr)
+			rs.cfg.Log.Warn("chunkserver process has exited", "server", h.Server.String(), "addr", h.Addr)
 			rs.fleet.gone(h.Server, h.Incarnation, dialedAt)
 			rs.repairs.wake()
 			return

@@ -49,7 +49,8 @@ func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int6
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return 0, dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its length cannot be learnt from server %s now (%v)", id, r.Replicas[0], err)
+			return 0, dfserr.Errorf(dfserr.ErrBusy, "chunk %s: cannot get its length from server %s at the moment (%v)",
+				id, r.Replicas[0], err)
 		}
 		wait = min(2*wait, lengthRetryMax)
 	}

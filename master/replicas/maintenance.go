@@ -73,7 +73,7 @@ func (rs *Replicas) maintain(
 					successes.Add(1)
 				} else {
 					failures.Add(1)
-					rs.cfg.Log.Debug("a chunk is not as it should be yet", "chunk", id.String(), "error", err)
+					rs.cfg.Log.Debug("chunk maintenance is incomplete", "chunk", id.String(), "error", err)
 				}
 				return ctx.Err()
 			})
@@ -82,7 +82,7 @@ func (rs *Replicas) maintain(
 		page = page[:0]
 	})
 	if err != nil && ctx.Err() == nil {
-		rs.cfg.Log.Warn("walk over the chunk records failed", "error", err)
+		rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
 	}
 	return successes.Load(), failures.Load()
 }

@@ -93,8 +93,8 @@ func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
 	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
 		return
 	}
-	rs.cfg.Log.Warn("two chunkservers do not reach each other, and get no replicas of the same chunks",
-		"one", pair.accuser.String(), "other", pair.accused.String())
+	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
+		"server", pair.accuser.String(), "peer", pair.accused.String())
 	rs.background(func(ctx context.Context) {
 		tick := time.NewTicker(partitionProbeInterval)
 		defer tick.Stop()

@@ -25,12 +25,14 @@ func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]u
 	case len(c.servers) >= need:
 		return dfs.Recast[uint64](c.servers), nil
 	case c.live == 0:
-		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is alive, %d replicas are needed", c.known, need)
+		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is live, but %d replicas are needed",
+			c.known, need)
 	case c.full > 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed",
 			c.full, c.live, need)
 	}
-	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers can be reached, and it takes %d", c.live, c.known, need)
+	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers are reachable, but %d are needed",
+		c.live, c.known, need)
 }
 
 // MayGrow returns ErrNoSpace if a chunk has too few replicas to be written and full servers prevent

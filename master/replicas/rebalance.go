@@ -136,12 +136,12 @@ func (r *repairs) endBalance(run uint64) {
 	for id := range moving {
 		r.observe(id)
 	}
-	r.rs.cfg.Log.Info("rebalancing has ended", "moved", moved)
+	r.rs.cfg.Log.Info("rebalance finished", "moved", moved)
 }
 
 // runRebalance executes the rounds of a run.
 func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
-	r.rs.cfg.Log.Info("rebalancing begins", "replicas", plan.Replicas, "bytes", plan.Bytes)
+	r.rs.cfg.Log.Info("rebalance started", "replicas", plan.Replicas, "bytes", plan.Bytes)
 	for {
 		moved, ok := r.makeMoves(ctx, run, moves)
 		if !ok || !r.awaitIdle(ctx, run) {
@@ -215,7 +215,7 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 			return moved, true
 		}
 		if time.Since(progressAt) >= moveTimeout {
-			r.rs.cfg.Log.Warn("rebalancing gives up: nothing was moved for a long time", "for", moveTimeout)
+			r.rs.cfg.Log.Warn("rebalance abandoned: no replica was moved for a long time", "timeout", moveTimeout)
 			return moved, false
 		}
 		if r.urgent() {

@@ -226,7 +226,7 @@ func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Re
 	}
 	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
 		other := c
-		other.server, other.reason = c.reporter, "cut off: others reach "+c.server.String()+", of which it says: "+c.reason
+		other.server, other.reason = c.reporter, "partitioned: other servers can reach "+c.server.String()+", which it reported as: "+c.reason
 		now, err := rs.excludeReplica(ctx, other, r)
 		if err != nil || now.Version != r.Version {
 			return now, err
@@ -274,7 +274,7 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
 	if !rs.mayReduceTo(c.chunk, &r, left) {
 		if rs.keptLogThrottle.allow(c.chunk, c.server) {
-			rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much",
+			rs.cfg.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
 		}
 		rs.repairs.observe(c.chunk)

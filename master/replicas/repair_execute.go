@@ -69,7 +69,8 @@ func (r *repairs) pollCopies() {
 				return // in progress, or failed, in which case the planner's timeout ends it
 			}
 			if err := r.rs.copied(ctx, id, c.target); err != nil {
-				r.rs.cfg.Log.Debug("copied replica not taken into the configuration", "chunk", id.String(), "target", c.target.String(), "error", err)
+				r.rs.cfg.Log.Debug("cannot add copied replica to the configuration",
+					"chunk", id.String(), "target", c.target.String(), "error", err)
 			}
 		})
 	}
@@ -200,7 +201,7 @@ func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) erro
 	}
 	rec, _, err = r.rs.activateChunk(ctx, c.Chunk)
 	if err == nil && slices.ContainsFunc(c.Replicas, joining) {
-		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replicas are not in step yet", c.Chunk)
+		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replicas are not synchronized yet", c.Chunk)
 	}
 	return err
 }
@@ -213,7 +214,7 @@ func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedR
 		return nil, err
 	}
 	if req.GetError() != "" {
-		rs.cfg.Log.Warn("copying a replica failed", "chunk", id.String(), "target", target.String(), "error", req.GetError())
+		rs.cfg.Log.Warn("cannot copy replica", "chunk", id.String(), "target", target.String(), "error", req.GetError())
 		if req.GetErrorReason() == dfserr.Reason(dfserr.ErrNoSpace) {
 			rs.repairs.recordNoSpace(id)
 		}
@@ -290,7 +291,7 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 	rs.repairs.mu.Unlock()
 	replicas := repair.Joined(c, target)
 	if replicas == nil {
-		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy has gone", id)
+		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
 	}
 	var left []dfs.ServerID // includes corrupt members, because the copy has their bytes
 	for _, m := range c.Members {
@@ -299,7 +300,7 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 		}
 	}
 	if len(left) < len(r.Replicas) && !rs.mayReduceTo(id, &r, left) {
-		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the source of the copy", id)
+		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
 	if _, err = rs.reconfigure(ctx, id, r, replicas, "replica copied"); err == nil {
 		rs.repairs.replaced(id, target)

@@ -39,15 +39,16 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 	name, deadAfter := fmt.Sprintf("chunkserver %s at %s", old.ID, old.Addr), rs.Settings().DeadAfter
 	switch {
 	case rs.fleet.safeMode().On:
-		return nil, "the master has just started, and does not know yet what other chunkservers have. Repeat this in a minute", nil
+		return nil, "the master has just started and does not know yet which replicas the other chunkservers have. Try again in a minute", nil
 	case old.State == cluster.Live && old.Draining && rs.ChunksLeft(old.ID) == 0:
-		return nil, fmt.Sprintf("%s is empty, and still runs. Stop it, and repeat this when it has been silent for %v", name, deadAfter), nil
+		return nil, fmt.Sprintf("%s is empty but still running. Stop it, and try again when it has been down for %v", name, deadAfter), nil
 	case old.State == cluster.Live:
 		return nil, fmt.Sprintf(
-			"%s is alive. 'dfs admin drain %s' moves what it has to others, and 'dfs admin report' says when that is done. Stop it then, and repeat this when it has been silent for %v",
+			"%s is live. Run 'dfs admin drain %s' to move its replicas to other chunkservers; "+
+				"'dfs admin report' shows when that is done. Then stop it, and try again when it has been down for %v",
 			name, old.ID, deadAfter), nil
 	case old.State != cluster.Dead:
-		return nil, fmt.Sprintf("the master has not heard %s for %v, and gives it up after %v. Repeat this then",
+		return nil, fmt.Sprintf("the master has had no heartbeat from %s for %v, and declares it dead after %v. Try again then",
 			name, time.Since(old.HeardAt).Round(time.Second), deadAfter), nil
 	}
 	if !rs.fleet.beginForget(old.ID) {
@@ -66,7 +67,9 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 	}
 	if only > 0 {
 		refusal = fmt.Sprintf(
-			"no other chunkserver that is alive has all of %d of the chunks of %s. Start it again with its disks, and drain it; or start the others that are away or dead. If none of them can come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that",
+			"%d of the chunks of %s have no complete replica on any other live chunkserver. "+
+				"Start it again with its disks and drain it, or start the chunkservers that are away or dead. "+
+				"If that is impossible, 'dfs admin fsck /' shows what is left of each file and how to recover it",
 			only, name)
 	}
 	if err != nil || refusal != "" {
@@ -98,7 +101,9 @@ func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 	}
 	s, _ := f.state.Lookup(id, time.Now())
 	return dfserr.Errorf(dfserr.ErrServerConflict,
-		"chunkserver %s runs at %s. If that machine has taken this one's place, or this one's data were copied from it, empty the data directory here, and join as a new one; if it is the same machine, stop the chunkserver first",
+		"chunkserver %s is running at %s. If that machine has replaced this one, "+
+			"or this one's data was copied from it, empty the data directory here and join as a new chunkserver. "+
+			"If it is the same machine, stop the chunkserver first",
 		id, s.Addr)
 }
 
@@ -121,7 +126,8 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 	}
 	switch len(some) {
 	case 0:
-		return found, fmt.Sprintf("the master knows no chunkserver %.100q: 'dfs admin report' lists them, each with its id (Server) and address (Name)", node)
+		return found, fmt.Sprintf("unknown chunkserver %.100q: 'dfs admin report' lists each one with its id (Server) and address (Name)",
+			node)
 	case 1:
 		return some[0], ""
 	}
@@ -129,7 +135,8 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 	for i, s := range some {
 		ids[i] = s.ID.String()
 	}
-	return found, fmt.Sprintf("%d chunkservers had the address %s: name one by its id (%s)", len(some), node, strings.Join(ids, ", "))
+	return found, fmt.Sprintf("%d chunkservers have had the address %s: specify one by its id (%s)",
+		len(some), node, strings.Join(ids, ", "))
 }
 
 // release removes a dead server from the configurations of its chunks, or with Plan only checks
@@ -140,14 +147,14 @@ func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Cha
 	_, failed := rs.maintain(ctx, releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
 		return slices.Contains(r.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
-		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine takes the place of chunkserver "+server.String())
+		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
 		if err == nil && !gone {
 			kept.Add(1)
 		}
 		return err
 	})
 	if failed > 0 {
-		err = dfserr.Errorf(dfserr.ErrUnavailable, "%d chunks of chunkserver %s did not get another configuration", failed, server)
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "%d chunks of chunkserver %s could not be reconfigured", failed, server)
 	}
 	return kept.Load(), errors.Join(err, ctx.Err())
 }

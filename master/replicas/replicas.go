@@ -212,7 +212,7 @@ func (rs *Replicas) tickLoop(ctx context.Context) {
 		}
 		if now := rs.fleet.safeMode(); safe && !now.On {
 			safe = false
-			rs.cfg.Log.Info("safe mode is over", "registered", now.Registered, "known", now.Known)
+			rs.cfg.Log.Info("safe mode ended", "registered", now.Registered, "known", now.Known)
 			rs.repairs.wake()
 		}
 		for _, e := range rs.fleet.exclusions(maxResolve) {

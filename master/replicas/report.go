@@ -59,7 +59,8 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		return err
 	}
 	rs.repairs.reported(process{id, first.GetIncarnation()}, j.found)
-	rs.cfg.Log.Info("chunk report taken", "server", id.String(), "chunks", j.seen, "strays", j.strays, "doubtful", len(j.found), "newer", j.newer)
+	rs.cfg.Log.Info("chunk report processed",
+		"server", id.String(), "chunks", j.seen, "strays", j.strays, "suspect", len(j.found), "newer", j.newer)
 	rs.repairs.wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
@@ -326,7 +327,7 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s keeps replica %s", server, it.chunk)
+	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s did not delete replica %s", server, it.chunk)
 }
 
 // complete reports whether a server's disks have everything ever written to them: no disk has

@@ -28,7 +28,7 @@ import (
 // and considered.
 func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
 	if rs.fleet.safeMode().On {
-		return nil, "the master has just started, and does not know yet what the chunkservers have. Repeat this in a minute", nil
+		return nil, "the master has just started and does not know yet which replicas the chunkservers have. Try again in a minute", nil
 	}
 	if r, err := rs.chunkRecord(id); err == nil {
 		all := rs.remnants(id, &r)
@@ -71,7 +71,8 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	for _, m := range all {
 		if now, known := rs.fleet.lookup(m.ID); known && m.State == cluster.Dead && now.State != cluster.Dead {
-			return nil, fmt.Sprintf("chunkserver %s at %s has just come back. Repeat this in a minute, should it still be necessary", m.ID, m.Addr), nil
+			return nil, fmt.Sprintf("chunkserver %s at %s has just come back. Try again in a minute if it is still necessary",
+				m.ID, m.Addr), nil
 		}
 	}
 	if _, err = rs.reconfigure(ctx, id, r, []dfs.ServerID{best.ID}, revertReason); err != nil {
@@ -82,7 +83,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	return best, "", nil
 }
 
-const revertReason = "an administrator has it go on with the best that is left"
+const revertReason = "an administrator reverted it to the best surviving replica"
 
 // enroll records a replica as up to date. A new configuration must include a member that was
 // already up to date, so the replica first joins the existing members, which the caller then drops.
@@ -107,11 +108,13 @@ func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 		switch {
 		case m.available() || m.State == cluster.Dead || m.defect == defectMissing:
 		case m.State == cluster.Live:
-			return fmt.Sprintf("chunkserver %s at %s is back, and has not told yet what it has. Repeat this in a minute, should it still be necessary",
+			return fmt.Sprintf(
+				"chunkserver %s at %s is back but has not sent its chunk report yet. Try again in a minute if it is still necessary",
 				m.ID, m.Addr)
 		default:
 			return fmt.Sprintf(
-				"chunkserver %s at %s may have more, and was heard %v ago. Start it again with its disks. If it is gone for good, repeat this when it has been silent for %v",
+				"chunkserver %s at %s may have newer data, and its last heartbeat was %v ago. "+
+					"Start it again with its disks. If it is permanently gone, try again when it has been down for %v",
 				m.ID, m.Addr, time.Since(m.HeardAt).Round(time.Second), rs.Settings().DeadAfter)
 		}
 	}
@@ -133,7 +136,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue
 		case err != nil:
-			return nil, fmt.Sprintf("chunkserver %s at %s does not say what it has: %s. Repeat this", m.ID, m.Addr, dfserr.Words(err))
+			return nil, fmt.Sprintf("cannot query the replica on chunkserver %s at %s: %s. Try again", m.ID, m.Addr, dfserr.Words(err))
 		}
 		if best == nil || cmp.Or(cmp.Compare(best.defect, m.defect), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()),
 			cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
@@ -144,9 +147,10 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		return best, ""
 	}
 	if len(dead) == 0 {
-		return nil, "no chunkserver has anything of it any more. Take the file from a copy elsewhere, or remove it"
+		return nil, "no chunkserver has a replica of it. Restore the file from a copy elsewhere, or remove it"
 	}
 	return nil, fmt.Sprintf(
-		"no chunkserver that is there has anything of it. Start %s again, with the disks; or take the file from a copy elsewhere, or remove it",
+		"no reachable chunkserver has a replica of it. Start %s again with the original disks, "+
+			"restore the file from a copy elsewhere, or remove it",
 		strings.Join(dead, ", "))
 }

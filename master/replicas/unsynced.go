@@ -33,7 +33,7 @@ func (rs *Replicas) recordPowerLoss(server dfs.ServerID) {
 			n += btoi(rs.repairs.updateDefects(id, server, defectUnsynced, 0))
 		}
 	}
-	rs.cfg.Log.Info("a chunkserver's machine was started anew", "server", server.String(), "chunks that were not synced", n)
+	rs.cfg.Log.Info("chunkserver's machine has rebooted", "server", server.String(), "unsynced_chunks", n)
 }
 
 // recordReportedUnsynced handles a server's report that a chunk has unsynced data. The data may
@@ -91,7 +91,7 @@ func (rs *Replicas) unsyncedLoop(ctx context.Context) {
 			}
 			g.Go(func() error {
 				if err := rs.synchronize(ctx, id); err != nil && !isGone(err) {
-					rs.cfg.Log.Debug("unsynced data of a chunk are not in step yet", "chunk", id.String(), "error", err)
+					rs.cfg.Log.Debug("cannot synchronize the unsynced data of a chunk yet", "chunk", id.String(), "error", err)
 				}
 				return ctx.Err()
 			})

@@ -122,8 +122,8 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 	// A complaint may also be about a failed or full disk. If only the link between the two is
 	// broken, watchPartition logs that.
 	if accuser < given || accused < given {
-		rs.cfg.Log.Info("one chunkserver does not reach another", "accuser", pair.accuser.String(), "accused", pair.accused.String(),
-			"witnesses", len(witnesses), "reach accuser", accuser, "reach accused", accused)
+		rs.cfg.Log.Info("one chunkserver cannot reach another", "reporter", pair.accuser.String(), "suspect", pair.accused.String(),
+			"witnesses", len(witnesses), "reach_reporter", accuser, "reach_suspect", accused)
 	}
 	return accuser < accused
 }

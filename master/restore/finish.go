@@ -66,7 +66,7 @@ func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
 	if !info.Mode().IsRegular() {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "backup %s: want a file", name)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "backup %s is not a regular file", name)
 	}
 	b := &openedBackup{file: f, size: info.Size()}
 	if b.File, err = backup.Open(f, b.size); err != nil {
@@ -107,9 +107,10 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	}
 	defer func() { _ = b.file.Close() }() // nothing was written
 	if b.Cluster != dir.Identity.Cluster {
-		return dfserr.Errorf(dfserr.ErrWrongCluster, "%s is of cluster %s, the directory of %s", datadir.BackupFile, b.Cluster, dir.Identity.Cluster)
+		return dfserr.Errorf(dfserr.ErrWrongCluster, "%s belongs to cluster %s, but the directory belongs to cluster %s",
+			datadir.BackupFile, b.Cluster, dir.Identity.Cluster)
 	}
-	log.Info("going on from a backup", "cluster", b.Cluster.String(), "made", b.Time, "index", uint64(b.Index))
+	log.Info("restoring from a backup", "cluster", b.Cluster.String(), "created", b.Time, "index", uint64(b.Index))
 	members := pki.NewAdmissions()
 	if authority != nil {
 		if err := fsm.BackupMembers(b.pairs(ctx), members.Add); err != nil {
@@ -144,7 +145,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	if err != nil {
 		return err
 	}
-	log.Info("making the state to go on from", "how", how.String())
+	log.Info("building the restored metadata", "plan", how.String())
 	logFS := cfg.LogFS
 	if logFS == nil {
 		disk, err := vfs.OS(dir.Path())
@@ -168,7 +169,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	if err := dir.MarkRestored(); err != nil {
 		return err
 	}
-	log.Info("the master is restored", "unknown_chunks", len(how.Unknown))
+	log.Info("master restored", "unknown_chunks", len(how.Unknown))
 	return nil
 }
 
@@ -217,9 +218,11 @@ func serveInventory(ctx context.Context, cfg *Host, inventory *Inventory, author
 	server := rpc.NewServer(options)
 	later := refusingDesc(func() error {
 		if missing := inventory.Missing(); missing != "" {
-			return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and waits for chunkservers %s", missing)
+			return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and is waiting for chunkservers %s",
+				missing)
 		}
-		return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and compares it with what chunkservers have")
+		return dfserr.Errorf(dfserr.ErrSafeMode,
+			"the master is being restored from a backup and is comparing it with the chunkservers' replicas")
 	})
 	server.RegisterService(later, nil)
 	dfsv1.RegisterClusterServer(server, inventory)
@@ -260,7 +263,7 @@ type restoringMembers struct {
 }
 
 func (s restoringMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
-	return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup: nobody can join until that is done")
+	return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup: no machine can join until that is done")
 }
 
 func (s restoringMembers) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {

@@ -146,7 +146,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	id := dfs.ServerID(req.GetServer())
 	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != s.cfg.Cluster {
 		return nil, dfserr.Errorf(dfserr.ErrWrongCluster,
-			"chunkserver %s at %s belongs to cluster %s, the backup is of %s", id, req.GetAddr(), c, s.cfg.Cluster)
+			"chunkserver %s at %s belongs to cluster %s, but the backup belongs to cluster %s", id, req.GetAddr(), c, s.cfg.Cluster)
 	}
 	if id == 0 || req.GetIncarnation() == 0 || req.GetAddr() == "" || len(req.GetAddr())+len(req.GetRack()) > maxText || len(req.GetMembers()) > 1<<16 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %.100q", id, req.GetAddr())
@@ -166,7 +166,8 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 		s.servers[id] = sv
 	}
 	if sv.incarnation != req.GetIncarnation() {
-		s.cfg.Log.Info("chunkserver has come", "server", id.String(), "addr", req.GetAddr(), "in_backup", s.inBackup[id])
+		s.cfg.Log.Info("chunkserver registered for the inventory",
+			"server", id.String(), "addr", req.GetAddr(), "in_backup", s.inBackup[id])
 		sv.reported, sv.chunks = false, nil
 	}
 	sv.Server, sv.incarnation = fsm.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
@@ -206,7 +207,7 @@ func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		return dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 	}
 	sv.reported, sv.chunks = true, list
-	s.cfg.Log.Info("chunkserver has listed its replicas", "server", id.String(), "chunks", len(list))
+	s.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", len(list))
 	s.notifyLocked()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
@@ -248,13 +249,13 @@ func (s *Inventory) missingLocked() string {
 func (s *Inventory) remind(ctx context.Context, missing string) {
 	if s.cfg.OtherMasters != nil {
 		if others := s.cfg.OtherMasters(ctx); len(others) > 0 {
-			s.cfg.Log.Warn("this master is being restored and waits for chunkservers, which may be with another master that runs. "+
-				"A restore is for one master only: stop the others, and have them join again later", "missing", missing, "others", others)
+			s.cfg.Log.Warn("restore is waiting for chunkservers, which may be connected to another running master; "+
+				"restore only one master: stop the others and join them again later", "missing", missing, "others", others)
 			return
 		}
 	}
-	s.cfg.Log.Warn("this master is being restored and waits for chunkservers: what they have may be newer than the backup. "+
-		"If one is gone for good, stop this master and repeat 'dfs admin restore' with --without and its id", "missing", missing)
+	s.cfg.Log.Warn("restore is waiting for chunkservers, whose replicas may be newer than the backup; "+
+		"if one is permanently gone, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
 }
 
 // await waits until all chunkservers have reported, and returns their reports.

@@ -47,7 +47,7 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 		return nil, nil, nil, errors.Join(err, done())
 	}
 	if logErr != nil {
-		lacks = errors.Join(stateErr, fmt.Errorf("what follows index %d in the log cannot be used: %w", db.Applied(), logErr))
+		lacks = errors.Join(stateErr, fmt.Errorf("the log after index %d cannot be used: %w", db.Applied(), logErr))
 	} else if db.Applied() == from { // nothing proves that the log ends here
 		lacks = stateErr
 	}
@@ -104,7 +104,8 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 	defer func() { err = errors.Join(err, disk.Close()) }()
 	lock, err := disk.Lock(datadir.LockFile)
 	if errors.Is(err, vfs.ErrLocked) {
-		return nil, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master: have that make one ('dfs admin backup')", dir)
+		return nil, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is in use by a running master: use 'dfs admin backup' instead",
+			dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
@@ -117,7 +118,8 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 	defer func() { err = errors.Join(err, done()) }()
 	h, err := salvagedHeader(db, software)
 	if err != nil {
-		return nil, fmt.Errorf("master data directory %s: nothing in it can be used, restore the latest backup: %w", dir, errors.Join(err, lacks))
+		return nil, fmt.Errorf("master data directory %s: nothing in it can be used; restore the latest backup: %w",
+			dir, errors.Join(err, lacks))
 	}
 	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
 }

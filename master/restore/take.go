@@ -61,7 +61,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 		}
 		if time.Since(saidAt) > remindEvery {
 			saidAt = time.Now()
-			s.cfg.Log.Info("comparing replicas with the backup", "chunks", len(found.ids), "of", len(known))
+			s.cfg.Log.Info("comparing replicas with the backup", "chunks", len(found.ids), "total", len(known))
 		}
 	}
 	r.Find = found.find
@@ -72,7 +72,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 		}
 	}
 	s.mu.Unlock()
-	s.cfg.Log.Info("chunkservers have been heard", "chunks_in_backup", len(known),
+	s.cfg.Log.Info("chunkserver inventory finished", "chunks_in_backup", len(known),
 		"without_replicas", len(known)-len(found.ids), "not_in_backup", len(r.Unknown))
 	return r, nil
 }
@@ -174,7 +174,7 @@ func (s *Inventory) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkI
 		}
 		if time.Now().After(tellAt) {
 			tellAt = time.Now().Add(remindEvery)
-			s.cfg.Log.Warn("this master is being restored and waits for a chunkserver that has a replica",
+			s.cfg.Log.Warn("restore is waiting for a chunkserver that has a replica",
 				"server", id.String(), "chunk", chunk.String(), "error", err)
 		}
 		if err := pause.Wait(ctx); err != nil {

@@ -39,7 +39,7 @@ func assign(k conf.Key, value string) error {
 	}
 	want, err := k.Check()
 	if err == nil && want != "" {
-		err = fmt.Errorf("%s is %q: want %s", k.Name, strings.TrimSpace(value), want)
+		err = fmt.Errorf("%s is %q: expected %s", k.Name, strings.TrimSpace(value), want)
 	}
 	return err
 }
@@ -86,7 +86,7 @@ func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, er
 		}
 		switch {
 		case k == nil:
-			return nil, fmt.Errorf("no setting is called %.100q: there are %s", v.Name, strings.Join(names, ", "))
+			return nil, fmt.Errorf("unknown setting %.100q: the settings are %s", v.Name, strings.Join(names, ", "))
 		case changes[k.Name] != nil:
 			return nil, fmt.Errorf("%s is given twice", k.Name)
 		}

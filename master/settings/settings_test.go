@@ -108,14 +108,14 @@ func TestRecords(t *testing.T) {
 // TestRefusals name what is wrong, and what is wanted. Nothing is changed then.
 func TestRefusals(t *testing.T) {
 	for line, want := range map[string]string{
-		"ded_after=1m":               "no setting is called \"ded_after\": there are min_replicas, fence, ",
-		"dir=/x":                     "no setting is called \"dir\": there are ",
+		"ded_after=1m":               "unknown setting \"ded_after\": the settings are min_replicas, fence, ",
+		"dir=/x":                     "unknown setting \"dir\": the settings are ",
 		"dead_after=soon":            `dead_after: "soon" is not a duration such as 500ms, 30s, 1m30s or 12h`,
 		"dead_after=60":              `dead_after: "60" is not a duration`,
-		"dead_after=0s":              `dead_after is "0s": want 1s to 8760h`,
-		"min_replicas=17":            `min_replicas is "17": want 1 to 16`,
+		"dead_after=0s":              `dead_after is "0s": expected 1s to 8760h`,
+		"min_replicas=17":            `min_replicas is "17": expected 1 to 16`,
 		"min_replicas=two":           `min_replicas: "two" is not a number`,
-		"fence=never":                `fence is "never": want auto, process or lease`,
+		"fence=never":                `fence is "never": expected auto, process or lease`,
 		"repair_rate=-1":             `repair_rate: "-1" is not a size such as 64MiB`,
 		"fence=lease fence=auto":     "fence is given twice",
 		"fence=lease min_replicas=0": "min_replicas is",

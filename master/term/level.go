@@ -18,7 +18,7 @@ func (t *Term) fitLevel(cmd *dfsv1.Command) error {
 		return c.GetKind() == dfsv1.Condition_AS_READ || c.GetErrorReason() != ""
 	}
 	if t.Level < fsm.LevelReads && slices.ContainsFunc(cmd.GetBatch().GetConditions(), asRead) {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know this: upgrade them")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support this operation: upgrade them")
 	}
 	if t.Level >= fsm.LevelPrograms {
 		return nil
@@ -35,7 +35,7 @@ func (t *Term) fitLevel(cmd *dfsv1.Command) error {
 		look(c.GetCreate(), c.GetSetAttr())
 	}
 	if newer {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know this: upgrade them")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support this operation: upgrade them")
 	}
 	return nil
 }

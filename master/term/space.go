@@ -22,7 +22,7 @@ func (t *Term) CheckSpace() error {
 	case err == nil:
 		return c.Full
 	case c == nil && t.MultiMaster.Load(), c != nil && c.Successor != "":
-		return dfserr.Errorf(dfserr.ErrUnavailable, "master in %s looks for another one that can lead, its disk is nearly full", t.Dir)
+		return dfserr.Errorf(dfserr.ErrUnavailable, "master in %s is transferring leadership because its disk is nearly full", t.Dir)
 	}
 	return err
 }

@@ -126,7 +126,8 @@ func (t *Term) Read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 	if dfs.Index(minIndex) > v.Index() {
 		at := v.Index()
 		v.Close()
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master at %s is at index %d, the client has seen %d (was it rolled back?)", t.Addr, at, minIndex)
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable,
+			"master at %s is at index %d, but the client has seen %d (was the master rolled back?)", t.Addr, at, minIndex)
 	}
 	DepsOf(ctx).addView(v, !t.Coherence.NoneBlocked() || !t.OldLeasesEnded())
 	return v, nil
@@ -137,7 +138,8 @@ func (t *Term) Read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 // be applied.
 func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := t.Space.CheckAny(); err != nil {
-		return nil, dfserr.Errorf(err, "master in %s takes no changes until there is room, not even deletions or new sessions", t.Dir)
+		return nil, dfserr.Errorf(err,
+			"master in %s accepts no changes, not even deletions or new sessions, until its disk has more free space", t.Dir)
 	}
 	if err := t.fitLevel(cmd); err != nil {
 		return nil, err
