@@ -297,6 +297,9 @@ func TestRestoreTwice(t *testing.T) {
 			if len(found) != round+1 {
 				t.Errorf("after %d restores the contents of %d files are there: %v", round, len(found), found)
 			}
+			if all, err := c.ListMasters(ctx); err != nil || len(all) != 1 {
+				t.Errorf("after %d restores the masters are %+v, %v", round, all, err)
+			}
 			check(t, c.Close())
 			time.Sleep(10 * time.Second)
 		}

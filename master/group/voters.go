@@ -160,10 +160,12 @@ func (n *Node) ensureRecord(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	members := n.raft.Members()
+	members, known := n.raft.Members(), all[n.Dir.Identity.Node]
 	for id, r := range all {
-		// A master that has never had the log is about to join.
-		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(o raftlog.Member) bool { return o.ID == FormatID(id) }) || id == n.Dir.Identity.Node {
+		// A master without a recorded log position may be about to join. That cannot be so if this
+		// leader has no record yet: it was restored from a backup, and all records are older.
+		joining := r.GetNoted() == 0 && known != nil
+		if joining || slices.ContainsFunc(members, func(o raftlog.Member) bool { return o.ID == FormatID(id) }) || id == n.Dir.Identity.Node {
 			continue
 		}
 		n.Log.Warn("master is no longer in the Raft group, which may have been restored without it; do not start that master again",
@@ -172,7 +174,6 @@ func (n *Node) ensureRecord(ctx context.Context) error {
 			return err
 		}
 	}
-	known := all[n.Dir.Identity.Node]
 	now := n.record(known)
 	if proto.Equal(known, now) {
 		return nil
