@@ -18,7 +18,7 @@ import (
 // that another session holds a delegation on the directory.
 //
 // Two kinds of texts must not change. At apply level 0 the reply cache stores error texts, so the
-// text of a sentinel that such a command can return, ErrBehindLost among them, is part of the
+// text of a sentinel that such a command can return is part of the
 // replicated state. Other releases strip a sentinel's text from the errors that they receive (see
 // Words), for example that of ErrInvalid, ErrNoAccess, ErrNoSpace, ErrOutside and ErrUnavailable.
 var (
@@ -75,7 +75,7 @@ var (
 	ErrNoLocks        = sentinel("no locks available", nil)
 	ErrTooManyOpen    = sentinel("too many open files", nil)
 	ErrLocksLost      = sentinel("locks were lost with the session", nil)
-	ErrBehindLost     = sentinel("changes that had returned were lost with the right to make them behind", nil)
+	ErrBehindLost     = sentinel("pending write-back changes were lost", nil)
 	ErrUnsyncedLost   = sentinel("written bytes were lost before they were synced", nil)
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -308,6 +309,10 @@ func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) erro
 		if !ok || n.DelegatedTo != o.env.Session || !slices.ContainsFunc(r.GetRights(), func(b *dfsv1.BehindRight) bool {
 			return b.GetInode() == d.GetInode() && b.GetNumber() == uint64(n.DelegationIndex)
 		}) {
+			if o.t.rules.keepTexts { // the reply cache stores this text, so it is part of the state
+				const text = "directory %d: changes that had returned were lost with the right to make them behind"
+				return dfserr.FromReason(dfserr.Reason(dfserr.ErrBehindLost), fmt.Sprintf(text, d.GetInode()))
+			}
 			return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", d.GetInode())
 		}
 	}
