@@ -186,7 +186,7 @@ func checkStatic(binary string) error {
 	defer f.Close()
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			return fmt.Errorf("%s is not static: build it with CGO_ENABLED=0", binary)
+			return fmt.Errorf("%s is not statically linked; build it with CGO_ENABLED=0", binary)
 		}
 	}
 	return nil

@@ -22,10 +22,10 @@ import (
 const description = "Distributed file system: master, chunkserver, gateway, mount and shell in one binary"
 
 func main() {
-	binary := flag.String("binary", "../bin/dfs", "the dfs binary")
-	static := flag.String("static", "../bin/static/dfs", "the same without a C library, for the image")
-	version := flag.String("version", "0", "their version")
-	out := flag.String("out", "../out/packages", "where the packages go")
+	binary := flag.String("binary", "../bin/dfs", "path of the dfs binary")
+	static := flag.String("static", "../bin/static/dfs", "path of the statically linked dfs binary, for the container image")
+	version := flag.String("version", "0", "version of the binaries")
+	out := flag.String("out", "../out/packages", "output directory")
 	flag.Parse()
 	if err := build(*binary, *static, *version, *out); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
