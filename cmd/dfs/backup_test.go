@@ -17,13 +17,13 @@ func TestReportShowsBackups(t *testing.T) {
 		want   []string // prefixes of lines
 	}{
 		{"of an older master", nil, nil},
-		{"none", &client.BackupReport{}, []string{"Newest backup of the master: none", "WARNING: the names of all files are on one disk"}},
+		{"none", &client.BackupReport{}, []string{"Newest backup of the master: none", "WARNING: the metadata has no recent backup"}},
 		{"none yet", &client.BackupReport{Dir: "/b"}, []string{"Newest backup of the master: none"}},
 		{"by hand", &client.BackupReport{Made: now.Add(-125 * time.Minute)}, []string{"Newest backup of the master: "}},
-		{"by hand, long ago", &client.BackupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the names"}},
+		{"by hand, long ago", &client.BackupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the metadata"}},
 		{
 			"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"},
-			[]string{"Newest backup of the master: ", "WARNING: the newest backup is old"},
+			[]string{"Newest backup of the master: ", "WARNING: the hourly backup to /b is overdue"},
 		},
 		{
 			"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"},

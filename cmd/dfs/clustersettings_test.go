@@ -31,10 +31,10 @@ func TestSettings(t *testing.T) {
 		code              int
 	}{
 		{"", fence + dead +
-			"min_replicas = 3  # set by admin/ann on 2026-12-21 07:43:39; default 2; 1 in --min-replicas does not count\n    fewest; 1 to 16\n", "", 0},
+			"min_replicas = 3  # set by admin/ann on 2026-12-21 07:43:39; default 2; 1 in --min-replicas is overridden\n    fewest; 1 to 16\n", "", 0},
 		{
-			"reset Min-Replicas", "min_replicas = 2  # default; 1 in --min-replicas does not count\n    fewest; 1 to 16\n",
-			"No write waits for more replicas than its file has: new files have 3", 0,
+			"reset Min-Replicas", "min_replicas = 2  # default; 1 in --min-replicas is overridden\n    fewest; 1 to 16\n",
+			"A write never waits for more replicas than its file has. New files have 3", 0,
 		},
 		{
 			"--json set fence=lease",
@@ -42,12 +42,12 @@ func TestSettings(t *testing.T) {
 			"", 0,
 		},
 		{"set ded=1", "", `settings: no setting is called "ded"` + "\n", 1},
-		{"set", "", "-settings: set: which settings?\n", 255},
-		{"set fence", "", "-settings: set fence: want NAME=VALUE\n", 255},
-		{"set fence=", "", "-settings: set fence=: want a value; 'dfs admin settings reset fence' gives it its default\n", 255},
+		{"set", "", "-settings: set: specify at least one setting\n", 255},
+		{"set fence", "", "-settings: set fence: expected NAME=VALUE\n", 255},
+		{"set fence=", "", "-settings: set fence=: the value is missing; to restore the default, run 'dfs admin settings reset fence'\n", 255},
 		{"set fence=auto FENCE=lease", "", "-settings: fence is given twice\n", 255},
-		{"reset fence=auto", "", "-settings: reset fence=auto: want a name without a value\n", 255},
-		{"get fence", "", "-settings: get: want set or reset\n", 255},
+		{"reset fence=auto", "", "-settings: reset fence=auto: expected a name without a value\n", 255},
+		{"get fence", "", "-settings: unknown action get: expected set or reset\n", 255},
 	} {
 		code, out, errOut := r.run(append([]string{"admin", "settings"}, strings.Fields(c.args)...)...)
 		if code != c.code || out != c.out || !strings.HasPrefix(errOut, c.errOut) {

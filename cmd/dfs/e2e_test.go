@@ -281,7 +281,7 @@ func TestLocalCluster(t *testing.T) {
 func (w *world) localDirectories(dir string) {
 	w.t.Helper()
 	own := filepath.Join(dir, "master1")
-	for command, want := range map[string]string{"up": "something else", "status": "no local cluster", "down": "no local cluster"} {
+	for command, want := range map[string]string{"up": "is not empty and does not contain", "status": "no local cluster", "down": "no local cluster"} {
 		if code, _, errOut := w.dfs("local", command, "--dir", own); code != 1 || !strings.Contains(errOut, want) {
 			w.t.Errorf("%s in a master's directory: exit %d %s", command, code, errOut)
 		}
@@ -295,7 +295,7 @@ func (w *world) localDirectories(dir string) {
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
-	if line, err := bufio.NewReader(specified).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another dfs local") {
+	if line, err := bufio.NewReader(specified).ReadString('\n'); err != nil || !strings.Contains(line, "waiting for another 'dfs local'") {
 		w.t.Errorf("while another holds the lock: %q, %v", line, err)
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -384,7 +384,7 @@ func TestMini(t *testing.T) {
 	m.interrupt(t)
 	other := filepath.Join(w.dir, "other")
 	w.file("other/precious", "x")
-	if code, _, errOut := w.dfs("mini", "--reset", "--dir", other); code != 1 || !strings.Contains(errOut, "something else") {
+	if code, _, errOut := w.dfs("mini", "--reset", "--dir", other); code != 1 || !strings.Contains(errOut, "is not empty and does not contain") {
 		t.Errorf("mini over other data: exit %d %s", code, errOut)
 	}
 	if _, err := os.Stat(filepath.Join(other, "precious")); err != nil {

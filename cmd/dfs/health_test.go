@@ -62,25 +62,25 @@ func TestHealth(t *testing.T) {
 	}{
 		{
 			"in order", func(*client.ClusterReport) {}, 0,
-			"OK: 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=0 full=41%;85;95\n",
+			"OK: 4 of 4 chunkservers, 0 chunks under-replicated, 41 % full | chunkservers=4 short=0 missing=0 full=41%;85;95\n",
 		},
 		{
 			"a chunkserver is away", func(r *client.ClusterReport) { r.Servers[1].State = "away"; r.UnderReplicated = 1 },
-			1, "WARNING: 1 chunkserver away (s2); replicas are missing; 3 of 4 chunkservers, 1 chunk short",
+			1, "WARNING: 1 chunkserver away (s2); chunks are under-replicated; 3 of 4 chunkservers, 1 chunk under-replicated",
 		},
 		{"a chunkserver is dead, and replaced", func(r *client.ClusterReport) { r.Servers[1].State = "dead" }, 1, "WARNING: 1 chunkserver dead (s2); 3 of 4"},
 		{
 			"data is away", func(r *client.ClusterReport) { r.Servers[0].State = "away"; r.Waiting = 2 }, 2,
-			"CRITICAL: 2 chunks cannot be read ('dfs admin fsck /' names the files); 1 chunkserver away (s1)",
+			"CRITICAL: 2 chunks cannot be read ('dfs admin fsck /' lists the files); 1 chunkserver away (s1)",
 		},
 		{
 			"data is lost", func(r *client.ClusterReport) { r.Missing = 1 }, 2,
-			"CRITICAL: 1 chunk cannot be read ('dfs admin fsck /' names the files); 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=1",
+			"CRITICAL: 1 chunk cannot be read ('dfs admin fsck /' lists the files); 4 of 4 chunkservers, 0 chunks under-replicated, 41 % full | chunkservers=4 short=0 missing=1",
 		},
-		{"too few for three replicas", func(r *client.ClusterReport) { r.Servers = r.Servers[:2] }, 1, "WARNING: new files get 2 replicas, not 3"},
+		{"too few for three replicas", func(r *client.ClusterReport) { r.Servers = r.Servers[:2] }, 1, "WARNING: new files get 2 replicas instead of 3"},
 		{
 			"too few to write", func(r *client.ClusterReport) { r.Servers = r.Servers[:1] }, 2,
-			"CRITICAL: new data is refused: 1 chunkserver can take it, and it takes 2",
+			"CRITICAL: new data is refused: 1 chunkserver can accept writes, but a write needs 2",
 		},
 		{"none", func(r *client.ClusterReport) { r.Servers, r.Totals = nil, client.FSStats{} }, 2, "CRITICAL: new data is refused: 0 chunkservers"},
 		{"one is full", func(r *client.ClusterReport) { r.Servers[2].ReadOnly = true }, 1, "WARNING: 1 chunkserver full (s3)"},
@@ -88,46 +88,47 @@ func TestHealth(t *testing.T) {
 			for i := range r.Servers {
 				r.Servers[i].ReadOnly = true
 			}
-		}, 2, "CRITICAL: new data is refused: 0 chunkservers can take it, and it takes 2; 4 chunkservers full (s1, s2, s3, …)"},
-		{"filling up", func(r *client.ClusterReport) { r.Totals.Free = 50 }, 1, "WARNING: filling up; 4 of 4 chunkservers, 0 chunks short, 89 % full"},
-		{"nearly full", func(r *client.ClusterReport) { r.Totals.Free = 5 }, 2, "CRITICAL: nearly full"},
+		}, 2, "CRITICAL: new data is refused: 0 chunkservers can accept writes, but a write needs 2; 4 chunkservers full (s1, s2, s3, …)"},
+		{"filling up", func(r *client.ClusterReport) { r.Totals.Free = 50 }, 1, "WARNING: the cluster is filling up; 4 of 4 chunkservers, 0 chunks under-replicated, 89 % full"},
+		{"nearly full", func(r *client.ClusterReport) { r.Totals.Free = 5 }, 2, "CRITICAL: the cluster is nearly full"},
 		{"a disk failed", func(r *client.ClusterReport) { r.Servers[0].FailedDisks = 1 }, 1, "WARNING: 1 chunkserver with failed disks (s1)"},
 		{"a disk is slow", func(r *client.ClusterReport) {
 			r.SlowDisks = []client.SlowDisk{{Server: 1, Dir: "/disk1/dfs", Takes: 2100 * time.Millisecond}}
-		}, 1, "WARNING: 1 slow disk (s1 /disk1/dfs): replace it, or see who else uses it; 4 of 4"},
+		}, 1, "WARNING: 1 slow disk (s1 /disk1/dfs): replace the disk, or check what else is using it; 4 of 4"},
 		{
 			"a cable is cut", func(r *client.ClusterReport) { r.Apart = [][2]client.ServerID{{1, 3}} }, 1,
-			"WARNING: chunkservers s1 and s3 do not reach each other: see the network",
+			"WARNING: chunkservers s1 and s3 cannot reach each other: check the network",
 		},
 		{
 			"nobody has decided about groups", func(r *client.ClusterReport) {
 				r.AnyGroup = []client.Member{{Name: "ws1", Users: client.Users{First: 1000, Last: 1999}}, {Name: "ws2"}}
 			}, 1,
-			"WARNING: 2 clients for some users may use the files of every group (ws1, ws2): 'dfs admin token client ws1 --uids 1000-1999', and",
+			"WARNING: 2 clients restricted by user but not by group (ws1, ws2): to restrict a client to its users' groups (or to others, with --gids), " +
+				"run 'dfs admin token client ws1 --uids 1000-1999' and",
 		},
 		{"one rack", func(r *client.ClusterReport) { r.OneRack = 2 }, 1, "WARNING: 2 chunks with all replicas in one rack"},
 		{"corrupt replicas", func(r *client.ClusterReport) { r.Corrupt = 1 }, 1, "WARNING: 1 chunk with corrupt replicas"},
 		{"safe mode", func(r *client.ClusterReport) { r.SafeMode, r.RepairsCounted = true, false }, 1, "WARNING: safe mode"},
 		{
 			"nothing is counted yet", func(r *client.ClusterReport) { r.RepairsCounted, r.RepairsScanned = false, false },
-			1, "WARNING: the master has started and",
+			1, "WARNING: the master has just started and",
 		},
 		{
 			"the master's disk is full", func(r *client.ClusterReport) { r.Refuses = "disk of /a|b has 3 MiB free" }, 2,
-			"CRITICAL: the master takes no changes: disk of /a/b has 3 MiB free; 4 of",
+			"CRITICAL: the master refuses changes: disk of /a/b has 3 MiB free; 4 of",
 		},
-		{"no backup", func(r *client.ClusterReport) { r.Backup = &client.BackupReport{} }, 1, "WARNING: the names of all files are on one disk"},
-		{"an old backup", func(r *client.ClusterReport) { r.Backup.Made = r.Backup.Made.Add(-2 * time.Hour) }, 1, "WARNING: the newest backup is old"},
+		{"no backup", func(r *client.ClusterReport) { r.Backup = &client.BackupReport{} }, 1, "WARNING: the metadata has no recent backup"},
+		{"an old backup", func(r *client.ClusterReport) { r.Backup.Made = r.Backup.Made.Add(-2 * time.Hour) }, 1, "WARNING: the hourly backup to /b is overdue"},
 		{"the first backup is being made", func(r *client.ClusterReport) { r.Backup.Made = time.Time{} }, 0, "OK"},
 		{
 			"backups on the master's disk", func(r *client.ClusterReport) { r.Backup.Beside = true }, 1,
-			"WARNING: the backups are on the master's own disk, and go with it: mount another one at /b",
+			"WARNING: the backups are on the same disk as the master's metadata: mount another disk at /b",
 		},
 		{"all replicas have to take a write", func(r *client.ClusterReport) { r.MinReplicas = 5 }, 0, "OK"},
 		{
 			"all replicas have to, and one is away",
 			func(r *client.ClusterReport) { r.MinReplicas, r.Servers = 5, r.Servers[:2] }, 2,
-			"CRITICAL: new data is refused: 2 chunkservers can take it, and it takes 3",
+			"CRITICAL: new data is refused: 2 chunkservers can accept writes, but a write needs 3",
 		},
 		{"a failed backup", func(r *client.ClusterReport) { r.Backup.Failure = "no room" }, 1, "WARNING: the last backup to /b failed: no room"},
 	} {
@@ -141,8 +142,8 @@ func TestHealth(t *testing.T) {
 	}
 	r.staged.report = healthy(r.now, 3)
 	r.staged.report.Missing = 1
-	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","text":"1 chunk cannot be read ('dfs admin fsck /' names the files)",` +
-		`"advice":[{"text":"See which files they belong to, and which chunkservers have to be started for them.","command":"dfs admin fsck /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
+	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","text":"1 chunk cannot be read ('dfs admin fsck /' lists the files)",` +
+		`"advice":[{"text":"List the affected files, and the chunkservers to restart.","command":"dfs admin fsck /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
 	if code, out, _ := r.run("admin", "health", "--json"); code != 2 || out != want {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}

@@ -28,8 +28,8 @@ func TestInitOutput(t *testing.T) {
 	}{
 		{setup.InitResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
 		{setup.InitResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
-		{setup.InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found cluster c1 again, with its data in /m. Its master", "Made"},
-		{setup.InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "Backups of them go to /b every hour, which is on the same disk", "--advertise"},
+		{setup.InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found existing cluster c1, with its data in /m. This machine", "Created"},
+		{setup.InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "hourly backups of the metadata to /b, which is on the same disk", "--advertise"},
 	} {
 		var out strings.Builder
 		c.made.Print(&cli.Env{Out: &out})
@@ -47,7 +47,7 @@ func TestInitRefusesExistingData(t *testing.T) {
 		says  string
 	}{
 		"a master":      {func(s setup.InstallDirs) error { return setup.WriteConfig(s.File("master"), nil) }, "chunkserver.toml, and empty "},
-		"a chunkserver": {func(s setup.InstallDirs) error { return setup.WriteConfig(s.File("chunkserver"), nil) }, "'dfs init' was cut short"},
+		"a chunkserver": {func(s setup.InstallDirs) error { return setup.WriteConfig(s.File("chunkserver"), nil) }, "'dfs init' was interrupted"},
 		"chunks": {func(s setup.InstallDirs) error {
 			dir := filepath.Join(s.Data, "chunks")
 			if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -74,8 +74,8 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, says := range []string{
-		config + " exists: this machine is a chunkserver already, and " + chunks + " has data of cluster 0000000000000001",
-		"dfs: " + chunks + " has data of cluster 0000000000000001, and the master is of cluster 0000000000000002. To give up that data, empty the directory",
+		config + " exists: this machine is already a chunkserver, and " + chunks + " has data of cluster 0000000000000001",
+		"dfs: " + chunks + " has data of cluster 0000000000000001, but the master belongs to cluster 0000000000000002. To discard that data, empty the directory",
 	} {
 		if code, _, errOut := r.run(join...); code != cli.ExitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)

@@ -41,7 +41,7 @@ func TestKeysAtALocalGateway(t *testing.T) {
 		t.Errorf("until %s, %v", specified.Until, err)
 	}
 	if list := w.ok("key", "list"); !strings.Contains(list, specified.ID) ||
-		!strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") ||
+		!strings.Contains(list, "read-only below /backups") || strings.ContainsAny(list, "\x1b") ||
 		strings.Contains(list, specified.Secret) {
 		t.Errorf("key list printed\n%s", list)
 	}
@@ -82,16 +82,16 @@ func TestKeysAtALocalGateway(t *testing.T) {
 
 	for _, c := range []struct{ line, says string }{
 		{"key remove " + specified.ID, "no key " + specified.ID},
-		{"key token " + specified.ID + specified.Secret, "no key " + specified.ID + ":"},
-		{"key remove nightly", "by its id"},
+		{"key token " + specified.ID + specified.Secret, "no key " + specified.ID + ";"},
+		{"key remove nightly", "expected a key id"},
 		{"gateway --tls-dir nowhere", "no login in nowhere"},
-		{"key new --path backups", "from the root"},
-		{"key new --path /backups/f", "no directory"},
+		{"key new --path backups", "absolute path"},
+		{"key new --path /backups/f", "not a directory"},
 		{"key new --path /absent", "No such file"},
-		{"key new --uids 0-1999", "without root"},
+		{"key new --uids 0-1999", "excludes root"},
 		{"key new --days 0", "number of days"},
 		{"key new --days 4000", "3660 days"},
-		{"key new --until 2001-01-01", "later day"},
+		{"key new --until 2001-01-01", "a later one"},
 		{"gateway --listen 127.0.0.1:0", "--gateway"}, // this login is an administrator's
 	} {
 		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" ||

@@ -21,7 +21,7 @@ func TestMasters(t *testing.T) {
 		code      int
 	}{
 		{"masters", "node1  10.0.0.1:7400  1  leads\nnode2  10.0.0.2:7400  2  follows\nnode3  10.0.0.3:7400  3  away for 1m30s\n", 0},
-		{"health", "WARNING: 1 of 3 masters away (node3 10.0.0.3:7400): should another one fail, nothing can be changed; 3 of 3 chunkservers", 1},
+		{"health", "WARNING: 1 of 3 masters away (node3 10.0.0.3:7400): if another master fails, the cluster loses its quorum; 3 of 3 chunkservers", 1},
 		{"masters lead node2", "", 0},
 		{"masters remove node4", "", 1},
 		{"masters remove", "", 255},
@@ -30,7 +30,7 @@ func TestMasters(t *testing.T) {
 		{"masters hide node1", "", 255},
 		{"masters remove node3", "", 0},
 		{"masters", "node1  10.0.0.1:7400  1  follows\nnode2  10.0.0.2:7400  2  leads\n", 0},
-		{"health", "WARNING: there are two masters, of which one is needed", 1},
+		{"health", "WARNING: the cluster has two masters, but only one of them votes", 1},
 	} {
 		code, out, errOut := r.run(append([]string{"admin"}, strings.Fields(c.args)...)...)
 		if code != c.code || !strings.HasPrefix(out, c.out) || c.out == "" && out != "" || c.code != 0 && out == "" && errOut == "" {

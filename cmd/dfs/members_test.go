@@ -25,10 +25,10 @@ func TestExpelNames(t *testing.T) {
 	code, out, errOut := r.run("admin", "expel", "admin", "eve")
 	at := since.In(r.env.Zone).Format(time.DateTime)
 	want := `Expelled admin eve
-Who has joined by its tokens stays. To end that, too:
+Members that joined with its tokens still have access. To expel them too, run:
   dfs admin expel admin backdoor  # since ` + at + `
   dfs admin expel client ws1  # since ` + at + `
-Of 1 other member it is not known whose token let them in: 'dfs admin members' lists them
+The master does not know who issued the token of 1 other member; see 'dfs admin members'
 `
 	if code != 0 || out != want || errOut != "" {
 		t.Errorf("exit %d\n%s%swant\n%s", code, out, errOut, want)
@@ -45,7 +45,7 @@ func TestTokenInUse(t *testing.T) {
 		if want := "dfs1-client-" + name + "-168h0m0s-1\n"; code != 0 || !strings.HasPrefix(out, "dfs login ") || !strings.HasSuffix(out, want) {
 			t.Errorf("exit %d, %q: want one line with %q", code, out, want)
 		}
-		if strings.Contains(errOut, "that access ends") != warns {
+		if strings.Contains(errOut, "loses access") != warns {
 			t.Errorf("%s: %q", name, errOut)
 		}
 	}
@@ -69,7 +69,7 @@ func TestMembersNamesServers(t *testing.T) {
 	}
 	_, out, _ := r.run("admin", "members")
 	if contact := r.now.Add(-time.Minute).In(r.env.Zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") ||
-		!strings.Contains(out, "let in by admin ann\n") {
+		!strings.Contains(out, "admitted by admin ann\n") {
 		t.Error(out)
 	}
 	if _, out, _ = r.run("admin", "members", "--json"); !strings.Contains(out, `"address":"s1"`) || !strings.Contains(out, `"admitted_by":"admin ann"`) {

@@ -29,7 +29,7 @@ func TestWaitsAreExplained(t *testing.T) {
 			return dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk")
 		}
 		code, _, errOut := r.run("put", r.local("f", bytesOf(dfs.InlineMax+1)), "/f")
-		const why = "put: waiting: new data is refused: 1 chunkserver can take it, and it takes 2\nput: `/f': "
+		const why = "put: waiting: new data is refused: 1 chunkserver can accept writes, but a write needs 2\nput: `/f': "
 		if code != cli.ExitFailed || !strings.HasPrefix(errOut, why) || time.Since(began) < cli.OpTimeout {
 			t.Errorf("exit %d after %v\n%s", code, time.Since(began), errOut)
 		}

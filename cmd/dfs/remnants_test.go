@@ -34,27 +34,27 @@ func TestFsckListsSurvivingReplicas(t *testing.T) {
 	_, out, _ = strings.Cut(out, "\n\n\n")
 	out, _, _ = strings.Cut(out, "\n\nStatus")
 	want := `/a b: MISSING chunk 0 00000000000000aa of size 0 B
-  h1:7410: of an earlier day, or not known of which
-  h2:7410: dead, not heard since 2026-11-22 10:11:12; may have everything
+  h1:7410: stale, or of unknown age
+  h2:7410: dead, no heartbeat since 2026-11-22 10:11:12; may be complete
 
 /a b: MISSING chunk 1 00000000000000ab of size 0 B
-  h2:7410: dead, not heard since 2026-11-22 10:11:12; may have everything
-  chunkserver 0000000000000003: is back and has not told yet what it has; may have everything
+  h2:7410: dead, no heartbeat since 2026-11-22 10:11:12; may be complete
+  chunkserver 0000000000000003: has reconnected, but has not reported its replicas yet; may be complete
   h4:7410: lost
-  To do: start h2:7410 again, with the disks.
-  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert '/a b'
+  To do: restart h2:7410 with the original disks.
+  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert '/a b'
 
 /b: MISSING chunk 0 00000000000000ac of size 0 B
   h4:7410: lost
-  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.
+  To do: restore the file from a backup, or remove it. No replica survives, and no offline chunkserver has one.
 
 /c: MISSING chunk 0 00000000000000ad of size 0 B
-  h1:7410: of an earlier day, or not known of which
-  To do: look again in a minute. What is there is being compared.
+  h1:7410: stale, or of unknown age
+  To do: check again in a minute. The cluster is comparing the surviving replicas.
 
 /d: CORRUPT chunk 0 00000000000000af: 0 of 1 replicas are good
-  h5:7410: some bytes cannot be read
-  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.
+  h5:7410: corrupt, some bytes cannot be read
+  To do: overwrite the lost bytes, which are corrupt in every replica. The rest of the file is readable.
 
 /e:  Under replicated 00000000000000ae. Target Replicas is 3 but found 2 live replica(s).`
 	if diff := cmp.Diff(want, out); code != 1 || diff != "" {
@@ -78,7 +78,7 @@ func TestRevert(t *testing.T) {
 	for _, c := range []struct{ args, out, errOut string }{
 		{
 			"-plan /g/a.txt",
-			"/g/a.txt: chunk 0 would go on with the replica at h1:7410: of an earlier day, or not known of which\nWhat only others have would be lost. To do so: dfs admin revert /g/a.txt\n",
+			"/g/a.txt: chunk 0 would revert to the replica at h1:7410: stale, or of unknown age\nData that only other replicas have would be lost. To revert, run: dfs admin revert /g/a.txt\n",
 			refused,
 		},
 		{
@@ -86,9 +86,9 @@ func TestRevert(t *testing.T) {
 			`{"path":"/g/a.txt","index":0,"chunk":"00000000000000aa","taken":{"server":"0000000000000001","address":"h1:7410","state":"live","worth":"old"},"plan":true}` + "\n" +
 				`{"path":"/g/a.txt","index":1,"chunk":"00000000000000ab","refusal":"nothing is left","plan":true}` + "\n", refused,
 		},
-		{"/g/a.txt", "/g/a.txt: chunk 0 goes on with the replica at h1:7410: of an earlier day, or not known of which\n", refused},
+		{"/g/a.txt", "/g/a.txt: chunk 0 reverted to the replica at h1:7410: stale, or of unknown age\n", refused},
 		{"/g/a.txt", "", refused},
-		{"/g/big.bin", "/g/big.bin: no chunk needs this\n", ""},
+		{"/g/big.bin", "/g/big.bin: no chunk needs to be reverted\n", ""},
 		{"/nope", "", "revert: `/nope': No such file or directory\n"},
 	} {
 		code, out, errOut := r.run(append([]string{"admin", "revert"}, strings.Fields(c.args)...)...)

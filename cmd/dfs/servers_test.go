@@ -24,11 +24,11 @@ func TestServers(t *testing.T) {
 		},
 		{Server: 0x00000000000000a4, Addr: "10.77.1.13:7411", State: "live", Draining: true, ReadOnly: true, Rack: "default-rack", Software: "v1.3"},
 	}
-	const want = `Address          State      Room  Replicas  Rack          Version  Heard
-10.77.1.11:7410  live      412 G    120345  default-rack  v1.3        1s
-10.77.1.12:7410  dead          0         0  r?[8m2        v1.2        2d
-10.77.1.13:7410  full          0         0  default-rack  v1.3        2m
-10.77.1.13:7411  draining      0         0  default-rack  v1.3        0s
+	const want = `Address          State      Free  Replicas  Rack          Version  Heartbeat
+10.77.1.11:7410  live      412 G    120345  default-rack  v1.3            1s
+10.77.1.12:7410  dead          0         0  r?[8m2        v1.2            2d
+10.77.1.13:7410  full          0         0  default-rack  v1.3            2m
+10.77.1.13:7411  draining      0         0  default-rack  v1.3            0s
 `
 	out := r.ok("admin", "servers")
 	if out != want {
@@ -42,14 +42,14 @@ func TestServers(t *testing.T) {
 	if out := r.ok("admin", "servers", "--json"); strings.Count(out, "\n") != 4 || !strings.Contains(out, `"rack":"r\u001b[8m2"`) {
 		t.Errorf("in JSON:\n%s", out)
 	}
-	for arg, want := range map[string]string{"10.77.1.11": "no chunkserver is called 00000000000000a1", "10.77.1.13": "name one by its id"} {
+	for arg, want := range map[string]string{"10.77.1.11": "no chunkserver named 00000000000000a1", "10.77.1.13": "specify one by its id"} {
 		if _, _, errOut := r.run("admin", "expel", "chunkserver", arg); !strings.Contains(strings.ToLower(errOut), want) {
 			t.Errorf("expel %s: %s", arg, errOut)
 		}
 	}
 	for arg, want := range map[string]string{
 		"10.77.1.11": "a1", "10.77.1.11:7410": "a1", "10.77.1.13:7411": "a4", "A3": "a3", "10.77.1.12": "a2",
-		"10.77.1.13": "name one by its id (00000000000000a3 at 10.77.1.13:7410, 00000000000000a4 at 10.77.1.13:7411)", "10.77.1.1": "no such chunkserver",
+		"10.77.1.13": "specify one by its id (00000000000000a3 at 10.77.1.13:7410, 00000000000000a4 at 10.77.1.13:7411)", "10.77.1.1": "no such chunkserver",
 	} {
 		s, err := admin.FindServer(r.staged.report.Servers, arg)
 		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.Server.String(), want) {

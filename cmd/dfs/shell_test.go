@@ -655,16 +655,16 @@ func TestForget(t *testing.T) {
 		client.ServerReport{Server: 0x00000000000000ab, Addr: "127.0.0.1:7410", State: "dead"},
 		client.ServerReport{Server: 0x00000000000000ac, Addr: "127.0.0.1:7411", State: "dead"})
 	for _, c := range []struct{ args, out, errOut string }{
-		{"1", "", "hunkserver 0000000000000001 at 127.0.0.1:7410 is not forgotten: it is live"},
-		{"--plan 127.0.0.1:7410", "Chunkserver 00000000000000ab at 127.0.0.1:7410 can be forgotten. To do so, leave out --plan\n", ""},
+		{"1", "", "annot forget chunkserver 0000000000000001 at 127.0.0.1:7410: it is live"},
+		{"--plan 127.0.0.1:7410", "Chunkserver 00000000000000ab at 127.0.0.1:7410 can be forgotten. To forget it, run the command without --plan\n", ""},
 		{"127.0.0.1:7410", "Forgot chunkserver 00000000000000ab at 127.0.0.1:7410\n", ""}, // the earlier chunkserver at this address
 		{
 			"127.0.0.1:7411", "",
-			"2 chunkservers have, or had, this address: name one by its id (0000000000000002 at 127.0.0.1:7411, 00000000000000ac at 127.0.0.1:7411)",
+			"2 chunkservers have or had this address; specify one by its id (0000000000000002 at 127.0.0.1:7411, 00000000000000ac at 127.0.0.1:7411)",
 		},
 		{
 			"nosuch 0XAC", "Forgot chunkserver 00000000000000ac at 127.0.0.1:7411\n",
-			"nosuch': The master knows no such chunkserver: 'dfs admin report' lists them",
+			"nosuch': No such chunkserver; 'dfs admin report' lists the id",
 		},
 		{"--json 0000000000000002", `{"address":"127.0.0.1:7411","forgotten":true,"id":"0000000000000002"}` + "\n", ""},
 	} {

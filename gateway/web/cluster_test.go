@@ -21,7 +21,7 @@ const ok = http.StatusOK
 
 func TestHealthyCluster(t *testing.T) {
 	v := browseAs(t, monitored(busyCluster(100)), nil, 1000)
-	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks short, 70 % full",
+	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks under-replicated, 70 % full",
 		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas",
 		"Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")

@@ -29,7 +29,7 @@ func command(words string, operands ...string) string {
 // server in a local cluster.
 func orLocal(addr string, service Step, text string) Step {
 	if ip := net.ParseIP(hostOf(addr)); ip != nil && ip.IsLoopback() {
-		return Step{text + " In a local cluster this lists its log, and its name for 'dfs local start'; add the cluster's --dir.", "dfs local status"}
+		return Step{text + " In a local cluster, this command shows the server's log file and its name for 'dfs local start'; add the cluster's --dir.", "dfs local status"}
 	}
 	return service
 }

@@ -86,14 +86,14 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
 	v.Uncounted = r.SafeMode || !r.RepairsCounted
 	if r.Refuses != "" {
-		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterSpaceAdvice(r.Leader))
+		v.add(Critical, "the master refuses changes: "+r.Refuses, "", masterSpaceAdvice(r.Leader))
 	}
 	if apart := Apart(r); len(apart) > 0 {
 		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
 	}
 	if v.Missing > 0 {
-		v.add(Critical, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' names the files)",
-			Step{"See which files they belong to, and which chunkservers have to be started for them.", "dfs admin fsck /"})
+		v.add(Critical, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' lists the files)",
+			Step{"List the affected files, and the chunkservers to restart.", "dfs admin fsck /"})
 	}
 	v.servers(r, now)
 	v.capacity()
@@ -116,8 +116,8 @@ func Unanswered(why string, masters []string) Verdict {
 
 // SeeMasters returns the advice for when none of the given masters answers.
 func SeeMasters(masters []string) Step {
-	const why = "While no master answers, start those that do not run. Of three masters two have to work, and reach each other."
-	step := Step{why + " Look at their machines.", "systemctl status dfs-master"}
+	const why = "If no master answers, start the masters that are down. With three masters, a quorum of two must be running and able to reach each other."
+	step := Step{why + " Check the service on each master's machine.", "systemctl status dfs-master"}
 	if len(masters) > 0 {
 		return orLocal(masters[0], step, why)
 	}
@@ -134,12 +134,12 @@ func Full(usedBytes, freeBytes int64) int64 {
 
 // capacity checks how full the cluster is.
 func (v *Verdict) capacity() {
-	advice := []Step{{"See what takes up the room, and remove what can go.", "dfs du -h /"}, addServer("Or add a chunkserver")}
+	advice := []Step{{"Find out what uses the space, and delete files that you do not need.", "dfs du -h /"}, addServer("Or add a chunkserver")}
 	switch {
 	case v.Full >= FullCritical:
-		v.add(Critical, "nearly full", "", advice...)
+		v.add(Critical, "the cluster is nearly full", "", advice...)
 	case v.Full >= FullWarning:
-		v.add(Warning, "filling up", "", advice...)
+		v.add(Warning, "the cluster is filling up", "", advice...)
 	}
 }
 
@@ -147,23 +147,23 @@ func (v *Verdict) capacity() {
 func (v *Verdict) replicas(r *client.ClusterReport) {
 	switch {
 	case r.SafeMode:
-		v.add(Warning, "safe mode: the master has started and waits for chunkservers", "",
-			Step{"That ends by itself, within 30 seconds as a rule. See which have not come back.", "dfs admin servers"})
+		v.add(Warning, "safe mode: the master has just started and is waiting for chunkservers", "",
+			Step{"Safe mode ends automatically, usually within 30 seconds. Check which chunkservers have not reconnected.", "dfs admin servers"})
 	case !r.RepairsCounted:
-		v.add(Warning, "the master has started and has not counted the replicas yet", "", Step{Text: "That ends by itself."})
+		v.add(Warning, "the master has just started and has not counted the replicas yet", "", Step{Text: "No action is needed."})
 	case r.UnderReplicated > 0:
-		v.add(Warning, "replicas are missing", "", Step{
-			"The cluster makes them anew by itself, where it has enough chunkservers with room. See which files lack some.", "dfs admin fsck /",
+		v.add(Warning, "chunks are under-replicated", "", Step{
+			"The cluster repairs them automatically if enough chunkservers have free space. List the affected files.", "dfs admin fsck /",
 		})
 	}
 	if r.OneRack > 0 {
 		v.add(Warning, wording.Count(r.OneRack, "chunk")+" with all replicas in one rack", "",
-			Step{"The cluster moves them by itself. If the number stays, the other racks have no live chunkserver with room.", "dfs admin servers"})
+			Step{"The cluster moves replicas to other racks automatically. If the number does not fall, check that those racks have a live chunkserver with free space.", "dfs admin servers"})
 	}
 	if r.Corrupt > 0 {
 		v.add(Warning, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
 			Step{
-				"The cluster replaces them from good ones. Replace a disk on which that happens a second time. See which files they belong to.",
+				"The cluster repairs them from good replicas. Replace any disk that corrupts data a second time. List the affected files.",
 				"dfs admin fsck /",
 			})
 	}
@@ -191,14 +191,15 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 	if users.Gateway {
 		token += " --gateway"
 	}
-	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", wording.Count(len(names), "client"), abbreviate(names)),
-		fmt.Sprintf(": '%s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", token),
-		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", token})
+	v.add(Warning, fmt.Sprintf("%s restricted by user but not by group (%s)", wording.Count(len(names), "client"), abbreviate(names)),
+		fmt.Sprintf(": to restrict a client to its users' groups (or to others, with --gids), run '%s' and then 'dfs login' on the client", token),
+		Step{"Such a client can access the files of any group. " +
+			"To restrict it to its users' groups (or to others, with --gids), run this command, and then run its output on the client.", token})
 }
 
 // Summary returns a short description of the cluster's state.
 func (v Verdict) Summary() string {
-	short := wording.Count(v.Short, "chunk") + " short"
+	short := wording.Count(v.Short, "chunk") + " under-replicated"
 	if v.Uncounted {
 		short = "replicas not counted yet"
 	}

@@ -27,9 +27,9 @@ func MasterState(m client.MasterInfo) (state string, healthy bool) {
 	case MasterAway(m):
 		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second)), false
 	case m.Behind > maxMasterLag:
-		return fmt.Sprintf("copies, %d changes behind", m.Behind), false
+		return fmt.Sprintf("catching up, %d changes behind", m.Behind), false
 	case !m.Votes:
-		return "up to date, without a vote", false
+		return "up to date, not voting", false
 	}
 	return "follows", true
 }
@@ -59,42 +59,44 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 	const list, restart = "dfs admin masters", "systemctl restart dfs-master"
 	if len(away) > 0 {
-		const start = "Should another one fail, nothing can be changed. Start it again"
+		const start = "If another master fails, the cluster loses its quorum. Restart the master that is away"
 		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), abbreviateMasters(away)),
-			": should another one fail, nothing can be changed",
-			orLocal(away[0].Addr, Step{start + ", on its machine.", restart}, start+"."),
-			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
+			": if another master fails, the cluster loses its quorum",
+			orLocal(away[0].Addr, Step{start + "; run this on its machine.", restart}, start+"."),
+			Step{"If the master is permanently lost, add a new one, and then run 'dfs admin masters replace' to give it the old master's vote.", "dfs admin token master"})
 	}
 	if len(lagging) > 0 {
-		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)),
-			": until then all others are needed",
-			Step{"It catches up by itself. Stop no other master until it follows.", list})
+		v.add(Warning, fmt.Sprintf("%s still catching up (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)),
+			": the quorum depends on all other masters",
+			Step{"The master catches up automatically. Do not stop another master until it is up to date.", list})
 	}
 	if len(full) > 0 {
 		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), abbreviateMasters(full)),
-			": one whose disk is full stops", masterSpaceAdvice(full[0].Addr))
+			": a master stops when its disk is full", masterSpaceAdvice(full[0].Addr))
 	}
 	if len(differ) > 0 {
-		const each = "Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew."
-		v.add(Critical, fmt.Sprintf("masters with different states (%s)", abbreviateMasters(differ)),
-			": a restart checks what each has on its disk, and when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew",
+		const each = "Restart the masters one at a time. When two agree, the third copies their metadata. " +
+			"If the problem persists, remove the follower that differs, and join it again."
+		v.add(Critical, fmt.Sprintf("the metadata differs between masters (%s)", abbreviateMasters(differ)),
+			": restart them one at a time, so that each verifies its disk; when two agree, the third copies their metadata. "+
+				"If the problem persists, remove the follower that differs, and join it again",
 			orLocal(differ[0].Addr, Step{each, restart}, each))
 	}
 	for _, m := range all {
 		if len(m.Only) > 0 && len(all) > 1 {
-			v.add(Warning, onlyKnown(m, abbreviate(m.Only)), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
+			v.add(Warning, onlyKnown(m, abbreviate(m.Only)), onlyKnownHint, Step{"Upgrade dfs on those machines, and restart the programs. This command lists all of them.", list})
 		}
 	}
 	if len(all) > 3 {
-		v.add(Warning, "there is a fourth master, which has no vote", ": give it that of another one ('dfs admin masters replace')",
-			Step{"Choose the one that is to go, and give the fourth its vote by 'dfs admin masters replace'.", list})
+		v.add(Warning, "the cluster has a fourth master, which does not vote", ": use it to replace another master ('dfs admin masters replace')",
+			Step{"Choose the master to remove, and run 'dfs admin masters replace' to give its vote to the fourth.", list})
 	}
 	if len(all) == 1 && all[0].Last {
 		v.Note = "only one master is left ('dfs admin token master --joins 2' adds two)"
 	}
 	if len(all) == 2 {
-		v.add(Warning, "there are two masters, of which one is needed", ": join a third ('dfs admin token master'), or remove one ('dfs admin masters remove')",
-			Step{"Have a third one join: type on its machine what this prints.", "dfs admin token master"})
+		v.add(Warning, "the cluster has two masters, but only one of them votes", ": add a third ('dfs admin token master'), or remove one ('dfs admin masters remove')",
+			Step{"Add a third master: run this command, and then run its output on the new machine.", "dfs admin token master"})
 	}
 }
 
@@ -109,7 +111,7 @@ func abbreviateMasters(all []client.MasterInfo) string {
 
 // masterSpaceAdvice returns the advice for the master at addr, whose disk is nearly full.
 func masterSpaceAdvice(addr string) Step {
-	const text = "A master needs 512 MiB free, and stops when its disk is full. Make room there."
+	const text = "A master needs 512 MiB of free space, and stops when its disk is full. Free up space on its disk."
 	return orLocal(addr, Step{text, "df -h /var/lib/dfs/master"}, text)
 }
 
@@ -118,7 +120,7 @@ func MasterLog(addr, text string) Step {
 	return orLocal(addr, Step{text, "journalctl -u dfs-master -n 50"}, text)
 }
 
-const onlyKnownHint = ": upgrade dfs there, and restart them"
+const onlyKnownHint = ": upgrade dfs on those machines, and restart the programs"
 
 // OnlyKnown returns a warning that lists the programs that know no master other than m, or "" if
 // there are none.
@@ -130,7 +132,7 @@ func OnlyKnown(m client.MasterInfo) string {
 }
 
 func onlyKnown(m client.MasterInfo, who string) string {
-	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s)", m.Name, m.Addr, who)
+	return fmt.Sprintf("programs of an earlier release know only master %s %s, and block while another master is the leader (%s)", m.Name, m.Addr, who)
 }
 
 // The ages at which a backup counts as old. oldOwnBackup applies if the master makes the backups
@@ -147,21 +149,21 @@ func Backups(r *client.ClusterReport, now time.Time) (_ Problem, found bool) {
 		return Problem{}, false
 	}
 	var v Verdict
-	take := Step{"Take one now, and keep it on another machine.", "dfs admin backup " + now.UTC().Format("dfs-2006-01-02.backup")}
-	log := MasterLog(r.Leader, "See what the leading master's log says.")
+	take := Step{"Create a backup now, and store it on another machine.", "dfs admin backup " + now.UTC().Format("dfs-2006-01-02.backup")}
+	log := MasterLog(r.Leader, "Check the leader's log.")
 	old := now.Sub(b.Made) > oldBackup || b.Dir != "" && now.Sub(b.Made) > oldOwnBackup
 	switch {
 	case b.Failure != "":
 		v.add(Warning, fmt.Sprintf("the last backup to %s failed: %s", b.Dir, b.Failure), "",
-			Step{"See to it that the leading master can write there.", command("df -h", b.Dir)}, take)
+			Step{"Make sure that the leader can write to that directory.", command("df -h", b.Dir)}, take)
 	case b.Dir == "" && old:
-		v.add(Warning, "the names of all files are on one disk", ": set backup_dir for the master, or run 'dfs admin backup' now and then",
-			Step{"With backup_dir in its configuration the master makes a backup every hour. " + take.Text, take.Command})
+		v.add(Warning, "the metadata has no recent backup", ": set backup_dir for the master, or run 'dfs admin backup' regularly",
+			Step{"Set backup_dir in the master's configuration to get hourly backups. " + take.Text, take.Command})
 	case old && !b.Made.IsZero():
-		v.add(Warning, fmt.Sprintf("the newest backup is old, although one is to be made in %s every hour", b.Dir), "", log, take)
+		v.add(Warning, fmt.Sprintf("the hourly backup to %s is overdue", b.Dir), "", log, take)
 	case b.Beside:
-		v.add(Warning, "the backups are on the master's own disk, and go with it", fmt.Sprintf(": mount another one at %s, best of another machine", b.Dir),
-			Step{"Mount another disk at " + b.Dir + ", best of another machine. Or take one every day, and keep it elsewhere.", take.Command})
+		v.add(Warning, "the backups are on the same disk as the master's metadata", fmt.Sprintf(": mount another disk at %s, preferably from another machine", b.Dir),
+			Step{"Mount another disk at " + b.Dir + ", preferably from another machine. Alternatively, create a backup every day and store it elsewhere.", take.Command})
 	default:
 		return Problem{}, false
 	}

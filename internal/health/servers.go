@@ -12,7 +12,7 @@ import (
 )
 
 // SlowDiskHint says what to do about a disk that takes much longer than the others.
-const SlowDiskHint = "replace it, or see who else uses it"
+const SlowDiskHint = "replace the disk, or check what else is using it"
 
 // The problems that a chunkserver can have.
 const (
@@ -21,7 +21,7 @@ const (
 	failedDisks = "with failed disks"
 	full        = "full"
 	nearlyFull  = "nearly full"
-	unrenewed   = "with a certificate that is not renewed"
+	unrenewed   = "with an overdue certificate renewal"
 )
 
 // certificateSoon is how long before its expiry a certificate counts as a problem. Its holder began
@@ -53,10 +53,10 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	}
 	v.serverProblems(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
-		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained, or have failed disks.", "dfs admin servers"},
-			addServer("Or add one"))
+		v.add(Critical, text, "", Step{"Check which chunkservers are dead, full or draining, or have failed disks.", "dfs admin servers"},
+			addServer("Or add a chunkserver"))
 	} else if takers := Takers(r); takers < dfs.DefaultReplication {
-		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
+		v.add(Warning, fmt.Sprintf("new files get %s instead of %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
 			addServer("Add a chunkserver"))
 	}
 }
@@ -107,7 +107,8 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 	if len(slow) > 0 {
 		v.add(Warning, fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), abbreviate(slow)), ": "+SlowDiskHint,
 			Step{
-				"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.",
+				"The cluster places new files on other disks for now. " +
+					"On the disk's machine, check what else is using the disk, and read the kernel log. Replace the disk if it is failing.",
 				"journalctl -k -n 50",
 			})
 	}
@@ -116,29 +117,29 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 // adviceFor says what to do about a chunkserver.
 func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []Step {
 	host, name := hostOf(s.Addr), Operand(r, s)
-	start := orLocal(s.Addr, Step{"Start it again, on " + host + ".", "systemctl restart dfs-chunkserver"}, "Start it again.")
+	start := orLocal(s.Addr, Step{"Restart the chunkserver on " + host + ".", "systemctl restart dfs-chunkserver"}, "Restart the chunkserver.")
 	see := func(text string) Step {
 		return orLocal(s.Addr, Step{text, "journalctl -u dfs-chunkserver -n 50"}, text)
 	}
 	forget := command("dfs admin forget", name)
 	switch {
 	case what == dead && s.Draining && s.ChunksLeft == 0:
-		return []Step{{"It was drained, and can be forgotten.", forget}}
+		return []Step{{"The chunkserver has been drained, so you can remove it from the cluster.", forget}}
 	case what == dead:
-		return []Step{start, {"If it is gone for good, have the master forget it, once its replicas have been made anew.", forget}}
+		return []Step{start, {"If the chunkserver is permanently lost, remove it from the cluster after its replicas have been repaired.", forget}}
 	case what == away:
-		return []Step{see("One that restarts is back within a minute. Otherwise see what its log says, on " + host + ".")}
+		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
 	case what == failedDisks:
-		return []Step{see("The cluster copies what they held. The log on " + host + " names the disk: stop the chunkserver, put an empty disk in its place, and start it.")}
+		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. Stop the chunkserver, replace the disk with an empty one, and start the chunkserver again.")}
 	case what == unrenewed:
-		return []Step{see("It ends on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " says why it could not be renewed.")}
+		return []Step{see("The certificate expires on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " shows why the renewal failed.")}
 	case what == nearlyFull:
 		return []Step{
-			{"See what evening out the chunkservers would move.", "dfs admin rebalance --plan"},
-			{Text: "That does not help among chunkservers that share a disk: make room on it, on " + host + "."},
+			{"Check how much data rebalancing would move.", "dfs admin rebalance --plan"},
+			{Text: "Rebalancing does not help if the chunkservers share a disk. In that case, free up space on " + host + "."},
 		}
 	}
-	return []Step{{"It takes no new data. See what evening out the chunkservers would move.", "dfs admin rebalance --plan"}}
+	return []Step{{"The chunkserver accepts no new data. Check how much data rebalancing would move.", "dfs admin rebalance --plan"}}
 }
 
 // Operand returns the argument that identifies a chunkserver in commands: its address, or its id if
@@ -160,7 +161,7 @@ func hostOf(addr string) string {
 
 // addServer returns the advice to add a chunkserver.
 func addServer(begin string) Step {
-	return Step{begin + ": type on the new machine what this prints.", "dfs admin token chunkserver"}
+	return Step{begin + ": run this command, and then run its output on the new machine.", "dfs admin token chunkserver"}
 }
 
 // Takers returns how many chunkservers take new data.
@@ -180,7 +181,7 @@ func RefusesData(r *client.ClusterReport) string {
 	if Takers(r) >= need {
 		return ""
 	}
-	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", wording.Count(Takers(r), "chunkserver"), need)
+	return fmt.Sprintf("new data is refused: %s can accept writes, but a write needs %d", wording.Count(Takers(r), "chunkserver"), need)
 }
 
 // SlowDisks returns the slow disks of one chunkserver.
@@ -188,7 +189,7 @@ func SlowDisks(r *client.ClusterReport, server client.ServerID) []client.SlowDis
 	return slices.DeleteFunc(slices.Clone(r.SlowDisks), func(d client.SlowDisk) bool { return d.Server != server })
 }
 
-const apartHint = ": see the network and the firewalls between them"
+const apartHint = ": check the network and firewalls between them"
 
 // Apart returns a problem for each pair of chunkservers that cannot reach each other.
 func Apart(r *client.ClusterReport) []Problem {
@@ -199,11 +200,11 @@ func Apart(r *client.ClusterReport) []Problem {
 	var v Verdict
 	for _, p := range r.Apart {
 		one, other := addr[p[0]], addr[p[1]]
-		try := Step{Text: "See the network and the firewalls between them."}
+		try := Step{Text: "Check the network and firewalls between them."}
 		if host, port, err := net.SplitHostPort(other); err == nil {
-			try = Step{try.Text + " Try the way from " + hostOf(one) + ".", command("nc -zv", host, port)}
+			try = Step{try.Text + " Test the connection from " + hostOf(one) + ".", command("nc -zv", host, port)}
 		}
-		v.add(Warning, fmt.Sprintf("chunkservers %s and %s do not reach each other", one, other), apartHint, try)
+		v.add(Warning, fmt.Sprintf("chunkservers %s and %s cannot reach each other", one, other), apartHint, try)
 	}
 	return v.Problems
 }

@@ -243,11 +243,13 @@ func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters [
 		switch {
 		case errors.As(met, &open):
 			return dfserr.Errorf(dfserr.ErrNoAccess,
-				"whoever answers at %s does not encrypt, as cluster %s does, to which you have logged in there. If that cluster is gone, 'dfs logout %s' forgets it",
+				"the server at %s does not use TLS, but your login for that address is for the encrypted cluster %s. "+
+					"If that cluster no longer exists, remove the login with 'dfs logout %s'",
 				address, cluster, address)
 		case errors.Is(met, dfserr.ErrNoAccess):
 			return dfserr.Errorf(dfserr.ErrNoAccess,
-				"whoever answers at %s is not of cluster %s, to which you have logged in there. For another cluster there is 'dfs login %s TOKEN'; 'dfs logout %s' forgets the old one",
+				"the server at %s does not belong to cluster %s, which your login for that address is for. "+
+					"Run 'dfs login %s TOKEN' to log in to the other cluster, or 'dfs logout %s' to remove the old login",
 				address, cluster, address, address)
 		}
 	}

@@ -187,7 +187,7 @@ func (m *Membership) Renew(ctx context.Context, network rpc.Network) error {
 	if m.renew != nil {
 		next, err := m.renew(ctx)
 		if err == nil && next == nil {
-			err = dfserr.Errorf(dfserr.ErrNoAccess, "this machine has no mount any more that lets its users in")
+			err = dfserr.Errorf(dfserr.ErrNoAccess, "cannot renew the login: the mount on this machine that issued it is no longer running")
 		}
 		if err != nil {
 			return err

@@ -43,7 +43,7 @@ func KeptKey(path string) (*Key, error) {
 		k.public, err = x509.MarshalPKIXPublicKey(k.private.Public())
 	}
 	if err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "%s has no key: remove it, and repeat the command (%v)", path, err)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "%s does not contain a valid key; remove it and run the command again (%v)", path, err)
 	}
 	return k, nil
 }

@@ -161,7 +161,7 @@ func certify(
 ) (*dfsv1.JoinReply, *Membership, error) {
 	m, err := Find(ctx, network, loginDir, masters) // reload it: it may have been renewed
 	if err == nil && m == nil {
-		err = dfserr.Errorf(dfserr.ErrNoAccess, "this machine is not logged in any more")
+		err = dfserr.Errorf(dfserr.ErrNoAccess, "this machine is no longer logged in")
 	}
 	if err != nil {
 		return nil, nil, err
@@ -173,7 +173,7 @@ func certify(
 	uid, gid, others := m.Holder.Users().As(uid, groups[0], groups[1:])
 	users := auth.Users{First: uid, Last: uid, Groups: append([]uint32{gid}, others...)}.String()
 	if users == "" {
-		return nil, nil, dfserr.Errorf(dfserr.ErrNoAccess, "root logs in by itself: 'dfs login'")
+		return nil, nil, dfserr.Errorf(dfserr.ErrNoAccess, "root cannot log in through a mount; run 'dfs login'")
 	}
 	reply, err := callMembers(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
 		return c.Renew(ctx, &dfsv1.RenewRequest{PublicKey: publicKey, Users: users})
@@ -264,7 +264,7 @@ func fromSocket(ctx context.Context, path string) (*Membership, error) {
 		return nil, err
 	}
 	if a.Error != "" {
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the mount on this machine says: %s", a.Error)
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the mount on this machine refused the login: %s", a.Error)
 	}
 	h, err := auth.NewHolder(key, a.Certificate, a.CA)
 	m := &Membership{Masters: a.Masters, Holder: h}

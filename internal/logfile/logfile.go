@@ -84,7 +84,7 @@ func (o *File) reopenIfRotated() error {
 			return nil
 		}
 		if err := o.Close(); err != nil {
-			o.log.Warn("closing the old "+o.what, "file", o.path, "error", err)
+			o.log.Warn("cannot close the rotated "+o.what, "file", o.path, "error", err)
 		}
 	}
 	return o.open()
@@ -127,7 +127,7 @@ func (o *File) Write(lines []byte, count int64) {
 // failed records a write failure, and logs the first one of a series.
 func (o *File) failed(err error) {
 	if o.failedAt.IsZero() {
-		o.log.Error("the "+o.what+" cannot be written: its lines are counted, and left out, until it can", "file", o.path, "error", err)
+		o.log.Error("cannot write the "+o.what+"; lines are dropped and counted until writing succeeds", "file", o.path, "error", err)
 	}
 	o.failedAt = time.Now()
 }
@@ -136,7 +136,7 @@ func (o *File) failed(err error) {
 // recoveredAfter has passed.
 func (o *File) LogRecovery(now time.Time) {
 	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= recoveredAfter {
-		o.log.Info("the "+o.what+" is written again, and says how many lines are missing", "file", o.path)
+		o.log.Info("the "+o.what+" is writable again, and records the number of dropped lines", "file", o.path)
 		o.failedAt = time.Time{}
 	}
 }
@@ -148,6 +148,6 @@ func (o *File) dropPartialLine(size int64) {
 		err = o.file.Truncate(info.Size() - size)
 	}
 	if err != nil {
-		o.log.Debug("half a line stays in the "+o.what, "file", o.path, "error", err)
+		o.log.Debug("cannot remove a partial line from the "+o.what, "file", o.path, "error", err)
 	}
 }

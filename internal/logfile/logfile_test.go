@@ -126,7 +126,7 @@ func TestFullDisk(t *testing.T) {
 	for range 2 {
 		o.LogRecovery(time.Now().Add(recoveredAfter))
 	}
-	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "written again") {
+	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "writable again") {
 		t.Errorf("not said once that it is over: %q", got)
 	}
 }

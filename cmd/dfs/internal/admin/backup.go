@@ -51,7 +51,7 @@ func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cli.WithPath(name, sh.Env.Unreachable(sh.At, err))
 	}
 	if err := from.Stored(ctx, h.Index); err != nil {
-		sh.Env.Debugf("telling the master of the backup: %v", err)
+		sh.Env.Debugf("cannot report the backup to the master: %v", err)
 	}
 	switch {
 	case name == "-":
@@ -94,7 +94,7 @@ func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (back
 		return backup.Header{}, err
 	}
 	if st, ok := at.Sys().(*syscall.Stat_t); ok && cli.MountOf(st.Dev, sh.At.Masters[0]) {
-		return backup.Header{}, cli.Failuref(name, "lies in the cluster itself, where nobody can read it when it is needed; choose another place")
+		return backup.Header{}, cli.Failuref(name, "is inside the cluster that it backs up, so it would be unreadable when you need it; choose a location outside the cluster")
 	}
 	disk, err := vfs.OS(dir)
 	if err != nil {
@@ -108,7 +108,7 @@ func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (back
 // bytes as they pass.
 func backupTo(w io.Writer, write func(io.Writer) error) (backup.Header, error) {
 	if f, ok := w.(*os.File); ok && cli.IsTerminal(f) {
-		return backup.Header{}, errors.New("a backup is not for the eye: redirect it to a file or a pipe")
+		return backup.Header{}, errors.New("refusing to write a binary backup to a terminal; redirect the output to a file or a pipe")
 	}
 	var c backup.Checker
 	if err := write(io.MultiWriter(w, &c)); err != nil {

@@ -42,10 +42,10 @@ func runCurrent(ctx context.Context, sh *shell.Shell, args []string) error {
 		why = "'dfs mini' or 'dfs local up' has started it"
 	}
 	line := map[string]any{"masters": at.Masters, "source": at.Source, "why": why}
-	access := "none of yours; this machine's mount may let you in"
+	access := "none of your own; a mount on this machine may log you in"
 	switch {
 	case open:
-		access = "it takes no login"
+		access = "not required"
 	case m != nil:
 		who := m.Holder.Identity()
 		until := m.Holder.Ends().In(env.Zone)

@@ -17,13 +17,17 @@ import (
 
 func drainVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "drain", Parent: "admin", Usage: "[-plan | -cancel] <server>", Short: "Move every replica off a chunkserver, so that it can be taken away",
-		Long: `The command returns at once; 'dfs admin report' says what is left. The server gets no new replicas, also after a restart, and serves what it has until the last one is elsewhere.
-No replica is given up before its successor is complete. A server is named by its id or its address, as 'dfs admin report' prints them; the port can be left out where the machine has one.
-Exit status 1: it is not done; the message says why.`,
+		Name: "drain", Parent: "admin", Usage: "[-plan | -cancel] <server>", Short: "Decommission a chunkserver by moving all its replicas to other servers",
+		Long: `The command returns immediately; 'dfs admin report' shows the progress. A draining chunkserver receives no new replicas, even after a restart, and serves its replicas until they have moved. Each replica is deleted only after its replacement is complete.
+Identify the chunkserver by its id or address, as 'dfs admin report' prints them. You can omit the port if the machine runs only one chunkserver.
+The exit status is 1 if the request is refused; the message gives the reason.
+
+Examples:
+  dfs admin drain --plan store3    show how much data would move
+  dfs admin drain store3           start draining`,
 		Flags: []shell.Flag{
-			{Name: "plan", Help: "change nothing, and say what it would come to"},
-			{Name: "cancel", Help: "let the server keep what it still has, and get replicas again"},
+			{Name: "plan", Help: "show what would move, without changing anything"},
+			{Name: "cancel", Help: "stop draining; the chunkserver keeps its remaining replicas and accepts new ones"},
 		},
 		Min: 1, Max: 1, PrintsJSON: true, Run: runDrain,
 	}
@@ -33,7 +37,7 @@ Exit status 1: it is not done; the message says why.`,
 func moveAction(sh *shell.Shell) (client.MoveAction, error) {
 	switch plan, cancel := sh.Opts.On("plan"), sh.Opts.On("cancel"); {
 	case plan && cancel:
-		return 0, cli.Usagef("-plan and -cancel do not go together")
+		return 0, cli.Usagef("-plan and -cancel cannot be used together")
 	case plan:
 		return client.MovePreview, nil
 	case cancel:
@@ -58,7 +62,7 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 	plan, refusal, err := sh.FS.Admin.DrainServer(ctx, s.Server, action)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = errors.New("the master knows no such chunkserver any more")
+		err = errors.New("the master no longer knows this chunkserver")
 	case err == nil && refusal != "":
 		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.Server, s.Addr, refusal)
 	}
@@ -74,18 +78,18 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	w := sh.Out
 	if action == client.MoveCancel {
-		sh.Printf("Chunkserver %s at %s keeps what it has, and gets replicas again.\n", s.Server, s.Addr)
+		sh.Printf("Chunkserver %s at %s is not draining: it keeps its replicas and accepts new ones.\n", s.Server, s.Addr)
 		return nil
 	}
 	sh.Printf("Chunkserver %s at %s: %s to move.", s.Server, s.Addr, planText(plan))
 	if plan.Replicas > 0 {
-		sh.Printf(" They fit on %s, which will be %d %% full at most.", wording.Count(int64(plan.Targets), "chunkserver"), plan.Fullest)
+		sh.Printf(" The replicas fit on %s, which will be at most %d %% full.", wording.Count(int64(plan.Targets), "chunkserver"), plan.Fullest)
 	}
-	fmt.Fprintln(w, "\nNo replica is given up before its successor is complete.")
+	fmt.Fprintln(w, "\nEach replica is deleted only after its replacement is complete.")
 	if action == client.MovePreview {
-		sh.Printf("To begin: dfs admin drain %s\n", quote.Shell(args[0]))
+		sh.Printf("To start, run: dfs admin drain %s\n", quote.Shell(args[0]))
 	} else {
-		fmt.Fprintln(w, "It has begun; 'dfs admin report' says what is left.")
+		fmt.Fprintln(w, "Draining has started; 'dfs admin report' shows the progress.")
 	}
 	return nil
 }
@@ -103,9 +107,9 @@ func planJSON(p client.MovePlan) map[string]any {
 func DrainState(s client.ServerReport, scanned bool) string {
 	switch {
 	case s.ChunksLeft < 0:
-		return "its chunks are being counted"
+		return "counting its chunks"
 	case s.ChunksLeft > 0 || !scanned:
 		return wording.Count(s.ChunksLeft, "chunk") + " left"
 	}
-	return "done. Stop it, and 'dfs admin forget' it when it is dead"
+	return "done. Stop the chunkserver, and run 'dfs admin forget' once it is listed as dead"
 }

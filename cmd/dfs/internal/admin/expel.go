@@ -16,7 +16,7 @@ import (
 func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 	role, name := args[0], args[1]
 	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
-		return cli.Usagef("expel a %q: want client, monitor, admin or chunkserver", role)
+		return cli.Usagef("unknown role %q: expected client, monitor, admin or chunkserver", role)
 	}
 	if role == "chunkserver" { // a chunkserver's member name is its id
 		r, err := sh.FS.Admin.ClusterReport(ctx)
@@ -36,13 +36,14 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	if _, force := sh.Opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
-		return fmt.Errorf("no %s is called %s: 'dfs admin members' lists them. With -f whoever has the name is expelled, as is needed after a restore for who joined since the backup", role, name)
+		return fmt.Errorf("there is no %s named %s; 'dfs admin members' lists the members. "+
+			"Use -f to expel the name anyway, for example a member that joined after the backup from which the master was restored", role, name)
 	}
 	if err := sh.FS.Admin.Expel(ctx, role, name); err != nil {
 		return err
 	}
 	if members, err = sh.FS.Admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
-		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
+		return fmt.Errorf("expelled %s %s, but cannot list the members that joined with its tokens: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)
 	if sh.JSON {
@@ -55,18 +56,18 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	fmt.Fprintf(sh.Out, "Expelled %s %s\n", role, name)
 	if len(admitted) > 0 {
-		fmt.Fprintln(sh.Out, "Who has joined by its tokens stays. To end that, too:")
+		fmt.Fprintln(sh.Out, "Members that joined with its tokens still have access. To expel them too, run:")
 		for _, m := range admitted {
 			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s  # since %s\n", m.Role, m.Name, m.Since.In(sh.Env.Zone).Format(time.DateTime))
 		}
 	}
 	switch {
 	case role == "admin" && unknown > 0:
-		fmt.Fprintf(sh.Out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
+		fmt.Fprintf(sh.Out, "The master does not know who issued the token of %s; see 'dfs admin members'\n", wording.Count(int64(unknown), "other member"))
 	case role == "chunkserver":
 		fmt.Fprintln(sh.Out,
-			"Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
-		fmt.Fprintln(sh.Out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
+			"Its replicas count as lost, and are repaired from other replicas after dead_after. 'dfs admin health' reports chunks that have no other replica.")
+		fmt.Fprintln(sh.Out, "Chunkserver tokens are not tied to a machine, so any machine that has a valid one can still join. 'dfs admin tokens' lists them.")
 	}
 	return nil
 }

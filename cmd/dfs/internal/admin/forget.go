@@ -26,7 +26,7 @@ func runForget(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		refusal, err := forget(ctx, s.Server)
 		if err == nil && refusal != "" {
-			err = fmt.Errorf("chunkserver %s at %s is not forgotten: %s", s.Server, s.Addr, refusal)
+			err = fmt.Errorf("cannot forget chunkserver %s at %s: %s", s.Server, s.Addr, refusal)
 		}
 		switch {
 		case err != nil:
@@ -34,7 +34,7 @@ func runForget(ctx context.Context, sh *shell.Shell, args []string) error {
 		case sh.JSON:
 			sh.PrintJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
 		case plan:
-			sh.Printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.Server, s.Addr)
+			sh.Printf("Chunkserver %s at %s can be forgotten. To forget it, run the command without --plan\n", s.Server, s.Addr)
 		default:
 			sh.Printf("Forgot chunkserver %s at %s\n", s.Server, s.Addr)
 		}

@@ -63,7 +63,7 @@ func parseFsck(args []string) (fsckOptions, string, error) {
 		path = "/"
 	}
 	if o.locations && !o.blocks || o.blocks && !o.files {
-		return o, "", cli.Usagef("fsck: -locations needs -blocks, and -blocks needs -files")
+		return o, "", cli.Usagef("fsck: -locations requires -blocks, and -blocks requires -files")
 	}
 	return o, path, nil
 }

@@ -26,35 +26,38 @@ func KeyVerbs() []*shell.Verb {
 		{
 			Name: "new", Parent: "key",
 			Usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]",
-			Short: "Make a key by which a program asks as you, through a gateway",
-			Long:  "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
+			Short: "Create a key with which a program authenticates as you at a gateway",
+			Long: `The secret is shown only once. A key never has more access than the machine that created it. It becomes invalid when that machine is expelled or logs in again.
+
+Example:
+  dfs key new --name reports --path /data --read-only --days 30`,
 			Flags: []shell.Flag{
-				{Name: "name", Value: "text", Help: "what it is for"},
-				{Name: "path", Value: "dir", Help: "it stays below this directory"},
-				{Name: "read-only", Help: "it can change nothing"},
-				{Name: "days", Value: "n", Help: "for how many days it is good, up to 3660 (90)"},
-				{Name: "until", Value: "day", Help: "the last day on which it is good, as in 2027-03-22"},
-				{Name: "uids", Value: "first-last", Help: "for administrators: it asks not as you but for any of these users, as Hue does"},
+				{Name: "name", Value: "text", Help: "description of the key's purpose"},
+				{Name: "path", Value: "dir", Help: "restrict the key to this directory"},
+				{Name: "read-only", Help: "allow only reading"},
+				{Name: "days", Value: "n", Help: "lifetime in days, at most 3660 (default: 90)"},
+				{Name: "until", Value: "day", Help: "last day on which the key is valid, such as 2027-03-22"},
+				{Name: "uids", Value: "first-last", Help: "create a proxy key that can act for any user in this range, as Hue requires (administrators only)"},
 			},
 			Max: shell.NoLimit, PrintsJSON: true, Run: runKeyNew,
 		},
 		{
-			Name: "list", Aliases: []string{"ls"}, Parent: "key", Usage: "[--tokens] [--all]", Short: "List your keys and sign-ins",
+			Name: "list", Aliases: []string{"ls"}, Parent: "key", Usage: "[--tokens] [--all]", Short: "List your keys and browser sign-ins",
 			Flags: []shell.Flag{
-				{Name: "tokens", Help: "also the tokens that were made of the keys"},
-				{Name: "all", Help: "those of all users, for administrators"},
+				{Name: "tokens", Help: "also list the tokens that were created from the keys"},
+				{Name: "all", Help: "list the keys of all users (administrators only)"},
 			},
 			Max: shell.NoLimit, PrintsJSON: true, Run: runKeyList,
 		},
 		{
-			Name: "remove", Aliases: []string{"rm"}, Parent: "key", Usage: "<id> ...", Short: "End keys, tokens or sign-ins",
-			Long: "The tokens of a key end with it, and so does what is under way by it, within 30 seconds. An administrator can remove everybody's.",
+			Name: "remove", Aliases: []string{"rm"}, Parent: "key", Usage: "<id> ...", Short: "Revoke keys, tokens or browser sign-ins",
+			Long: "Revoking a key also revokes its tokens. Gateways abort requests that use it within 30 seconds. An administrator can revoke the keys of any user.",
 			Min:  1, Max: shell.NoLimit, PrintsJSON: true, Run: runKeyRemove,
 		},
 		{
-			Name: "token", Parent: "key", Usage: "[--days <n>] <id>", Short: "Make a token of a key: one word that may stand in an address, and ends",
-			Long:  "WebHDFS takes it as delegation. It is made on the machine that has made the key.",
-			Flags: []shell.Flag{{Name: "days", Value: "n", Help: "for how many days it is good, up to 30 (7)"}},
+			Name: "token", Parent: "key", Usage: "[--days <n>] <id>", Short: "Create an expiring token that stands for a key and can be used in a URL",
+			Long:  "WebHDFS accepts the token in its 'delegation' parameter. Run this command on the machine that created the key.",
+			Flags: []shell.Flag{{Name: "days", Value: "n", Help: "lifetime in days, at most 30 (default: 7)"}},
 			Min:   1, Max: 1, PrintsJSON: true, Run: runKeyToken,
 		},
 	}
@@ -64,7 +67,7 @@ func KeyVerbs() []*shell.Verb {
 func WebVerb() *shell.Verb {
 	return &shell.Verb{
 		Name: "web", Short: "Print a link that signs your browser in to the cluster's web page",
-		Long: "The link works once, within a minute, and the sign-in lasts 12 hours. It allows what you may do on this machine.",
+		Long: "The link works once and expires after a minute. The sign-in lasts 12 hours, and has the same access as you have on this machine.",
 		Max:  shell.NoLimit, PrintsJSON: true, Run: runWeb,
 	}
 }
@@ -75,18 +78,18 @@ func keyLife(sh *shell.Shell, standard time.Duration) (time.Duration, error) {
 	until, byDay := sh.Opts["until"]
 	switch {
 	case inDays && byDay:
-		return 0, cli.Usagef("give --days or --until, not both")
+		return 0, cli.Usagef("--days and --until cannot be used together")
 	case inDays:
 		n, err := strconv.ParseUint(strings.TrimSpace(days), 10, 16)
 		if err != nil || n == 0 {
-			return 0, cli.Usagef("--days %s: want a number of days", days)
+			return 0, cli.Usagef("--days %s: expected a positive number of days", days)
 		}
 		return time.Duration(n) * day, nil
 	case byDay:
 		last, err := time.ParseInLocation(time.DateOnly, strings.TrimSpace(until), sh.Env.Zone)
 		life := last.AddDate(0, 0, 1).Sub(sh.Env.Now())
 		if err != nil || life <= 0 {
-			return 0, cli.Usagef("--until %s: want today or a later day, as in %s", until, sh.Env.Now().Add(standard).Format(time.DateOnly))
+			return 0, cli.Usagef("--until %s: expected today's date or a later one, such as %s", until, sh.Env.Now().Add(standard).Format(time.DateOnly))
 		}
 		return life, nil
 	}
@@ -109,7 +112,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 	if ids, given := sh.Opts["uids"]; given {
 		var ok bool
 		if o.FirstUID, o.LastUID, ok = uidRange(ids); !ok {
-			return cli.Usagef("--uids %s: want the ids of users as in 1000-59999, without root", quote.Shell(ids))
+			return cli.Usagef("--uids %s: expected a range of user ids that excludes root, such as 1000-59999", quote.Shell(ids))
 		}
 	}
 	k, secret, err := sh.FS.MakeKey(ctx, o)
@@ -117,7 +120,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 		return err
 	}
 	if len(k.Gateways) == 0 {
-		sh.Notify("The key is of no use yet: %v", noGateway("this key"))
+		sh.Notify("The key cannot be used yet: %v", noGateway("this key"))
 	}
 	if sh.JSON {
 		line := keyJSON(sh, k)
@@ -132,7 +135,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 		t.Add("Gateway", k.Gateways[0])
 	}
 	t.Print(sh.Out)
-	sh.Printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", keyUser(sh, k), keyLimits(k), keyEnd(sh, k))
+	sh.Printf("\nThe secret is shown only once. The key acts as %s, %s, until %s.\n", keyUser(sh, k), keyLimits(k), keyEnd(sh, k))
 	return nil
 }
 
@@ -140,13 +143,13 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 // program uses the key.
 func keyPath(ctx context.Context, sh *shell.Shell, arg string) (string, error) {
 	if !strings.HasPrefix(arg, "/") {
-		return "", cli.Usagef("--path %s: want a directory, by its path from the root", quote.Shell(arg))
+		return "", cli.Usagef("--path %s: expected the absolute path of a directory", quote.Shell(arg))
 	}
 	switch info, err := sh.FS.Lstat(ctx, arg); {
 	case err != nil:
 		return "", cli.WithPath(arg, err)
 	case !info.Mode.IsDir():
-		return "", cli.Failuref(arg, "is no directory; a symbolic link does not count as one here")
+		return "", cli.Failuref(arg, "is not a directory (--path does not follow symbolic links)")
 	}
 	return arg, nil
 }
@@ -166,9 +169,9 @@ func keyEnd(sh *shell.Shell, k client.Key) string {
 }
 
 func keyLimits(k client.Key) string {
-	text := "reads and writes"
+	text := "read-write"
 	if k.ReadOnly {
-		text = "only reads"
+		text = "read-only"
 	}
 	if k.Path != "" {
 		text += " below " + cli.Printable(k.Path)
@@ -200,7 +203,7 @@ func runKeyList(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	t, listed := cli.Table{}, 0
-	t.Add("Key", "Name", "User", "May", "Until", "Made on")
+	t.Add("Key", "Name", "User", "Access", "Until", "Created on")
 	for _, k := range keys {
 		if k.Kind == client.KindCode || k.Of != "" && !sh.Opts.On("tokens") {
 			continue
@@ -217,7 +220,7 @@ func runKeyList(ctx context.Context, sh *shell.Shell, args []string) error {
 	switch {
 	case sh.JSON:
 	case listed == 0:
-		sh.Notify("There are no keys: 'dfs key new' makes one.")
+		sh.Notify("There are no keys. Create one with 'dfs key new'.")
 	default:
 		t.Print(sh.Out)
 	}
@@ -230,9 +233,9 @@ func noSuchKey(id string, err error) error {
 		return err
 	}
 	if !strings.HasPrefix(id, "DFS") {
-		return errors.New("a key is named by its id, which begins with DFS: 'dfs key list' shows them")
+		return errors.New("expected a key id, which begins with DFS; 'dfs key list' shows the ids")
 	}
-	return fmt.Errorf("you have no key %s: 'dfs key list' shows them", id)
+	return fmt.Errorf("you have no key %s; 'dfs key list' shows your keys", id)
 }
 
 func runKeyRemove(ctx context.Context, sh *shell.Shell, args []string) error {
@@ -245,7 +248,7 @@ func runKeyRemove(ctx context.Context, sh *shell.Shell, args []string) error {
 		case sh.JSON:
 			sh.PrintJSON(keyJSON(sh, k))
 		default:
-			sh.Printf("Removed %s; gateways end its use within 30 seconds\n", k.ID)
+			sh.Printf("Removed %s; gateways stop accepting it within 30 seconds\n", k.ID)
 		}
 	}
 	return nil
@@ -267,7 +270,7 @@ func runKeyToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.PrintJSON(line)
 	default:
 		if k.Proxy() {
-			sh.Notify("The token asks as %s, as its key does.", keyUser(sh, k))
+			sh.Notify("Like its key, the token can act as %s.", keyUser(sh, k))
 		}
 		sh.Printf("%s\n", token)
 	}
@@ -278,7 +281,9 @@ func runKeyToken(ctx context.Context, sh *shell.Shell, args []string) error {
 const gatewayRegisterTimeout = 8 * time.Second
 
 func noGateway(whom string) error {
-	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
+	return fmt.Errorf("no running gateway serves %s. "+
+		"A gateway serves the users that its token allows (see 'dfs admin members'), and root only if the token was created with --root. "+
+		"'dfs gateway --help' explains how to start one", whom)
 }
 
 // findGateway returns the address of a gateway, and waits for one to register if necessary.
@@ -321,7 +326,7 @@ func runWeb(ctx context.Context, sh *shell.Shell, args []string) error {
 		return nil
 	}
 	if sh.Env.ErrIsTerminal {
-		sh.Notify("Open this link within a minute. It works once.")
+		sh.Notify("Open this link within a minute. It works only once.")
 	}
 	sh.Printf("%s\n", link)
 	return nil

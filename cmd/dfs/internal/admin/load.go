@@ -21,7 +21,7 @@ func reportLoad(sh *shell.Shell, r *client.ClusterReport) {
 	if l == nil {
 		return
 	}
-	sh.Printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
+	sh.Printf("Load: %s\nCalls to the master: %.1f reads and %.1f changes per second\n", loadText(&l.Load), l.Looks, l.Changes)
 	var busiest, refused []string
 	for _, c := range l.Clients[:min(len(l.Clients), shownClients)] {
 		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, wording.Rate(c.Read+c.Written), c.Calls))
@@ -52,7 +52,7 @@ func reportLoad(sh *shell.Shell, r *client.ClusterReport) {
 func loadText(l *client.Load) string {
 	s := fmt.Sprintf("%s read, %s written, %s copied", wording.Rate(l.Read), wording.Rate(l.Written), wording.Rate(l.Copied))
 	if w := l.SmallWrite; w.PerSecond > 0 {
-		s += fmt.Sprintf("; a small write takes %.1f ms, one in 100 %.1f ms", millis(w.Median), millis(w.P99))
+		s += fmt.Sprintf("; small write latency %.1f ms (median), %.1f ms (p99)", millis(w.Median), millis(w.P99))
 	}
 	return s
 }

@@ -17,11 +17,15 @@ import (
 func mastersVerb() *shell.Verb {
 	return &shell.Verb{
 		Name: "masters", Parent: "admin", Usage: "[lead [<master>] | remove <master> | replace <master>]",
-		Short: "List the masters, hand the lead over, remove or replace one",
-		Long: `A cluster has one master, or three of which any one may fail. A master is named by the name or address of its machine, or by its id.
-lead hands the lead to another master, any without a name: before its machine is stopped, say. Calls wait for a moment.
-remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.
-replace removes one of three, and gives its vote to a fourth. It is refused until that one has joined, and is up to date.`,
+		Short: "List the masters, transfer leadership, or remove or replace a master",
+		Long: `A cluster has one master, or three masters, of which any one can fail. Identify a master by its id, or by the name or address of its machine.
+'lead' transfers leadership to the given master, or to any follower if you name none. Use it before you stop the leader's machine. Clients pause briefly during the transfer.
+'remove' removes a master permanently. Its machine can join again with an empty directory. The request is refused unless a quorum of the remaining masters is reachable.
+'replace' removes one of three masters and gives its vote to a fourth. The request is refused until the fourth master has joined and caught up.
+
+Examples:
+  dfs admin masters lead store2       make store2 the leader
+  dfs admin masters replace store1    after a fourth master has joined`,
 		Max: 2, PrintsJSON: true, Run: runMasters,
 	}
 }
@@ -33,9 +37,9 @@ func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
 	case args[0] == "lead":
 		do, args = sh.FS.Admin.HandOver, append(args, "")
 	case args[0] != "remove" && args[0] != "replace":
-		return cli.Usagef("%s: want lead, remove or replace", args[0])
+		return cli.Usagef("unknown action %s: expected lead, remove or replace", args[0])
 	case len(args) == 1:
-		return cli.Usagef("%s: which master?", args[0])
+		return cli.Usagef("%s: specify a master by its id, name or address", args[0])
 	case args[0] == "remove":
 		do = sh.FS.Admin.RemoveMaster
 	default:
@@ -69,8 +73,9 @@ func warnOfOldBuilds(ctx context.Context, sh *shell.Shell, before []client.Maste
 	now, _ := sh.FS.Admin.ListMasters(ctx) // on failure, warn anyway
 	for _, m := range before {
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
-			sh.Notify("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
-				"Upgrade and restart them, or give the lead back at once: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
+			sh.Notify("Warning: these programs run an earlier release and know only the master at %s: %s. "+
+				"They are blocked, and will soon fail with I/O errors. "+
+				"Upgrade and restart them, or transfer leadership back immediately: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
 		}
 	}
 }
@@ -92,7 +97,7 @@ func printMasters(sh *shell.Shell, all []client.MasterInfo) {
 			state += ", its disk is nearly full"
 		}
 		if m.Differs {
-			state += ", differs"
+			state += ", its metadata differs"
 		}
 		t.Add(m.Name, m.Addr, m.ID, state)
 	}

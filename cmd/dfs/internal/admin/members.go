@@ -45,7 +45,7 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 		case m.Expelled:
 			state = "expelled"
 		case m.Role == "master" && m.Since.UnixNano() <= 0:
-			t.Add(m.Role, m.Name, "founded or restored the cluster")
+			t.Add(m.Role, m.Name, "created or restored the cluster")
 			continue
 		case m.Role == "client":
 			state += ", for " + m.Users.String()
@@ -54,7 +54,7 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 		case server != nil:
 			state += fmt.Sprintf(", at %s, last contact %s", cli.Printable(server.Addr), lastContact(sh, server).In(sh.Env.Zone).Format(time.DateTime))
 		case m.Role != "chunkserver" && !m.Expelled:
-			state += ", let in by " + orUnknown(m.AdmittedBy)
+			state += ", admitted by " + orUnknown(m.AdmittedBy)
 		}
 		t.Add(m.Role, m.Name, state)
 	}

@@ -13,9 +13,9 @@ import (
 func rebalanceVerb() *shell.Verb {
 	return &shell.Verb{
 		Name: "rebalance", Parent: "admin", Usage: "[-plan | -cancel]", Short: "Move replicas until the chunkservers are about equally full",
-		Long: `The command returns at once; 'dfs admin report' says how it stands. It ends by itself, gives way to repairs and to those who write, and no replica is given up before its successor is complete.
-A restart of the master ends it, too: repeat the command, and what is left is moved.`,
-		Flags: []shell.Flag{{Name: "plan", Help: "change nothing, and say what it would come to"}, {Name: "cancel", Help: "move no more"}},
+		Long: `The command returns immediately; 'dfs admin report' shows the progress. Rebalancing stops by itself, and has lower priority than repairs and client writes. Each replica is deleted only after its replacement is complete.
+A restart of the master cancels rebalancing. Run the command again to move the remaining replicas.`,
+		Flags: []shell.Flag{{Name: "plan", Help: "show what would move, without changing anything"}, {Name: "cancel", Help: "stop rebalancing"}},
 		Max:   shell.NoLimit, PrintsJSON: true, Run: runRebalance,
 	}
 }
@@ -38,7 +38,7 @@ func runRebalance(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.PrintJSON(map[string]any{"fullest_percent": fullest, "emptiest_percent": emptiest, "plan": planJSON(plan)})
 		return nil
 	case action == client.MoveCancel:
-		fmt.Fprintln(w, "No more replicas are moved.")
+		fmt.Fprintln(w, "Rebalancing is stopped.")
 		return nil
 	}
 	sh.Printf("The chunkservers are %d to %d %% full", emptiest, fullest)
@@ -46,11 +46,11 @@ func runRebalance(ctx context.Context, sh *shell.Shell, args []string) error {
 		fmt.Fprintln(w, ": there is nothing to move.")
 		return nil
 	}
-	sh.Printf("; %s to move, then %d to %d %%.\n", planText(plan), plan.Emptiest, plan.Fullest)
+	sh.Printf("; moving %s brings them to %d to %d %%.\n", planText(plan), plan.Emptiest, plan.Fullest)
 	if action == client.MovePreview {
-		fmt.Fprintln(w, "To begin: dfs admin rebalance")
+		fmt.Fprintln(w, "To start, run: dfs admin rebalance")
 	} else {
-		fmt.Fprintln(w, "It has begun; 'dfs admin report' says how it stands.")
+		fmt.Fprintln(w, "Rebalancing has started; 'dfs admin report' shows the progress.")
 	}
 	return nil
 }

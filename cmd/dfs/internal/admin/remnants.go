@@ -44,8 +44,8 @@ func (r remnant) isAwaited() bool {
 // replicaStateTexts describes the replica states. The keys are their names in the SDK: short means
 // unsynced, damaged corrupt, stuck read-only, old stale, and lost missing.
 var replicaStateTexts = map[string]string{
-	"whole": "has everything", "short": "may lack the last writes that were not synced", "damaged": "some bytes cannot be read",
-	"stuck": "on a failed disk", "old": "of an earlier day, or not known of which", "lost": "lost",
+	"whole": "complete", "short": "may lack the latest unsynced writes", "damaged": "corrupt, some bytes cannot be read",
+	"stuck": "on a failed disk", "old": "stale, or of unknown age", "lost": "lost",
 }
 
 // stateText describes the replica's state, as far as the master knows it.
@@ -54,7 +54,7 @@ func (r remnant) stateText() string {
 	case !known:
 		return r.Worth
 	case r.Worth == "whole" && r.State != "live":
-		return "may have everything"
+		return "may be complete"
 	default:
 		return text
 	}
@@ -66,11 +66,11 @@ func printRemnants(sh *shell.Shell, left []remnant) {
 		away := ""
 		switch {
 		case r.State == "returning":
-			away = "is back and has not told yet what it has; "
+			away = "has reconnected, but has not reported its replicas yet; "
 		case r.State != "live" && r.HeardAt.IsZero():
 			away = r.State + "; "
 		case r.State != "live":
-			away = fmt.Sprintf("%s, not heard since %s; ", r.State, r.HeardAt.In(sh.Env.Zone).Format(time.DateTime))
+			away = fmt.Sprintf("%s, no heartbeat since %s; ", r.State, r.HeardAt.In(sh.Env.Zone).Format(time.DateTime))
 		}
 		sh.Printf("  %s: %s%s\n", r.name(), away, r.stateText())
 	}
@@ -106,18 +106,18 @@ func advise(sh *shell.Shell, found []finding) {
 	case all == 0:
 		return
 	case rest == 0:
-		fmt.Fprintln(sh.Out, "  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.")
+		fmt.Fprintln(sh.Out, "  To do: restore the file from a backup, or remove it. No replica survives, and no offline chunkserver has one.")
 	case len(waited) > 0:
-		sh.Printf("  To do: start %s again, with the disks.\n", strings.Join(waited, ", "))
+		sh.Printf("  To do: restart %s with the original disks.\n", strings.Join(waited, ", "))
 	case onFailedDisk:
 		fmt.Fprintln(sh.Out, "  To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space.")
 	case unclear > 0:
-		fmt.Fprintln(sh.Out, "  To do: look again in a minute. What is there is being compared.")
+		fmt.Fprintln(sh.Out, "  To do: check again in a minute. The cluster is comparing the surviving replicas.")
 	default:
 		fmt.Fprintln(sh.Out,
-			"  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
+			"  To do: overwrite the lost bytes, which are corrupt in every replica. The rest of the file is readable.")
 	}
 	if revertible {
-		sh.Printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))
+		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", quote.Operand(path))
 	}
 }

@@ -36,7 +36,7 @@ func runReport(ctx context.Context, sh *shell.Shell, args []string) error {
 	sh.Printf("DFS Used%%: %s%%\n", cli.Percent(t.Used, present, 2))
 	fmt.Fprintln(w, "Replicated Blocks:")
 	if !r.RepairsScanned {
-		fmt.Fprintln(w, "\t(a scan is under way; the numbers are of the last one)")
+		fmt.Fprintln(w, "\t(a scan is in progress; these numbers are from the previous scan)")
 	}
 	sh.Printf("\tUnder replicated blocks: %d\n", r.UnderReplicated)
 	sh.Printf("\tBlocks with corrupt replicas: %d\n", r.Corrupt)
@@ -48,7 +48,7 @@ func runReport(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.Printf("\tBlocks that wait for datanodes, or to be compared: %d\n", r.Waiting)
 	}
 	if r.Missing+r.Waiting > 0 {
-		fmt.Fprintln(w, "\t('dfs admin fsck /' names their files and what to do)")
+		fmt.Fprintln(w, "\t('dfs admin fsck /' lists the affected files and what to do)")
 	}
 	sh.Printf("\tPending deletion blocks: %d\n", r.PendingDeletion)
 	sh.Printf("\tBlocks being re-replicated: %d\n", r.RepairsRunning)

@@ -15,11 +15,14 @@ import (
 func revertVerb() *shell.Verb {
 	return &shell.Verb{
 		Name: "revert", Parent: "admin", Usage: "[-plan] <path> ...",
-		Short: "Have files go on with the best that is left of them, where nothing better will come back",
-		Long: `A chunk that has only replicas of an earlier day waits for the chunkservers that may have newer ones, however long they are dead. 'dfs admin fsck' names them. Start them again if that is possible.
-After this order what only they have is lost, also if they come back. The file can be read and written again, and may have bytes of an earlier day.
-Chunks that need no such order stay as they are. Exit status 1: a chunk is not reverted; the message says what to do.`,
-		Flags: []shell.Flag{{Name: "plan", Help: "change nothing, and say with which replicas the files would go on"}},
+		Short: "Accept data loss: roll files back to their best surviving replicas",
+		Long: `If only stale replicas of a chunk are reachable, the chunk stays unavailable until the chunkservers that may have newer replicas return, however long that takes. 'dfs admin fsck' lists those chunkservers. Restart them if you can, and revert only as a last resort.
+A reverted file can be read and written again, but may contain outdated data. Writes that only the missing chunkservers have are lost permanently, even if those servers return.
+Chunks that do not need reverting are not changed. The exit status is 1 if a chunk could not be reverted; the message says what to do.
+
+Example:
+  dfs admin revert --plan /data/events.db`,
+		Flags: []shell.Flag{{Name: "plan", Help: "show which replicas would be used, without changing anything"}},
 		Min:   1, PrintsJSON: true, Run: runRevert,
 	}
 }
@@ -55,17 +58,17 @@ func runRevert(ctx context.Context, sh *shell.Shell, args []string) error {
 				sh.PrintJSON(c)
 			case c.Refusal != "":
 			case plan:
-				sh.Printf("%s: chunk %d would go on with the replica at %s: %s\n", o.Shown, c.Index, c.Taken.name(), c.Taken.stateText())
+				sh.Printf("%s: chunk %d would revert to the replica at %s: %s\n", o.Shown, c.Index, c.Taken.name(), c.Taken.stateText())
 			default:
-				sh.Printf("%s: chunk %d goes on with the replica at %s: %s\n", o.Shown, c.Index, c.Taken.name(), c.Taken.stateText())
+				sh.Printf("%s: chunk %d reverted to the replica at %s: %s\n", o.Shown, c.Index, c.Taken.name(), c.Taken.stateText())
 			}
 		}
 		switch {
 		case sh.JSON:
 		case len(all) == 0:
-			sh.Printf("%s: no chunk needs this\n", o.Shown)
+			sh.Printf("%s: no chunk needs to be reverted\n", o.Shown)
 		case plan && taken > 0:
-			sh.Printf("What only others have would be lost. To do so: dfs admin revert %s\n", quote.Operand(o.Path))
+			sh.Printf("Data that only other replicas have would be lost. To revert, run: dfs admin revert %s\n", quote.Operand(o.Path))
 		}
 		return nil
 	})

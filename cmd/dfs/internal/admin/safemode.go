@@ -9,7 +9,7 @@ import (
 
 func runSafeMode(ctx context.Context, sh *shell.Shell, args []string) error {
 	if args[0] != "get" {
-		return cli.Usagef("safemode knows only get")
+		return cli.Usagef("safemode supports only 'get'")
 	}
 	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {

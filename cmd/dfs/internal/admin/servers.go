@@ -19,9 +19,9 @@ import (
 
 func serversVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "servers", Parent: "admin", Short: "List the chunkservers, one on a line",
-		Long: `A chunkserver is live, away (the master does not hear it) or dead (its replicas are made anew elsewhere). A live one that takes no new replicas is full, or draining.
-The room is what is free for data. 'dfs admin report' and --json say more of each.`,
+		Name: "servers", Parent: "admin", Short: "List the chunkservers, one per line",
+		Long: `A chunkserver is live, away (its heartbeats are overdue) or dead (the master replaces its replicas). A live chunkserver that accepts no new replicas is shown as full or draining.
+The columns include the free space that is available for data, and the time since the last heartbeat. For more details, use --json or 'dfs admin report'.`,
 		Max: shell.NoLimit, PrintsJSON: true, Run: runServers,
 	}
 }
@@ -43,7 +43,7 @@ func runServers(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		t.Add(cells...)
 	}
-	add("Id", "Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
+	add("Id", "Address", "State", "Free", "Replicas", "Rack", "Version", "Heartbeat")
 	for _, s := range r.Servers {
 		if sh.JSON {
 			sh.PrintJSON(serverJSON(r, s))
@@ -128,7 +128,7 @@ func FindServer(all []client.ServerReport, arg string) (client.ServerReport, err
 	}
 	switch len(found) {
 	case 0:
-		return client.ServerReport{}, errors.New("the master knows no such chunkserver: 'dfs admin report' lists them, each with its id (Server) and address (Name)")
+		return client.ServerReport{}, errors.New("no such chunkserver; 'dfs admin report' lists the id (Server) and address (Name) of each")
 	case 1:
 		return found[0], nil
 	}
@@ -141,5 +141,5 @@ func severalServers(found []client.ServerReport) error {
 	for i, s := range found {
 		names[i] = s.Server.String() + " at " + s.Addr
 	}
-	return fmt.Errorf("%d chunkservers have, or had, this address: name one by its id (%s)", len(found), strings.Join(names, ", "))
+	return fmt.Errorf("%d chunkservers have or had this address; specify one by its id (%s)", len(found), strings.Join(names, ", "))
 }

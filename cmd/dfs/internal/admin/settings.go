@@ -20,9 +20,13 @@ import (
 func settingsVerb() *shell.Verb {
 	return &shell.Verb{
 		Name: "settings", Parent: "admin", Usage: "[set <name>=<value> ... | reset <name> ...]",
-		Short: "List the settings of the cluster, or change them while it works",
-		Long: `Values are written as in the configuration file of a master. A change holds at once and outlives restarts; reset gives a setting its default.
-The configuration of the master can have these settings, too: what is changed there counts from the next start on, and what is not changed there undoes nothing that was set here.`,
+		Short: "List the cluster's settings, or change them at run time",
+		Long: `Values have the same syntax as in the master's configuration file. A change takes effect immediately and persists across restarts. 'reset' restores the default.
+The master's configuration can also contain these settings. A value that you change there takes effect at the master's next start. An unchanged value there does not override one that was set with this command.
+
+Examples:
+  dfs admin settings set dead_after=5m
+  dfs admin settings reset dead_after`,
 		Max: shell.NoLimit, PrintsJSON: true, Run: runSettings,
 	}
 }
@@ -65,7 +69,7 @@ func explainMinReplicas(ctx context.Context, sh *shell.Shell) error {
 		return err
 	}
 	if r.MinReplicas > dfs.DefaultReplication {
-		sh.Notify("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
+		sh.Notify("A write never waits for more replicas than its file has. New files have %d replicas, so a write must reach all of them.", dfs.DefaultReplication)
 	}
 	if text := health.RefusesData(r); text != "" {
 		sh.Notify("WARNING: %s", text)
@@ -76,10 +80,10 @@ func explainMinReplicas(ctx context.Context, sh *shell.Shell) error {
 // parseSettings returns the requested values by name. An empty value means the default.
 func parseSettings(action string, args []string) (map[string]string, error) {
 	if action != "set" && action != "reset" {
-		return nil, cli.Usagef("%s: want set or reset", action)
+		return nil, cli.Usagef("unknown action %s: expected set or reset", action)
 	}
 	if len(args) == 0 {
-		return nil, cli.Usagef("%s: which settings?", action)
+		return nil, cli.Usagef("%s: specify at least one setting", action)
 	}
 	values := map[string]string{}
 	for _, arg := range args {
@@ -88,11 +92,11 @@ func parseSettings(action string, args []string) (map[string]string, error) {
 		_, twice := values[name]
 		switch {
 		case action == "reset" && ok:
-			return nil, cli.Usagef("reset %s: want a name without a value", arg)
+			return nil, cli.Usagef("reset %s: expected a name without a value", arg)
 		case action == "set" && !ok:
-			return nil, cli.Usagef("set %s: want NAME=VALUE", arg)
+			return nil, cli.Usagef("set %s: expected NAME=VALUE", arg)
 		case action == "set" && value == "":
-			return nil, cli.Usagef("set %s: want a value; 'dfs admin settings reset %s' gives it its default", arg, name)
+			return nil, cli.Usagef("set %s: the value is missing; to restore the default, run 'dfs admin settings reset %s'", arg, name)
 		case twice:
 			return nil, cli.Usagef("%s is given twice", name)
 		}
@@ -131,7 +135,7 @@ func settingOrigin(sh *shell.Shell, s client.Setting) string {
 		text = fmt.Sprintf("set by %s on %s; default %s", s.SetBy, s.Since.In(sh.Env.Zone).Format(time.DateTime), s.Default)
 	}
 	if s.Configured != "" && s.Configured != s.Value {
-		text += fmt.Sprintf("; %s in %s does not count", s.Configured, s.ConfiguredIn)
+		text += fmt.Sprintf("; %s in %s is overridden", s.Configured, s.ConfiguredIn)
 	}
 	return text
 }

@@ -23,7 +23,7 @@ import (
 func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	if id, ok := sh.Opts["revoke"]; ok {
 		if len(args) > 0 {
-			return cli.Usagef("--revoke ends one token, and makes none")
+			return cli.Usagef("--revoke takes one token id and no other arguments")
 		}
 		return revoke(ctx, sh, id)
 	}
@@ -39,17 +39,17 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	if text, ok := sh.Opts["joins"]; ok {
 		if joins, err = strconv.Atoi(text); err != nil {
-			return cli.Usagef("-joins %s: want a number", text)
+			return cli.Usagef("-joins %s: expected a number", text)
 		}
 	}
 	role := args[0]
 	switch {
 	case role == "gateway":
-		return cli.Usagef("a gateway is a client: dfs admin token client NAME --gateway")
+		return cli.Usagef("a gateway logs in as a client; run 'dfs admin token client NAME --gateway'")
 	case !slices.Contains(auth.TokenRoles(), auth.Role(role)):
-		return cli.Usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
+		return cli.Usagef("unknown role %q: expected client, monitor, admin, chunkserver or master", role)
 	case !auth.Role(role).Numbered() && len(args) < 2:
-		return cli.Usagef("token for a %s: what is it to be called?", role)
+		return cli.Usagef("a token for the role %s requires a name for the new member", role)
 	case len(args) > 1:
 		name = args[1]
 	}
@@ -58,7 +58,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	if specified && (role != "client" || joins != 1) {
-		return cli.Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
+		return cli.Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway apply only to a token for a single client")
 	}
 	members, err := sh.FS.Admin.Members(ctx)
 	if err != nil {
@@ -84,23 +84,25 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return nil
 	}
 	if holder >= 0 {
-		sh.Notify("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+		sh.Notify("%s %s has had access since %s. "+
+			"If another machine logs in with this token, the current one loses access, including its mounts and programs. "+
+			"Choose another name to keep both",
 			role, name, members[holder].Since.In(sh.Env.Zone).Format(time.DateTime))
 	}
 	if users.Gateway {
-		sh.Notify("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+		sh.Notify("Log in as the user that runs the gateway. If you installed the deb or rpm package, prefix the command with 'sudo -u dfs-gateway -H'")
 	}
 	if users.Path != "" {
 		if _, err := sh.FS.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
-			sh.Notify("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+			sh.Notify("%s does not exist yet; the client cannot access anything until you create it", users.Path)
 		}
 	}
 	if !sh.Env.OutIsTerminal {
 		fmt.Fprintln(sh.Out, call+token)
 		return nil
 	}
-	fmt.Fprint(sh.Out, cli.Wrapped(sh.Env.Out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
-		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n",
+	fmt.Fprint(sh.Out, cli.Wrapped(sh.Env.Out, fmt.Sprintf("Run this command on the new machine before %s:\n\n  %s-\n\nPaste this token at the prompt:\n\n  %s\n\n"+
+		"The prompt keeps the token out of the shell's history and 'ps'. If that does not matter, pass the token in place of the \"-\".\n",
 		until.In(sh.Env.Zone).Format(time.DateTime), call, token)))
 	return nil
 }
@@ -130,7 +132,7 @@ func parseLife(text string) (time.Duration, error) {
 	}
 	life, err := time.ParseDuration(text)
 	if err != nil {
-		return 0, cli.Usagef("-for %s: want a duration such as 24h or 7d, up to 720h (30d)", text)
+		return 0, cli.Usagef("-for %s: expected a duration such as 24h or 7d, at most 720h (30d)", text)
 	}
 	return life, nil
 }
@@ -138,7 +140,7 @@ func parseLife(text string) (time.Duration, error) {
 func revoke(ctx context.Context, sh *shell.Shell, id string) error {
 	t, err := sh.FS.RevokeToken(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("no token has the id %s: 'dfs admin tokens' lists them", id)
+		return fmt.Errorf("no token has the id %s; 'dfs admin tokens' lists the ids", id)
 	}
 	if err != nil {
 		return err
@@ -147,9 +149,9 @@ func revoke(ctx context.Context, sh *shell.Shell, id string) error {
 		sh.PrintJSON(tokenJSON(t))
 		return nil
 	}
-	fmt.Fprintf(sh.Out, "Nobody can join by token %s any more\n", t.ID)
+	fmt.Fprintf(sh.Out, "Revoked token %s\n", t.ID)
 	if len(t.Members) > 0 {
-		fmt.Fprintln(sh.Out, "Who has joined by it stays. To end that, too:")
+		fmt.Fprintln(sh.Out, "Members that joined with it still have access. To expel them too, run:")
 		for _, name := range t.Members {
 			fmt.Fprintf(sh.Out, "  dfs admin expel %s %s\n", t.Role, name)
 		}
@@ -173,14 +175,14 @@ func usersFor(opts map[string]string) (users client.Users, specified bool, err e
 	}
 	if some {
 		if users.Only != nil || users.First == 0 {
-			return users, false, cli.Usagef("--gids is for a client that asks for several users, and not for root")
+			return users, false, cli.Usagef("--gids cannot be used with --root or --user")
 		}
 		if _, err := auth.ParseRanges(groups); err != nil {
-			return users, false, cli.Usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
+			return users, false, cli.Usagef("--gids %s: expected group ids that exclude root's group, such as 1000-1999,100", groups)
 		}
 	}
 	if users.Path, err = dfs.CleanLimit(path); err != nil || below && path == "" {
-		return users, false, cli.Usagef("--path %.200q: want a directory in dfs by its path from the root, as in /backups, without \"..\"", path)
+		return users, false, cli.Usagef("--path %.200q: expected the absolute path of a dfs directory without \"..\", such as /backups", path)
 	}
 	users.Groups, users.ReadOnly, users.Gateway = groups, readOnly, gateway
 	return users, true, nil
@@ -200,7 +202,7 @@ func idsFor(opts map[string]string) (users client.Users, specified bool, err err
 	case some:
 		var ok bool
 		if users.First, users.Last, ok = uidRange(ids); !ok {
-			return users, false, cli.Usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
+			return users, false, cli.Usagef("--uids %s: expected a range of user ids such as 1000-1999; to include root, use --root", ids)
 		}
 		return users, true, nil
 	}
@@ -223,5 +225,5 @@ func lookupUser(name string) (client.Caller, error) {
 			return client.Caller{UID: uid, GID: groups[0], Groups: groups[1:]}, nil
 		}
 	}
-	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
+	return client.Caller{}, fmt.Errorf("--user %s: no user with this name or id exists on this machine", name)
 }

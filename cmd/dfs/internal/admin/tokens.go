@@ -26,7 +26,7 @@ func runTokens(ctx context.Context, sh *shell.Shell, args []string) error {
 			sh.PrintJSON(tokenJSON(k))
 			continue
 		}
-		text := fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
+		text := fmt.Sprintf("until %s, admits %d, created by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
 		if k.Role == "client" && k.Users != client.AllButRoot() {
 			text += "; " + k.Users.String()
 		}
@@ -48,4 +48,4 @@ func tokenJSON(t client.Token) map[string]any {
 }
 
 // orUnknown returns the maker of a token, or a placeholder: earlier masters did not record it.
-func orUnknown(maker string) string { return cmp.Or(maker, "(not known)") }
+func orUnknown(maker string) string { return cmp.Or(maker, "(unknown)") }

@@ -9,19 +9,20 @@ func Verbs() []*shell.Verb {
 	return []*shell.Verb{
 		{
 			Name: "report", Parent: "admin", Usage: "[-live] [-away] [-dead]", Short: "Print the state of the cluster and of each chunkserver",
-			Long: "A chunkserver that the master does not hear is away. After a while (dead_after, a minute) it is dead, and its replicas are made anew elsewhere.",
+			Long: "A chunkserver is away when its heartbeats are overdue. " +
+				"After dead_after (one minute by default) it is dead, and the master replaces its replicas on other chunkservers.",
 			Flags: []shell.Flag{
-				{Name: "live", Help: "only live chunkservers"},
-				{Name: "away", Help: "only chunkservers that are away"},
-				{Name: "dead", Help: "only dead chunkservers"},
+				{Name: "live", Help: "list only live chunkservers"},
+				{Name: "away", Help: "list only chunkservers that are away"},
+				{Name: "dead", Help: "list only dead chunkservers"},
 			},
 			Max: shell.NoLimit, PrintsJSON: true, Report: true, Run: runReport,
 		},
 		serversVerb(),
 		{
-			Name: "health", Parent: "admin", Short: "Print in one line whether the cluster is in order, for monitoring systems",
-			Long: `Exit status 0: all is well; 1: something wants a look; 2: data cannot be read or written; 3: no master answers.
-What follows the bar is performance data, as monitoring plugins print them.`,
+			Name: "health", Parent: "admin", Short: "Check the cluster's health and print one line for monitoring systems",
+			Long: `The exit status is 0 if the cluster is healthy, 1 if it needs attention, 2 if data cannot be read or written, and 3 if no master answers.
+The text after the '|' is performance data in the format of Nagios plugins.`,
 			Max: shell.NoLimit, PrintsJSON: true, Report: true, Timeout: healthTimeout, OnUnreachable: healthUnknown, Run: runHealth,
 		},
 		{
@@ -29,51 +30,62 @@ What follows the bar is performance data, as monitoring plugins print them.`,
 			Max: 1, PrintsJSON: true, Run: runSafeMode,
 		},
 		{
-			Name: "forget", Parent: "admin", Usage: "<server> ...", Short: "Have the master forget chunkservers that are gone for good",
-			Long: `After a start the master is in safe mode until two thirds of the chunkservers that it knows are back, or 30 seconds have passed. Those that were replaced keep it waiting.
-A server is named by its id or its address, as 'dfs admin report -dead' prints them; the port can be left out where the machine has one. It must be dead, and no chunk may count on it any more.
-Exit status 1: one was not forgotten; the message says what to do. One that comes back after all is taken for a new one.`,
-			Flags: []shell.Flag{{Name: "plan", Help: "change nothing, and say whether it can be done"}},
+			Name: "forget", Parent: "admin", Usage: "<server> ...", Short: "Remove permanently lost or decommissioned chunkservers from the master",
+			Long: `After a start, the master stays in safe mode until two thirds of the known chunkservers have registered, or 30 seconds have passed. Chunkservers that no longer exist prolong this wait until you forget them.
+Identify a chunkserver by its id or address, as 'dfs admin report -dead' prints them. You can omit the port if the machine has only one chunkserver. The chunkserver must be dead, and no chunk may still depend on it. If it returns later, the master treats it as a new server.
+The exit status is 1 if a chunkserver could not be forgotten; the message says what to do.`,
+			Flags: []shell.Flag{{Name: "plan", Help: "check whether the chunkservers can be forgotten, without changing anything"}},
 			Min:   1, PrintsJSON: true, Run: runForget,
 		},
 		{
 			Name: "token", Parent: "admin",
 			Usage: "client <name> | monitor <name> | admin <name> | chunkserver | master | --revoke <id>",
-			Short: "Make a token by which a person, program or machine gets access",
-			Long: `It is good for one member and a day, unless --joins and --for say more. What is printed is what to type there. 'dfs admin tokens' lists those that are still good.
-A client machine asks on behalf of its users, but not of its root, who counts as nobody there. To change that, make a new token.
-A monitor can use 'dfs admin report', 'dfs admin servers', 'dfs admin health' and 'dfs df', and nothing else. An admin is root over all files. A master gets the key by which everybody is let in.`,
+			Short: "Create a token with which a user or machine joins the cluster",
+			Long: `The command prints the 'dfs login' or 'dfs join' command to run on the new machine. By default, a token admits one member and expires after a day. 'dfs admin tokens' lists the valid tokens.
+A client machine acts for all of its users except root, which is mapped to nobody (root squash). To change a client's restrictions, log it in again with a new token.
+A monitor can run only 'dfs admin report', 'dfs admin servers', 'dfs admin health' and 'dfs df'. An admin has root access to all files. A master receives the private key of the cluster's certificate authority.
+
+Examples:
+  dfs admin token chunkserver --joins 5
+  dfs admin token client ws1 --uids 1000-1999
+  dfs admin token client backup --root --read-only`,
 			Flags: []shell.Flag{
-				{Name: "revoke", Value: "id", Help: "end a token; who has joined by it stays"},
-				{Name: "for", Value: "duration", Help: "how long it is good, as in 12h or 7d, up to 30d (24h)"},
-				{Name: "joins", Value: "n", Help: "how many members it can make (1)"},
-				{Name: "root", Help: "of a client: its root is root in dfs, too"},
-				{Name: "user", Value: "name", Help: "of a client: whoever asks counts as this user, with the groups that are known here"},
-				{Name: "uids", Value: "first-last", Help: "of a client: only users with these ids can ask; others count as nobody"},
-				{Name: "gids", Value: "list", Help: "of a client: the groups that count, as in 1000-1999,100 (with --uids the same range)"},
-				{Name: "read-only", Help: "of a client: it can change nothing"},
-				{Name: "path", Value: "dir", Help: "of a client: it stays below this directory, also as root, and sees only the way there"},
-				{Name: "gateway", Help: "of a client: it can check keys, as 'dfs gateway' must"},
+				{Name: "revoke", Value: "id", Help: "revoke a token; members that joined with it keep their access"},
+				{Name: "for", Value: "duration", Help: "lifetime, such as 12h or 7d, at most 30d (default: 24h)"},
+				{Name: "joins", Value: "n", Help: "number of members that can join with the token (default: 1)"},
+				{Name: "root", Help: "client only: give the machine's root user root access in dfs"},
+				{Name: "user", Value: "name", Help: "client only: map all users to this user, with its groups on this machine"},
+				{Name: "uids", Value: "first-last", Help: "client only: allow only these user ids, and map all others to nobody"},
+				{Name: "gids", Value: "list", Help: "client only: allow only these group ids, such as 1000-1999,100 (default: the range of --uids)"},
+				{Name: "read-only", Help: "client only: allow only reading"},
+				{Name: "path", Value: "dir", Help: "client only: restrict all users, including root, to this directory; its parents show only the path to it"},
+				{Name: "gateway", Help: "client only: allow the client to verify keys, which 'dfs gateway' requires"},
 			},
 			Max: 2, PrintsJSON: true, Run: runToken,
 		},
 		{
-			Name: "tokens", Parent: "admin", Short: "List the tokens by which somebody can still get access",
-			Long: "Each has an id, by which 'dfs admin token --revoke' ends it.", Max: shell.NoLimit, PrintsJSON: true, Run: runTokens,
+			Name: "tokens", Parent: "admin", Short: "List the tokens that can still be used to join the cluster",
+			Long: "To revoke a token, pass its id to 'dfs admin token --revoke'.", Max: shell.NoLimit, PrintsJSON: true, Run: runTokens,
 		},
-		{Name: "members", Parent: "admin", Short: "List who has a certificate", Max: shell.NoLimit, PrintsJSON: true, Run: runMembers},
+		{Name: "members", Parent: "admin", Short: "List the machines and users that have a certificate of the cluster", Max: shell.NoLimit, PrintsJSON: true, Run: runMembers},
 		{
-			Name: "expel", Parent: "admin", Usage: "[-f] <role> <name>", Short: "Take a member's access away, at once",
-			Long: `'dfs admin members' lists roles and names; a chunkserver can be named by its address, too. The last administrator stays.
-With a machine its users are out, and so are tokens that it has made, or that were made for its name. Who has joined by its tokens stays, and is listed.`,
-			Flags: []shell.Flag{{Name: "f", Help: "also somebody who is not in the list: a restored master does not know who joined after the backup"}},
+			Name: "expel", Parent: "admin", Usage: "[-f] <role> <name>", Short: "Revoke a member's access immediately",
+			Long: `'dfs admin members' lists the roles and names. You can also identify a chunkserver by its address. The last administrator cannot be expelled.
+Expelling a machine also locks out its users, and revokes the tokens that it created or that were created for its name. Members that joined with its tokens keep their access; the command lists them.
+
+Example:
+  dfs admin expel client ws1`,
+			Flags: []shell.Flag{{Name: "f", Help: "expel the name even if it is not listed; a restored master does not know members that joined after the backup"}},
 			Min:   2, Max: 2, PrintsJSON: true, Run: runExpel,
 		},
 		{
 			Name: "backup", Parent: "admin", Usage: "[-f] <localfile> | -",
-			Short: "Write a backup of the master, from which 'dfs admin restore' makes a new one",
-			Long: `The master goes on working. The backup is of one moment; it has all names, attributes, and files of up to 4 KiB. What is in chunks stays with the chunkservers.
-The file appears when it is whole and on stable storage. Keep it away from the master's disk. With '-' it goes to standard output.`,
+			Short: "Back up the master's metadata, for use with 'dfs admin restore'",
+			Long: `The master keeps serving during the backup. The backup is a consistent snapshot of all names, attributes and files of up to 4 KiB. It does not include the chunks of larger files, which stay on the chunkservers.
+The file appears only when it is complete and on stable storage. Do not keep it on the master's disk. Use '-' to write to standard output.
+
+Example:
+  dfs admin backup /mnt/offsite/dfs.backup`,
 			Flags: []shell.Flag{{Name: "f", Help: "replace an existing file"}},
 			Min:   1, Max: 1, PrintsJSON: true, NoSession: true, Run: runBackup,
 		},
@@ -90,14 +102,14 @@ func InspectVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		{
 			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations]]]]",
-			Short: "Check that every chunk below a path has its replicas",
-			Long:  "Exit status 0: healthy, or the path does not exist; 1: something is missing or corrupt.", Raw: true,
+			Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
+			Long:  "The exit status is 1 if a chunk is missing or corrupt. Otherwise it is 0, even if the path does not exist.", Raw: true,
 			PrintsJSON: true, Report: true, Run: runFsck,
 		},
 		{
-			Name: "fileinfo", Usage: "<path> ...", Short: "Print each chunk of a file, and each replica's server, length and state",
+			Name: "fileinfo", Usage: "<path> ...", Short: "Print a file's chunks, and the server, length and state of each replica",
 			Min: 1, PrintsJSON: true, Run: runFileinfo,
 		},
-		{Name: "current", Short: "Print which cluster commands go to, and why", NoSession: true, PrintsJSON: true, Run: runCurrent},
+		{Name: "current", Short: "Print which cluster commands connect to, and why", NoSession: true, PrintsJSON: true, Run: runCurrent},
 	}
 }

@@ -13,7 +13,7 @@ import (
 func AdvertisedAddr(specified, listen string, masters ...string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
-		return "", fmt.Errorf("listen address %q: want host:port", listen)
+		return "", fmt.Errorf("invalid listen address %q: expected host:port", listen)
 	}
 	if specified != "" {
 		if h, p, err := net.SplitHostPort(specified); err == nil {
@@ -29,7 +29,7 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 			return "", nil
 		}
 	case specified != "":
-		return "", fmt.Errorf("advertise is %q: want the address by which others reach this machine", specified)
+		return "", fmt.Errorf("advertise is %q: expected an address at which other machines can reach this one", specified)
 	default:
 		for _, master := range masters { // a master's name may no longer resolve
 			if host, err = localAddrFor(master); err == nil {
@@ -41,10 +41,10 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 		}
 	}
 	if port == "0" {
-		return "", fmt.Errorf("listen address %q: a port that is advertised must be said", listen)
+		return "", fmt.Errorf("invalid listen address %q: port 0 cannot be advertised; specify a port", listen)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsLinkLocalUnicast() {
-		return "", fmt.Errorf("%s is known on one link only: name another address with --advertise", host)
+		return "", fmt.Errorf("%s is a link-local address; specify another address with --advertise", host)
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -54,10 +54,10 @@ func localAddrFor(address string) (string, error) {
 	conn, err := net.Dial("udp", address)
 	var unknown *net.DNSError
 	if errors.As(err, &unknown) {
-		return "", fmt.Errorf("no machine is known as %s: %w", unknown.Name, unknown)
+		return "", fmt.Errorf("cannot resolve host %s: %w", unknown.Name, unknown)
 	}
 	if err != nil {
-		return "", fmt.Errorf("which address of this machine leads to %s is not known: %w; say it with --advertise", address, opCause(err))
+		return "", fmt.Errorf("cannot determine this machine's address on the route to %s: %w; specify it with --advertise", address, opCause(err))
 	}
 	defer func() { _ = conn.Close() }() // nothing was sent
 	host, _, err := net.SplitHostPort(conn.LocalAddr().String())

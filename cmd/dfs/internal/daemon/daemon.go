@@ -86,7 +86,7 @@ func (s *chunkServer) Start(ctx context.Context) error {
 	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	s.member.Through = s.Masters // the addresses in the certificate's file date from the join
 	s.renewal.Go(func() {
-		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("the certificate could not be renewed", "error", err) })
+		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("cannot renew the certificate", "error", err) })
 	})
 	return nil
 }
@@ -127,7 +127,7 @@ func Logger(env *cli.Env, name string, s config.LogSettings) (hclog.Logger, erro
 	case "auto":
 		asJSON = !env.ErrIsTerminal
 	default:
-		return nil, fmt.Errorf("log format %q: want text, json or auto", s.LogFormat)
+		return nil, fmt.Errorf("invalid log format %q: expected text, json or auto", s.LogFormat)
 	}
 	log := hclog.New(&hclog.LoggerOptions{Name: name, Level: level, Output: env.Err, JSONFormat: asJSON})
 	if asJSON {
@@ -141,7 +141,7 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultMaster()
 	l := config.NewLayered("master", settings)
 	c := &cobra.Command{
-		Use: "master", Short: "Run a master: it keeps the names and decides where data lives", Args: cobra.NoArgs,
+		Use: "master", Short: "Run a master, which stores the metadata and places replicas", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
@@ -178,7 +178,7 @@ func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error)
 	cluster := uint64(0)
 	if s.Cluster != "" {
 		if cluster, err = strconv.ParseUint(s.Cluster, 16, 64); err != nil {
-			return nil, fmt.Errorf("cluster is %q: want the id that 'dfs admin report --json' prints", s.Cluster)
+			return nil, fmt.Errorf("cluster is %q: expected the cluster id that 'dfs admin report --json' prints", s.Cluster)
 		}
 	}
 	var others []string
@@ -208,7 +208,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultChunkserver()
 	l := config.NewLayered("chunkserver", settings)
 	c := &cobra.Command{
-		Use: "chunkserver", Short: "Run a chunkserver: it keeps the bytes", Args: cobra.NoArgs,
+		Use: "chunkserver", Short: "Run a chunkserver, which stores file data", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
 				return err
@@ -251,9 +251,9 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 	var identity *auth.Holder
 	if s.TLSDir != "" {
 		if member, err = join.Load(filepath.Join(s.TLSDir, config.ChunkserverFile)); errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise 'dfs join' gets a certificate", err)
+			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise run 'dfs join' to get a certificate", err)
 		} else if err != nil {
-			return nil, fmt.Errorf("the chunkserver's certificate: %w; 'dfs join' gets one", err)
+			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w; run 'dfs join' to get a new one", err)
 		}
 		identity = member.Holder
 	}
@@ -276,8 +276,8 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		}
 		d, err := vfs.OS(dir)
 		if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
-			return giveUp(fmt.Errorf("a disk of the chunkserver is not mounted, as it seems: %s cannot be read by the chunkserver's user. Mount it, and start again. "+
-				"If it is mounted, give the directory to that user, with chown", dir))
+			return giveUp(fmt.Errorf("the chunkserver's user cannot read %s, so its disk is probably not mounted. Mount the disk and start the chunkserver again. "+
+				"If it is mounted, chown the directory to that user", dir))
 		}
 		if err != nil {
 			return giveUp(fmt.Errorf("data directory: %w", err))
@@ -300,7 +300,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		return giveUp(err)
 	}
 	if !cli.IsLocalAddr(advertise) {
-		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
+		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare,
@@ -344,7 +344,7 @@ func localSocket(localReads string, dirs []string) (string, error) {
 func Serve(ctx context.Context, s Server, version string, log hclog.Logger) error {
 	if err := s.Start(ctx); err != nil {
 		if closeErr := s.Close(); closeErr != nil {
-			log.Debug("closing after a failed start", "error", closeErr)
+			log.Debug("cannot close the server after a failed start", "error", closeErr)
 		}
 		if cli.Interrupted(ctx) {
 			return nil
@@ -360,7 +360,7 @@ func Serve(ctx context.Context, s Server, version string, log hclog.Logger) erro
 	}
 	switch closeErr := s.Close(); {
 	case closeErr != nil:
-		log.Error("stopped, and not everything could be closed; the next start recovers", "error", closeErr)
+		log.Error("shutdown was not clean; the next start will recover", "error", closeErr)
 		if err == nil {
 			err = closeErr
 		}
@@ -381,13 +381,13 @@ const portTries = 200
 func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
 	if !mayMove {
 		if err := PortFree(ctx, address); err != nil {
-			return "", fmt.Errorf("cannot listen on %s: %w; choose another with --listen", address, err)
+			return "", fmt.Errorf("cannot listen on %s: %w; choose another address with --listen", address, err)
 		}
 		return address, nil
 	}
 	chosen, err := NextFreePort(ctx, address, nil)
 	if err == nil && chosen != address {
-		log.Warn("port is taken, using the next free one", "wanted", address, "using", chosen)
+		log.Warn("port is in use; using the next free port", "wanted", address, "using", chosen)
 	}
 	return chosen, err
 }
@@ -397,11 +397,11 @@ func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove b
 func NextFreePort(ctx context.Context, address string, avoid map[string]bool) (string, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
-		return "", fmt.Errorf("listen address %q: want host:port", address)
+		return "", fmt.Errorf("invalid listen address %q: expected host:port", address)
 	}
 	port, err := strconv.Atoi(portText)
 	if err != nil || port < 0 || port > 65535 {
-		return "", fmt.Errorf("listen address %q: want host:port", address)
+		return "", fmt.Errorf("invalid listen address %q: expected host:port", address)
 	}
 	if port == 0 {
 		return address, nil
@@ -412,7 +412,7 @@ func NextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 			return candidate, nil
 		}
 	}
-	return "", fmt.Errorf("no free port from %s on", address)
+	return "", fmt.Errorf("no free port at or above %s", address)
 }
 
 // portsSocket is a Linux abstract socket that serves as a lock. Like a port, it exists once per

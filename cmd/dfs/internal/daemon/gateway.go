@@ -22,14 +22,14 @@ func GatewayCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultGateway()
 	l := config.NewLayered("gateway", settings)
 	c := &cobra.Command{
-		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
-		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
+		Use: "gateway", Short: "Run a gateway, which serves the web page and WebHDFS", Args: cobra.NoArgs,
+		Long: `Run a gateway, which serves the cluster to browsers and WebHDFS clients. The gateway is a client of the cluster. It handles each request as the user whose key or sign-in the request carries (see 'dfs key' and 'dfs web').
 
   dfs admin token client gw --gateway    as an administrator
   dfs login ADDRESS -                    on the gateway's machine, with that token
   dfs gateway
 
-It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
+The gateway serves the users that its token allows: by default all except root (see --uids and --root of 'dfs admin token'). It reads /etc/dfs/gateway.toml if that file exists. 'dfs mini' and 'dfs local up' start a gateway automatically.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := l.Load(cmd.Flags(), installedLookup(l, env, cmd.Flags())); err != nil {
 				return err
@@ -67,7 +67,7 @@ func NewGateway(ctx context.Context, env *cli.Env, s *config.Gateway, log hclog.
 	}
 	where, err := cli.FindCluster(env, opts, nil)
 	dir := cmp.Or(s.TLSDir, env.LoginDir())
-	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
+	noLogin := fmt.Errorf("the gateway has no login in %s; as the user that runs the gateway, run 'dfs login' with a token from 'dfs admin token client NAME --gateway'",
 		dir)
 	if errors.Is(err, cli.ErrNoCluster) {
 		return nil, noLogin
@@ -121,28 +121,28 @@ func (g *GatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.
 
 // CollectMetrics sends the gateway's metrics to a sink.
 func (g *GatewayServer) CollectMetrics(s MetricSink) error {
-	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
+	s.gauge("transfers", "Downloads and uploads in progress", float64(g.Transfers()))
 	m := g.Metrics()
-	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))
-	s.gauge("requests_waiting", "Requests that wait for a place to transfer a file", float64(m.WaitingRequests))
-	s.counter("failed_sign_ins_total", "Requests with a key or token that is wrong or has ended", m.FailedSignIns)
-	s.counter("sent_bytes_total", "Bodies of responses to known users", m.Total.Sent)
-	s.counter("received_bytes_total", "Bodies of requests of known users", m.Total.Received)
+	s.gauge("transfers_idle", "Transfers that released their buffer because their connection is idle", float64(m.IdleTransfers))
+	s.gauge("requests_waiting", "Requests that are waiting for a free transfer slot", float64(m.WaitingRequests))
+	s.counter("failed_sign_ins_total", "Requests with an invalid or expired key or token", m.FailedSignIns)
+	s.counter("sent_bytes_total", "Bytes of response bodies sent to authenticated users", m.Total.Sent)
+	s.counter("received_bytes_total", "Bytes of request bodies received from authenticated users", m.Total.Received)
 	for _, r := range m.Requests {
-		s.histogram("request_duration_seconds", "HTTP requests, until their response has ended", r.Times, "op", r.Op, "code", r.Code)
+		s.histogram("request_duration_seconds", "Latency of HTTP requests, up to the end of the response", r.Times, "op", r.Op, "code", r.Code)
 	}
 	if g.userMetrics { // Only the operator can decide that the scrapers may learn these names.
 		for _, u := range m.Users {
 			s.counter("user_requests_total", "Requests by user and key", u.Requests, "user", u.User, "key", u.Key)
-			s.counter("user_sent_bytes_total", "Bodies of responses by user and key", u.Sent, "user", u.User, "key", u.Key)
-			s.counter("user_received_bytes_total", "Bodies of requests by user and key", u.Received, "user", u.User, "key", u.Key)
+			s.counter("user_sent_bytes_total", "Bytes of response bodies sent, by user and key", u.Sent, "user", u.User, "key", u.Key)
+			s.counter("user_received_bytes_total", "Bytes of request bodies received, by user and key", u.Received, "user", u.User, "key", u.Key)
 		}
 	}
 	if ends := g.CertificateEnds(); !ends.IsZero() {
 		s.certificate("https", ends)
 	}
 	if !g.Serving() {
-		return errors.New("no master answers this gateway")
+		return errors.New("this gateway cannot reach a master")
 	}
 	return nil
 }

@@ -81,10 +81,10 @@ func (p httpEndpoint) Start(ctx context.Context, log hclog.Logger) (address stri
 	go func() { done <- p.server.Serve(l) }()
 	return l.Addr().String(), func() {
 		if err := p.server.Close(); err != nil {
-			log.Debug("closing HTTP", "error", err)
+			log.Debug("cannot close the HTTP server", "error", err)
 		}
 		if err := <-done; !errors.Is(err, http.ErrServerClosed) {
-			log.Warn("HTTP has ended", "for", p.key, "error", err)
+			log.Warn("HTTP server failed", "for", p.key, "error", err)
 		}
 	}, nil
 }

@@ -49,7 +49,7 @@ func rateLimited(h http.Handler) http.Handler {
 		case <-r.Context().Done():
 			// The client has closed the connection, or only its own half of it.
 			w.Header().Set("Connection", "close")
-			http.Error(w, "the request was canceled while it waited", http.StatusServiceUnavailable)
+			http.Error(w, "the request was canceled while it was queued", http.StatusServiceUnavailable)
 		}
 	})
 }

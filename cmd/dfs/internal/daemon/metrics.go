@@ -32,8 +32,8 @@ func (c collector) Describe(chan<- *prometheus.Desc) {}
 // Collect is called for each scrape.
 func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	to := MetricSink{c.prefix, func(m prometheus.Metric) { metrics <- m }}
-	to.gauge("serving", "1 while it serves", oneIf(c.source.CollectMetrics(to) == nil))
-	to.common().gauge("build_info", "1, with the version of the software", 1, "version", c.version)
+	to.gauge("serving", "1 if the server is serving, otherwise 0", oneIf(c.source.CollectMetrics(to) == nil))
+	to.common().gauge("build_info", "Always 1; the label is the software version", 1, "version", c.version)
 }
 
 // MetricSink receives metrics and adds prefix to their names. Labels are name-value pairs.
@@ -72,15 +72,15 @@ func (s MetricSink) histogram(name, help string, t meter.Times, labels ...string
 // calls emits the RPC metrics that every server has.
 func (s MetricSink) calls(t *meter.Totals) {
 	for _, c := range t.Calls {
-		s.common().histogram("rpc_duration_seconds", "Calls, until they are answered", c.Times, "method", c.Method, "code", c.Code)
+		s.common().histogram("rpc_duration_seconds", "Latency of RPCs, by method and result code", c.Times, "method", c.Method, "code", c.Code)
 	}
 	for reason, n := range t.Refused {
-		s.common().counter("rpc_refused_total", "Calls and writes that were refused", n, "reason", reason)
+		s.common().counter("rpc_refused_total", "RPCs and writes that were refused, by reason", n, "reason", reason)
 	}
 }
 
 func (s MetricSink) certificate(role string, ends time.Time) {
-	s.common().gauge("certificate_expiry_timestamp_seconds", "When the certificate ends", float64(ends.Unix()), "role", role)
+	s.common().gauge("certificate_expiry_timestamp_seconds", "Unix time at which the certificate expires", float64(ends.Unix()), "role", role)
 }
 
 func oneIf(on bool) float64 {
@@ -94,55 +94,55 @@ func oneIf(on bool) float64 {
 func (m MasterServer) CollectMetrics(to MetricSink) error {
 	c := m.Counts()
 	to.calls(&c.Totals)
-	to.counter("client_calls_total", "Calls of clients", c.Looks, "kind", "look")
-	to.counter("client_calls_total", "Calls of clients", c.Changes, "kind", "change")
-	to.counter("read_bytes_total", "What clients have read of files that live in their inodes", c.Read)
-	to.counter("written_bytes_total", "What clients have written to them", c.Written)
-	to.counter("leader_changes_total", "How often this master has begun to lead", c.Reigns)
-	to.counter("repaired_bytes_total", "Copies of replicas that this master has had made", c.Repaired)
-	to.histogram("commit_duration_seconds", "Changes, until a majority has them and they are applied", c.Commits)
-	to.gauge("leader", "1 on the master that leads", oneIf(m.Leads()))
+	to.counter("client_calls_total", "Client RPCs, by kind: look (reads metadata) or change", c.Looks, "kind", "look")
+	to.counter("client_calls_total", "Client RPCs, by kind: look (reads metadata) or change", c.Changes, "kind", "change")
+	to.counter("read_bytes_total", "Bytes that clients read from inline files", c.Read)
+	to.counter("written_bytes_total", "Bytes that clients wrote to inline files", c.Written)
+	to.counter("leader_changes_total", "Number of times that this master became the leader", c.Reigns)
+	to.counter("repaired_bytes_total", "Bytes of replicas that this master had chunkservers copy", c.Repaired)
+	to.histogram("commit_duration_seconds", "Latency of metadata changes, until a quorum has stored them and they are applied", c.Commits)
+	to.gauge("leader", "1 if this master is the leader, otherwise 0", oneIf(m.Leads()))
 	if c.Open {
-		to.gauge("state_bytes", "Keys and values of the metadata, without history", float64(c.State))
-		to.gauge("disk_free_bytes", "Room on the master's disk", float64(c.DiskFree))
+		to.gauge("state_bytes", "Size of the metadata's keys and values, excluding old versions", float64(c.State))
+		to.gauge("disk_free_bytes", "Free space on the master's disk", float64(c.DiskFree))
 	}
 	if !c.CertificateEnds.IsZero() {
 		to.certificate("master", c.CertificateEnds)
 	}
 	f, err := m.Figures()
 	if errors.Is(err, dfserr.ErrNotLeader) {
-		return errors.New("this master knows no leader")
+		return errors.New("this master does not know of a leader")
 	}
 	if err != nil { // The cause of a failure can quote metadata, so only the log has it.
 		return errors.New("this master is starting or has failed")
 	}
-	to.gauge("applied_index", "Number of the newest change", float64(f.Applied))
-	to.gauge("leads", "1 on the master that leads, which alone has the figures of the cluster", oneIf(f.Leads))
+	to.gauge("applied_index", "Raft index of the last applied change", float64(f.Applied))
+	to.gauge("leads", "1 if this master is the leader, which is the only master that exports cluster-wide metrics", oneIf(f.Leads))
 	if !f.Leads {
 		return nil
 	}
-	to.gauge("inodes", "Files, directories and links", float64(f.Inodes))
-	to.gauge("chunks", "Chunks of files", float64(f.Chunks))
-	to.gauge("data_bytes", "Sum of the lengths of all files", float64(f.Bytes))
-	to.gauge("capacity_bytes", "Disks of live chunkservers", float64(f.Capacity))
-	to.gauge("free_bytes", "Room on them", float64(f.Free))
+	to.gauge("inodes", "Number of files, directories and links", float64(f.Inodes))
+	to.gauge("chunks", "Number of chunks", float64(f.Chunks))
+	to.gauge("data_bytes", "Total length of all files", float64(f.Bytes))
+	to.gauge("capacity_bytes", "Total disk capacity of the live chunkservers", float64(f.Capacity))
+	to.gauge("free_bytes", "Total free space of the live chunkservers", float64(f.Free))
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Live), "state", "live")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Away), "state", "away")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Dead), "state", "dead")
 	if f.Counted { // before the first count, a zero would clear an alert
-		to.gauge("chunks_under_replicated", "Chunks with fewer replicas than they should have", float64(f.UnderReplicated))
+		to.gauge("chunks_under_replicated", "Chunks that have fewer replicas than their replication factor", float64(f.UnderReplicated))
 		to.gauge("chunks_missing", "Chunks without a good replica", float64(f.Missing))
-		to.gauge("chunks_corrupt", "Chunks with a damaged replica", float64(f.Corrupt))
+		to.gauge("chunks_corrupt", "Chunks that have a corrupt replica", float64(f.Corrupt))
 		to.gauge("chunks_waiting", "Chunks whose good replicas are all on chunkservers that are away", float64(f.Waiting))
 	}
-	to.gauge("repairs_running", "Replicas that are being copied", float64(f.Repairs))
-	to.gauge("safe_mode", "1 while the master waits for chunkservers after its start", oneIf(f.SafeMode))
-	to.gauge("sessions", "Sessions of clients", float64(f.Sessions))
+	to.gauge("repairs_running", "Replica copies in progress", float64(f.Repairs))
+	to.gauge("safe_mode", "1 while the master is in safe mode, waiting for chunkservers after its start", oneIf(f.SafeMode))
+	to.gauge("sessions", "Number of client sessions", float64(f.Sessions))
 	for id, entries := range f.Lag {
-		to.gauge("follower_lag_entries", "Changes that another master lacks", float64(entries), "node", id)
+		to.gauge("follower_lag_entries", "Raft log entries by which a follower lags behind the leader", float64(entries), "node", id)
 	}
 	if !f.Backup.IsZero() {
-		to.gauge("last_backup_timestamp_seconds", "When the newest backup was made", float64(f.Backup.UnixMilli())/1000)
+		to.gauge("last_backup_timestamp_seconds", "Unix time of the newest backup", float64(f.Backup.UnixMilli())/1000)
 	}
 	return nil
 }
@@ -150,33 +150,33 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 func (s *chunkServer) CollectMetrics(to MetricSink) error {
 	f := s.Figures()
 	to.calls(&f.Totals)
-	to.counter("read_bytes_total", "What clients have read", f.Read)
-	to.counter("written_bytes_total", "What clients have written to replicas here, through whatever chunkserver", f.Stored)
-	to.counter("primary_written_bytes_total", "What clients have written through this chunkserver: in the cluster's sum each byte counts once", f.Written)
-	to.counter("copied_bytes_total", "What has come from other replicas for repair, drain and rebalance", f.Copied)
-	to.histogram("small_write_duration_seconds", "Writes of up to 64 KiB, until the primary acknowledges them", f.SmallWrites)
-	to.counter("serving_lease_lapses_total", "How often it has lost touch with the leading master", f.Lapses)
-	to.counter("scrubbed_bytes_total", "What has been read to verify its checksums", f.Scrubbed)
-	to.counter("scrub_errors_total", "Replicas that were damaged then, or could not be read", f.ScrubErrors)
+	to.counter("read_bytes_total", "Bytes that clients read from this chunkserver", f.Read)
+	to.counter("written_bytes_total", "Bytes that clients wrote to this chunkserver's replicas, as primary or secondary", f.Stored)
+	to.counter("primary_written_bytes_total", "Bytes that clients wrote with this chunkserver as primary; the sum over the cluster counts each byte once", f.Written)
+	to.counter("copied_bytes_total", "Bytes copied from other chunkservers for repair, drain and rebalance", f.Copied)
+	to.histogram("small_write_duration_seconds", "Latency of writes of up to 64 KiB, until the primary acknowledges them", f.SmallWrites)
+	to.counter("serving_lease_lapses_total", "Number of times that the serving lease expired because the leader was unreachable", f.Lapses)
+	to.counter("scrubbed_bytes_total", "Bytes that the scrubber read to verify checksums", f.Scrubbed)
+	to.counter("scrub_errors_total", "Replicas that the scrubber found corrupt or unreadable", f.ScrubErrors)
 	if f.ClockOffset != nil {
-		to.common().gauge("clock_offset_seconds", "By how much the clock is ahead of the leading master's", f.ClockOffset.Seconds())
+		to.common().gauge("clock_offset_seconds", "Offset of this server's clock from the leader's; positive if it is ahead", f.ClockOffset.Seconds())
 	}
 	for _, d := range f.Disks {
-		to.counter("disk_errors_total", "Writes and syncs that have failed, but for want of room", d.Errors, "disk", d.Name)
-		to.histogram("fsync_duration_seconds", "Syncs of replicas", f.Syncs[d.Name], "disk", d.Name)
-		to.gauge("disk_capacity_bytes", "Size of a disk", float64(d.Capacity), "disk", d.Name)
-		to.gauge("disk_free_bytes", "Room on it, beyond the reserve", float64(d.Free), "disk", d.Name)
-		to.gauge("disk_used_bytes", "Replicas on it", float64(d.Used), "disk", d.Name)
-		to.gauge("disk_failed", "1 when nothing is written to it any more", oneIf(d.Failed != nil), "disk", d.Name)
-		to.gauge("replicas", "Replicas on a disk", float64(d.Replicas), "disk", d.Name)
+		to.counter("disk_errors_total", "Failed writes and syncs, excluding those that failed for lack of space", d.Errors, "disk", d.Name)
+		to.histogram("fsync_duration_seconds", "Latency of replica syncs", f.Syncs[d.Name], "disk", d.Name)
+		to.gauge("disk_capacity_bytes", "Capacity of the disk", float64(d.Capacity), "disk", d.Name)
+		to.gauge("disk_free_bytes", "Free space on the disk, excluding the reserve", float64(d.Free), "disk", d.Name)
+		to.gauge("disk_used_bytes", "Space that replicas use on the disk", float64(d.Used), "disk", d.Name)
+		to.gauge("disk_failed", "1 if the disk has failed and receives no more writes", oneIf(d.Failed != nil), "disk", d.Name)
+		to.gauge("replicas", "Number of replicas on the disk", float64(d.Replicas), "disk", d.Name)
 	}
 	if s.member != nil {
 		_, until := s.member.Holder.Validity()
-		to.gauge("certificate_expiry_timestamp_seconds", "When the certificate ends", float64(until.Truncate(time.Second).Unix()))
+		to.gauge("certificate_expiry_timestamp_seconds", "Unix time at which the certificate expires", float64(until.Truncate(time.Second).Unix()))
 		to.certificate("chunkserver", until)
 	}
 	if !f.Serving {
-		return errors.New("no master hears this chunkserver")
+		return errors.New("this chunkserver has no contact with a master")
 	}
 	return nil
 }

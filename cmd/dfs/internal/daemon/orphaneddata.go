@@ -31,8 +31,9 @@ func CheckNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
 		}
 		id, err := store.ReadIdentity(store.Disk{Name: dir, FS: disk})
 		if err = errors.Join(err, disk.Close()); err == nil {
-			return fmt.Errorf("%s has no data of a master, but %s has data of cluster %s. Is a disk not mounted? If the master's data are lost: 'dfs admin restore --dir %s FILE' puts a backup there, as are in %s. "+
-				"To begin anew, without that data, empty %s", masterDir, dir, id.Cluster, quote.Shell(masterDir), backups, filepath.Dir(masterDir))
+			return fmt.Errorf("%s has no master data, but %s has data of cluster %s. Check that all disks are mounted. "+
+				"If the master's data is lost, run 'dfs admin restore --dir %s FILE' with a backup, such as one from %s. "+
+				"To discard all data and start over, empty %s", masterDir, dir, id.Cluster, quote.Shell(masterDir), backups, filepath.Dir(masterDir))
 		}
 	}
 	return nil

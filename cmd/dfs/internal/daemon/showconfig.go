@@ -20,12 +20,12 @@ import (
 
 // ConfigCommand prints the effective configuration of the daemons.
 func ConfigCommand(env *cli.Env) *cobra.Command {
-	c := &cobra.Command{Use: "config", Short: "Show the configuration of daemons", GroupID: "run"}
+	c := &cobra.Command{Use: "config", Short: "Show the configuration of the servers", GroupID: "run"}
 	cli.OnlySubcommands(env, c)
-	show := &cobra.Command{Use: "show", Short: "Print every key with its value", Args: cobra.ArbitraryArgs}
-	origin := show.PersistentFlags().Bool("origin", false, "print where each value came from")
+	show := &cobra.Command{Use: "show", Short: "Print every configuration key with its effective value", Args: cobra.ArbitraryArgs}
+	origin := show.PersistentFlags().Bool("origin", false, "also print where each value comes from")
 	asJSON := show.PersistentFlags().Bool("json", false, "print JSON, one object per line")
-	file := show.Flags().String("config", "", "TOML file of a daemon, which is shown with it [that in "+config.DefaultConfigDir+", if there is one]")
+	file := show.Flags().String("config", "", "TOML file to read; only the servers that it is valid for are shown [default: each server's file in "+config.DefaultConfigDir+", if it exists]")
 	show.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			return cli.UnknownCommand(env, cmd, args[0])
@@ -33,7 +33,7 @@ func ConfigCommand(env *cli.Env) *cobra.Command {
 		daemons := cmd.Commands()
 		if cmd.Flags().Changed("config") {
 			if *file == "" {
-				return cli.Usagef("config show: --config is empty: want a TOML file")
+				return cli.Usagef("config show: --config is empty: expected a TOML file")
 			}
 			of, err := daemonsOf(*file)
 			if err != nil {
@@ -124,7 +124,7 @@ func installedLookup(l *config.Layered, env *cli.Env, flags *pflag.FlagSet) func
 		return env.Lookup
 	}
 	if err != nil {
-		fmt.Fprintf(env.Err, "dfs: this is without %s, which cannot be read: %v\n", file, cli.Cause(err))
+		fmt.Fprintf(env.Err, "dfs: ignoring %s, which cannot be read: %v\n", file, cli.Cause(err))
 		return env.Lookup
 	}
 	_ = f.Close() // opened only to test that it is readable

@@ -77,11 +77,10 @@ func Command(env *cli.Env) *cobra.Command {
 	var tree, dir, size string
 	var keep bool
 	c := &cobra.Command{
-		Use: "demo", Short: "Watch a cluster of processes lose a chunkserver, the leading master, and no byte", Args: cobra.NoArgs,
-		Long: `Starts 3 masters and 4 chunkservers as processes in a temporary directory, stores the Go source tree and a large
-random file, kills a chunkserver (kill -9) that holds a replica of the chunk being written, and then the leading master,
-finishes, reads everything back through a fresh client and compares SHA-256, waits until every chunk has three replicas
-again, restarts what is dead, prints a table and stops everything. The exit status is 0 only if all of it held.`,
+		Use: "demo", Short: "Kill a chunkserver and the leader during a write, then verify every byte", Args: cobra.NoArgs,
+		Long: `Run a demonstration of fault tolerance on this machine. The demo starts 3 masters and 4 chunkservers as processes in a temporary directory, and stores the Go source tree and a large random file.
+While it writes the large file, it kills (kill -9) a chunkserver that has a replica of the current chunk, and then the leader. It reads everything back through a new client and compares the SHA-256 of each file.
+Finally it waits until every chunk has three replicas again, restarts the killed servers, prints the measurements and stops the cluster. The exit status is 0 only if every check passes.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var bytes conf.Size
 			if err := bytes.UnmarshalText([]byte(size)); err != nil {
@@ -91,9 +90,9 @@ again, restarts what is dead, prints a table and stops everything. The exit stat
 		},
 	}
 	c.Flags().StringVar(&tree, "tree", "", "directory to store (default: $(go env GOROOT))")
-	c.Flags().StringVar(&dir, "dir", "", "where the cluster lives (default: a temporary directory)")
+	c.Flags().StringVar(&dir, "dir", "", "directory for the cluster's data (default: a temporary directory)")
 	c.Flags().StringVar(&size, "size", "1GiB", "size of the large file")
-	c.Flags().BoolVar(&keep, "keep", false, "keep the cluster's directory")
+	c.Flags().BoolVar(&keep, "keep", false, "keep the cluster's directory after the demo")
 	return c
 }
 
@@ -102,7 +101,7 @@ func runDemo(ctx context.Context, env *cli.Env, tree, dir string, size int64, ke
 	if d.tree == "" {
 		out, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 		if err != nil {
-			return fmt.Errorf("finding the Go source tree (go env GOROOT): %w; name a directory with --tree", err)
+			return fmt.Errorf("cannot find the Go source tree (go env GOROOT): %w; specify a directory with --tree", err)
 		}
 		d.tree = strings.TrimSpace(string(out))
 	}
@@ -116,7 +115,7 @@ func runDemo(ctx context.Context, env *cli.Env, tree, dir string, size int64, ke
 	}
 	defer func() {
 		if keep || err != nil {
-			fmt.Fprintf(env.Err, "the cluster's directory is kept: %s\n", dir)
+			fmt.Fprintf(env.Err, "kept the cluster's directory: %s\n", dir)
 			return
 		}
 		err = os.RemoveAll(dir)
@@ -139,7 +138,7 @@ func runDemo(ctx context.Context, env *cli.Env, tree, dir string, size int64, ke
 		if downErr := c.Down(context.WithoutCancel(ctx)); downErr != nil {
 			err = errors.Join(err, downErr)
 		}
-		d.logf("stopped everything")
+		d.logf("stopped the cluster")
 	}()
 	for _, step := range []func(context.Context) error{d.start, d.storeTree, d.storeBig, d.readBack, d.awaitRepair, d.restartKilled} {
 		if err := step(ctx); err != nil {
@@ -165,7 +164,7 @@ func (d *demo) start(ctx context.Context) error {
 	if err := d.cluster.Up(ctx); err != nil {
 		return err
 	}
-	d.logf("%d masters (%s) and %d chunkservers run as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.Dir)
+	d.logf("started %d masters (%s) and %d chunkservers as processes in %s", demoMasters, strings.Join(d.cluster.Masters, ", "), demoServers, d.cluster.Dir)
 	return nil
 }
 
@@ -189,7 +188,7 @@ func (d *demo) countTree() error {
 		return nil
 	})
 	if err == nil && d.files < demoMinFiles {
-		err = fmt.Errorf("%s holds %d files; the demo wants at least %d", d.tree, d.files, demoMinFiles)
+		err = fmt.Errorf("%s has %d files, but the demo needs at least %d; specify another directory with --tree", d.tree, d.files, demoMinFiles)
 	}
 	return err
 }
@@ -269,7 +268,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 	d.bigTime = d.env.Now().Sub(begin)
 	d.stall = max(d.stall, d.env.Now().Sub(before))
 	sum.Sum(d.bigSum[:0])
-	d.logf("wrote it in %.1f s (%.0f MB/s); the kills held the writer up for %.2f s at most", d.bigTime.Seconds(),
+	d.logf("wrote the file in %.1f s (%.0f MB/s); the longest write stall after the kills was %.2f s", d.bigTime.Seconds(),
 		rate(d.big, d.bigTime)/1e6, d.stall.Seconds())
 	return nil
 }
@@ -279,7 +278,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 	chunks, err := fsys.Chunks(ctx, bigPath)
 	if err != nil {
-		return fmt.Errorf("asking which chunk is being written: %w", err)
+		return fmt.Errorf("finding the chunk that is being written: %w", err)
 	}
 	if len(chunks) == 0 {
 		return errors.New("no chunk is being written")
@@ -313,7 +312,7 @@ func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 func (d *demo) killLeader(ctx context.Context, fsys *client.Client) error {
 	all, err := fsys.ListMasters(ctx)
 	if err != nil {
-		return fmt.Errorf("asking which master leads: %w", err)
+		return fmt.Errorf("finding the leader: %w", err)
 	}
 	for _, m := range all {
 		at := slices.IndexFunc(d.cluster.Nodes, func(n local.Node) bool { return n.Address == m.Addr })
@@ -328,13 +327,13 @@ func (d *demo) killLeader(ctx context.Context, fsys *client.Client) error {
 		d.cluster.Reap(n)
 		begin := d.env.Now()
 		if _, err := fsys.NewDir(ctx, "/after", 0o755); err != nil {
-			return fmt.Errorf("making a directory without %s: %w", n.Name, err)
+			return fmt.Errorf("creating a directory after killing %s: %w", n.Name, err)
 		}
 		d.leader, d.failoverTime = n, d.env.Now().Sub(begin)
-		d.logf("kill -9 %s (pid %d): the leading master. Another one made a directory after %.2f s", n.Name, pid, d.failoverTime.Seconds())
+		d.logf("kill -9 %s (pid %d): the leader. A new leader committed a mkdir after %.2f s", n.Name, pid, d.failoverTime.Seconds())
 		return nil
 	}
-	return errors.New("no master of this cluster leads")
+	return errors.New("the cluster has no leader")
 }
 
 // readBack compares every stored file with its source, through a new client with empty caches.
@@ -344,7 +343,7 @@ func (d *demo) readBack(ctx context.Context) error {
 		return err
 	}
 	defer fsys.Close() // nothing was written
-	d.logf("reading everything back through a fresh client")
+	d.logf("reading everything back through a new client")
 	begin := d.env.Now()
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(transfer.FilesInFlight)
@@ -400,9 +399,9 @@ func (d *demo) readBack(ctx context.Context) error {
 	}
 	d.readTime, d.readFiles, d.readBytes = d.env.Now().Sub(begin), files.Load(), bytes.Load()
 	if d.readFiles != d.files+1 || links.Load() != d.links || d.readBytes != d.treeBytes+d.big {
-		return fmt.Errorf("read %d files and %d bytes, stored %d and %d", d.readFiles, d.readBytes, d.files+1, d.treeBytes+d.big)
+		return fmt.Errorf("read %d files and %d bytes, but stored %d files and %d bytes", d.readFiles, d.readBytes, d.files+1, d.treeBytes+d.big)
 	}
-	d.logf("all %d files have the SHA-256 they were stored with", d.readFiles)
+	d.logf("verified the SHA-256 of all %d files", d.readFiles)
 	return nil
 }
 
@@ -469,7 +468,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 	for {
 		r, err := fsys.ClusterReport(ctx)
 		if err != nil {
-			return fmt.Errorf("waiting for the cluster to heal: %w", err)
+			return fmt.Errorf("waiting for repair: %w", err)
 		}
 		silent := slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.Addr == d.killed.Address && s.State != "live" })
 		if silent && r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
@@ -478,7 +477,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 			at := d.env.Now()
 			lacking := 0
 			if _, err := fsys.Fsck(ctx, "/", func(client.Finding) error { lacking++; return nil }); err != nil {
-				return fmt.Errorf("waiting for the cluster to heal: %w", err)
+				return fmt.Errorf("waiting for repair: %w", err)
 			}
 			if lacking == 0 {
 				d.repairTime = at.Sub(d.killedAt)
@@ -487,7 +486,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster has not healed within %s: %d chunks have too few replicas, %d are missing",
+			return fmt.Errorf("repair did not finish within %s: %d chunks are under-replicated and %d are missing",
 				demoRepairTimeout, r.UnderReplicated, r.Missing)
 		case <-tick.C:
 		}
@@ -529,7 +528,7 @@ func (d *demo) verifyReplicas(ctx context.Context, fsys *client.Client) error {
 			return fmt.Errorf("chunk %d of %s has %d valid replicas", c.Index, bigPath, n)
 		}
 	}
-	d.logf("healed %.1f s after the kill: all %d chunks have %d replicas", d.repairTime.Seconds(), d.checked, dfs.DefaultReplication)
+	d.logf("repair finished %.1f s after the kill: all %d chunks have %d replicas", d.repairTime.Seconds(), d.checked, dfs.DefaultReplication)
 	return nil
 }
 
@@ -544,7 +543,7 @@ func (d *demo) restartKilled(ctx context.Context) error {
 		return err
 	}
 	d.restart = d.env.Now().Sub(begin)
-	d.logf("%s and %s are back", d.leader.Name, d.killed.Name)
+	d.logf("restarted %s and %s", d.leader.Name, d.killed.Name)
 	return nil
 }
 
@@ -558,17 +557,17 @@ func (d *demo) print() {
 	}
 	row("store the Go tree", d.files, d.treeBytes, d.treeTime)
 	row("store a large file", 1, d.big, d.bigTime)
-	row("read all back", d.readFiles, d.readBytes, d.readTime)
+	row("read everything back", d.readFiles, d.readBytes, d.readTime)
 	fmt.Fprintln(d.env.Out)
 	t.Print(d.env.Out)
 	u := cli.Table{Right: []bool{false, true}}
-	u.Add("writer held up by the kill of "+d.killedRole+", or of the leading master", fmt.Sprintf("%.2f s", d.stall.Seconds()))
-	u.Add("next name after the kill of the leading master", fmt.Sprintf("%.2f s", d.failoverTime.Seconds()))
-	u.Add("healed after the kill", fmt.Sprintf("%.1f s", d.repairTime.Seconds()))
-	u.Add("both back after their restart", fmt.Sprintf("%.1f s", d.restart.Seconds()))
+	u.Add("longest write stall after killing "+d.killedRole+" and the leader", fmt.Sprintf("%.2f s", d.stall.Seconds()))
+	u.Add("leader failover, until the next mkdir", fmt.Sprintf("%.2f s", d.failoverTime.Seconds()))
+	u.Add("repair after the kill", fmt.Sprintf("%.1f s", d.repairTime.Seconds()))
+	u.Add("restart of both servers", fmt.Sprintf("%.1f s", d.restart.Seconds()))
 	u.Add("SHA-256 compared", fmt.Sprintf("%d files, 0 differ", d.readFiles))
-	u.Add("chunks with all replicas", fmt.Sprintf("%d of %d", d.checked, d.checked))
-	u.Add("whole demo", fmt.Sprintf("%.1f s", d.env.Now().Sub(d.begin).Seconds()))
+	u.Add("fully replicated chunks", fmt.Sprintf("%d of %d", d.checked, d.checked))
+	u.Add("total time", fmt.Sprintf("%.1f s", d.env.Now().Sub(d.begin).Seconds()))
 	fmt.Fprintln(d.env.Out)
 	u.Print(d.env.Out)
 }

@@ -38,7 +38,7 @@ func (c *Cluster) describeGateway(fields map[string]any) (text string) {
 		if c.Encrypted {
 			certificate := gateway.OwnCertificate(n.DataDir)
 			fields["gateway_certificate"] = certificate
-			text += fmt.Sprintf("'dfs web' signs a browser in, and 'dfs key new' a program, which is to trust %s\n", certificate)
+			text += fmt.Sprintf("Use 'dfs web' to sign a browser in, or 'dfs key new' to create a key for a program. Programs must trust the certificate %s\n", certificate)
 		}
 	}
 	return text
@@ -75,7 +75,7 @@ func (c *Cluster) admitGateway(ctx context.Context, n *Node) error {
 
 // waitListening waits until every gateway accepts connections, and fails if one exits.
 func (c *Cluster) waitListening(ctx context.Context) error {
-	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *Node) bool {
+	return c.waitFor(ctx, roleGateway, "not listening", func(n *Node) bool {
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, "tcp", n.Address)
 		return err == nil && conn.Close() == nil

@@ -111,13 +111,13 @@ func OpenCluster(ctx context.Context, env *cli.Env, dir string, create bool) (c 
 			return nil, nil, err
 		}
 		if !ours {
-			return nil, nil, fmt.Errorf("%s holds something else than a local cluster; choose another directory with --dir", dir)
+			return nil, nil, fmt.Errorf("%s is not empty and does not contain a local cluster; choose another directory with --dir", dir)
 		}
 		if err := os.MkdirAll(c.path(logsName), 0o755); err != nil {
 			return nil, nil, err
 		}
 	} else if _, err := os.Stat(c.path(ClusterFileName)); err != nil {
-		return nil, nil, fmt.Errorf("no local cluster in %s: %w; dfs local up --dir %s makes one", dir, cli.Cause(err), quote.Shell(dir))
+		return nil, nil, fmt.Errorf("no local cluster in %s: %w; create one with: dfs local up --dir %s", dir, cli.Cause(err), quote.Shell(dir))
 	}
 	if release, err = c.lock(ctx); err != nil {
 		return nil, nil, fmt.Errorf("locking %s: %w", dir, err)
@@ -131,7 +131,7 @@ func OpenCluster(ctx context.Context, env *cli.Env, dir string, create bool) (c 
 	default:
 		if err := json.Unmarshal(b, c); err != nil {
 			release()
-			return nil, nil, fmt.Errorf("%s is damaged: %w", c.path(ClusterFileName), err)
+			return nil, nil, fmt.Errorf("%s is corrupt: %w", c.path(ClusterFileName), err)
 		}
 		c.fixMovedPaths()
 	}
@@ -173,7 +173,7 @@ func (c *Cluster) lock(ctx context.Context) (release func(), err error) {
 	err = daemon.RetryWhileBusy(ctx, locked, func() (err error) {
 		l, err = disk.Lock(LockName)
 		return err
-	}, func() { c.Logf("waiting for another dfs local that works on %s", c.Dir) })
+	}, func() { c.Logf("waiting for another 'dfs local' command that is using %s", c.Dir) })
 	return func() { l.Close() }, err // closing releases the lock
 }
 
@@ -195,7 +195,7 @@ func (c *Cluster) node(name string) (*Node, error) {
 		}
 		names = append(names, c.Nodes[i].Name)
 	}
-	return nil, fmt.Errorf("no node %q; there are %s", name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("no node %q; the nodes are %s", name, strings.Join(names, ", "))
 }
 
 // Plan adds nodes until the cluster has the given numbers of masters and chunkservers, a gateway if
@@ -283,7 +283,7 @@ func (c *Cluster) Up(ctx context.Context) error {
 
 // exitedError returns the error for a node whose process exited unexpectedly.
 func (n *Node) exitedError() error {
-	return fmt.Errorf("%s ended by itself; the end of %s:\n%s", n.Name, n.LogFile, tailOf(n.LogFile, 10))
+	return fmt.Errorf("%s exited unexpectedly; the last lines of %s are:\n%s", n.Name, n.LogFile, tailOf(n.LogFile, 10))
 }
 
 // Start launches the process of a node on its address, or on the next free one if that is taken.
@@ -304,11 +304,11 @@ func (c *Cluster) Start(ctx context.Context, n *Node) error {
 		return err
 	}
 	if address != n.Address && n.Address != "" && n.Role == roleMaster && c.anyAlive(roleChunkserver) {
-		return fmt.Errorf("%s: %s is taken by another program, and chunkservers that run expect the master there; dfs local down --dir %s first",
+		return fmt.Errorf("%s: another program is using %s, where the running chunkservers expect the master; first run: dfs local down --dir %s",
 			n.Name, wanted, quote.Shell(c.Dir))
 	}
 	if address != wanted && !reserved[wanted] {
-		c.Logf("%s: %s is taken, using %s", n.Name, wanted, address)
+		c.Logf("%s: %s is in use, using %s", n.Name, wanted, address)
 	}
 	n.Address = address
 	if n.Role == roleMaster {
@@ -423,7 +423,7 @@ func (c *Cluster) warnOfTooFewServers() {
 		return // the master has reported the error
 	}
 	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
-		c.Logf("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", cli.HumanSize(dfs.InlineMax), s.MinReplicas, n)
+		c.Logf("warning: files over %s cannot be written: writes need %d chunkservers (min_replicas), but the cluster has %d", cli.HumanSize(dfs.InlineMax), s.MinReplicas, n)
 	}
 }
 
@@ -444,7 +444,7 @@ func (c *Cluster) launch(n *Node) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if n.Role == roleMaster && !c.Encrypted {
 		if open, err := join.MarkUnencrypted(c.env.LoginDir(), n.Address); err != nil {
-			c.env.Debugf("noting that %s does not encrypt: %v", n.Address, err)
+			c.env.Debugf("cannot record that %s is unencrypted: %v", n.Address, err)
 		} else {
 			defer open.Close()
 			cmd.ExtraFiles = []*os.File{open} // the marker is valid while the process holds it open
@@ -509,7 +509,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 			if cli.Interrupted(ctx) {
 				return ctx.Err()
 			}
-			return fmt.Errorf("the cluster does not serve after %s: still waiting for %s; the logs are in %s:\n%s",
+			return fmt.Errorf("the cluster is not ready after %s: still waiting for %s; the logs are in %s:\n%s",
 				readyTimeout, waiting, c.path(logsName), tailOf(c.Nodes[0].LogFile, 10))
 		case <-tick.C:
 		}
@@ -690,7 +690,7 @@ func (c *Cluster) printStatus(w io.Writer, asJSON bool) {
 
 // Command returns `dfs local`.
 func Command(env *cli.Env) *cobra.Command {
-	local := &cobra.Command{Use: "local", Short: "Run a cluster of real processes on this machine"}
+	local := &cobra.Command{Use: "local", Short: "Run a cluster of separate processes on this machine"}
 	cli.OnlySubcommands(env, local)
 	var dir string
 	var asJSON bool
@@ -727,13 +727,13 @@ func Command(env *cli.Env) *cobra.Command {
 	var mountDir string
 	var encrypted, noGateway bool
 	up := &cobra.Command{
-		Use: "up", Short: "Start the cluster, or what of it does not run, and return when it serves", Args: cobra.NoArgs,
+		Use: "up", Short: "Start the cluster, or its stopped processes, and wait until it is ready", Args: cobra.NoArgs,
 		RunE: within(true, func(ctx context.Context, c *Cluster, _ []string) error {
 			if chunkservers < 1 || chunkservers > 100 {
-				return &cli.UsageError{Text: fmt.Sprintf("--chunkservers %d: want 1 to 100", chunkservers)}
+				return &cli.UsageError{Text: fmt.Sprintf("--chunkservers %d: expected 1 to 100", chunkservers)}
 			}
 			if masters != 1 && masters != 3 {
-				return &cli.UsageError{Text: fmt.Sprintf("--masters %d: want 1, or 3 of which any one may fail", masters)}
+				return &cli.UsageError{Text: fmt.Sprintf("--masters %d: expected 1, or 3 to tolerate the failure of one", masters)}
 			}
 			if mountDir != "" {
 				var err error
@@ -742,7 +742,7 @@ func Command(env *cli.Env) *cobra.Command {
 				}
 			}
 			if encrypted && !c.Encrypted && len(c.Nodes) > 0 {
-				return &cli.UsageError{Text: c.Dir + " has a cluster without certificates: --encrypted is for a new one"}
+				return &cli.UsageError{Text: c.Dir + " already has an unencrypted cluster; --encrypted applies only to a new cluster"}
 			}
 			c.Encrypted = c.Encrypted || encrypted
 			c.Plan(masters, chunkservers, !noGateway, mountDir)
@@ -755,23 +755,23 @@ func Command(env *cli.Env) *cobra.Command {
 			return nil
 		}),
 	}
-	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, which is made if it is missing; down unmounts it")
-	up.Flags().BoolVar(&encrypted, "encrypted", false, "make a cluster that encrypts, and lets in nobody but you and whom you give a token ('dfs admin token')")
-	up.Flags().BoolVar(&noGateway, "no-gateway", false, "add no gateway, which serves the web page and WebHDFS")
-	up.Flags().IntVar(&masters, "masters", 1, "how many masters, 1 or 3; an existing cluster only grows")
-	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "how many chunkservers; an existing cluster only grows")
+	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary; 'dfs local down' unmounts it")
+	up.Flags().BoolVar(&encrypted, "encrypted", false, "create a cluster that uses TLS and admits only you and those who have a token (see 'dfs admin token')")
+	up.Flags().BoolVar(&noGateway, "no-gateway", false, "do not add a gateway, which serves the web page and WebHDFS")
+	up.Flags().IntVar(&masters, "masters", 1, "number of masters, 1 or 3; an existing cluster never shrinks")
+	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "number of chunkservers; an existing cluster never shrinks")
 
 	local.AddCommand(
 		up,
 		&cobra.Command{
-			Use: "status", Short: "Print which processes run", Args: cobra.NoArgs,
+			Use: "status", Short: "List the cluster's processes and their states", Args: cobra.NoArgs,
 			RunE: within(false, func(_ context.Context, c *Cluster, _ []string) error {
 				c.printStatus(env.Out, asJSON)
 				return nil
 			}),
 		},
 		&cobra.Command{
-			Use: "down", Short: "Stop every process; the data stays", Args: cobra.NoArgs,
+			Use: "down", Short: "Stop all processes and keep the data", Args: cobra.NoArgs,
 			RunE: within(false, func(ctx context.Context, c *Cluster, _ []string) error {
 				env.DropCurrent(ctx, c.Masters)
 				return c.Down(ctx)
@@ -791,7 +791,7 @@ func Command(env *cli.Env) *cobra.Command {
 			})),
 		},
 		&cobra.Command{
-			Use: "start NODE ...", Short: "Start processes again and return when they serve", Args: cobra.MinimumNArgs(1),
+			Use: "start NODE ...", Short: "Start stopped processes and wait until they are ready", Args: cobra.MinimumNArgs(1),
 			RunE: within(false, func(ctx context.Context, c *Cluster, args []string) error {
 				release, err := daemon.LockPorts(ctx, c.Logf)
 				if err != nil {

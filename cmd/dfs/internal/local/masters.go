@@ -40,7 +40,7 @@ func (c *Cluster) joinMaster(ctx context.Context, n *Node) error {
 		cluster, key, err = c.readIdentity(first)
 	}
 	if err != nil {
-		return fmt.Errorf("the cluster of %s: %w", first.Name, err)
+		return fmt.Errorf("reading the cluster identity of %s: %w", first.Name, err)
 	}
 	if c.Encrypted {
 		if err := os.MkdirAll(c.tlsDir(n.Name), 0o700); err != nil {
@@ -69,7 +69,7 @@ func (c *Cluster) relocate(ctx context.Context) error {
 			return err
 		}
 		if address != n.Address {
-			c.Logf("%s: %s is taken, using %s", n.Name, n.Address, address)
+			c.Logf("%s: %s is in use, using %s", n.Name, n.Address, address)
 			n.Address, moved = address, true
 		}
 		addrs = append(addrs, address)
@@ -99,7 +99,7 @@ func (c *Cluster) masterWithoutVote(ctx context.Context, fsys *client.Client) (s
 	}
 	for _, n := range c.nodesOf(roleMaster) {
 		if !slices.ContainsFunc(all, func(m client.MasterInfo) bool { return m.Addr == n.Address && m.Votes }) {
-			return n.Name + " to copy the names", nil
+			return n.Name + " to catch up with the leader", nil
 		}
 	}
 	return "", nil

@@ -49,7 +49,7 @@ func MiniCommand(env *cli.Env) *cobra.Command {
 	var reset, asJSON bool
 	logs := config.LogSettings{LogLevel: "warn", LogFormat: "auto"}
 	c := &cobra.Command{
-		Use: "mini", Short: "Run a whole cluster in this process: nothing to configure", Args: cobra.NoArgs,
+		Use: "mini", Short: "Run a whole cluster in one process, without any configuration", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			log, err := daemon.Logger(env, "dfs", logs)
 			if err != nil {
@@ -59,12 +59,12 @@ func MiniCommand(env *cli.Env) *cobra.Command {
 			return m.run(cmd.Context(), reset, asJSON)
 		},
 	}
-	c.Flags().StringVar(&dir, "dir", "dfs-data", "where the data lives")
-	c.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, which is made if it is missing")
-	c.Flags().BoolVar(&reset, "reset", false, "wipe the data first")
-	c.Flags().BoolVar(&asJSON, "json", false, "print what runs where as JSON")
+	c.Flags().StringVar(&dir, "dir", "dfs-data", "directory for the cluster's data")
+	c.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary")
+	c.Flags().BoolVar(&reset, "reset", false, "delete all existing data before starting")
+	c.Flags().BoolVar(&asJSON, "json", false, "print the addresses and directories as JSON")
 	c.Flags().StringVar(&logs.LogLevel, "log-level", logs.LogLevel, cli.LogLevels)
-	c.Flags().StringVar(&logs.LogFormat, "log-format", logs.LogFormat, "text, json or auto")
+	c.Flags().StringVar(&logs.LogFormat, "log-format", logs.LogFormat, "log format: text, json or auto")
 	return c
 }
 
@@ -195,7 +195,7 @@ func prepareMini(dir string, reset bool) (unlock func(), err error) {
 		return nil, err
 	}
 	if !ours {
-		return nil, fmt.Errorf("%s holds something else than the data of dfs mini; choose another directory with --dir", dir)
+		return nil, fmt.Errorf("%s is not empty and does not contain data of dfs mini; choose another directory with --dir", dir)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func (m *mini) start(ctx context.Context) error {
 		return err
 	}
 	if settings.Listen != wanted {
-		fmt.Fprintf(m.env.Err, "%s is taken, the master uses %s\n", wanted, settings.Listen)
+		fmt.Fprintf(m.env.Err, "%s is in use, so the master uses %s\n", wanted, settings.Listen)
 	}
 	var chunkDirs []string
 	for i := range MiniServers {
@@ -250,7 +250,7 @@ func (m *mini) start(ctx context.Context) error {
 		return err
 	}
 	if m.open, err = join.MarkUnencrypted(m.env.LoginDir(), settings.Listen); err != nil {
-		m.env.Debugf("noting that %s does not encrypt: %v", settings.Listen, err)
+		m.env.Debugf("cannot record that %s is unencrypted: %v", settings.Listen, err)
 	}
 	if m.master, err = daemon.NewMaster(m.env, settings, m.log.Named("master")); err != nil {
 		return err

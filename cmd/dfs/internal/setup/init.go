@@ -40,10 +40,12 @@ func InitCommand(env *cli.Env) *cobra.Command {
 	s, f := InstallDirs{}, Initializer{env: env}
 	var asJSON bool
 	c := &cobra.Command{
-		Use: "init", Short: "Make a cluster for several machines, with this one as its master", Args: cobra.NoArgs,
-		Long: `Make a cluster for several machines, with this one as its master and, unless told otherwise, a chunkserver. Every connection is encrypted, and who has no certificate gets in nowhere.
+		Use: "init", Short: "Create a multi-machine cluster with this machine as its first master", Args: cobra.NoArgs,
+		Long: `Create a multi-machine cluster with this machine as its first master and, by default, its first chunkserver. All connections use mutual TLS, so only machines with a certificate of the cluster can connect.
+The command writes the servers' configuration files, creates the cluster's certificate authority, and logs you in as an administrator. It does not start the servers. It prints the commands that start them, and the commands with which other machines join.
 
-It writes the configuration of both, makes the cluster's own certificate authority, and logs you in as administrator. It starts nothing: the command that it ends with does.`,
+Example:
+  dfs init --advertise store1.example.com`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f.InstallDirs = s
 			made, err := f.CreateCluster(cmd.Context())
@@ -59,8 +61,8 @@ It writes the configuration of both, makes the cluster's own certificate authori
 		},
 	}
 	s.AddFlags(c)
-	c.Flags().StringVar(&f.Advertise, "advertise", "", "the address, or name, by which the other machines reach this one")
-	c.Flags().BoolVar(&f.masterOnly, "no-chunkserver", false, "keep no files' bytes here")
+	c.Flags().StringVar(&f.Advertise, "advertise", "", "address or host name at which other machines reach this one")
+	c.Flags().BoolVar(&f.masterOnly, "no-chunkserver", false, "run only a master on this machine")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -138,14 +140,15 @@ func (f *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
 // before anything is created.
 func (f *Initializer) checkNoCluster() error {
 	if _, err := os.Stat(f.File("master")); !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s exists: this machine is a master already, or was to be one. To begin anew, without any data that is there, remove %s and %s, and empty %s",
+		return fmt.Errorf("%s exists: this machine is already configured as a master. To discard all its data and start over, remove %s and %s, and empty %s",
 			f.File("master"), f.File("master"), f.File("chunkserver"), f.Data)
 	}
 	if f.masterOnly {
 		return nil
 	}
 	if _, err := os.Stat(f.File("chunkserver")); !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s exists: this machine is a chunkserver already, or 'dfs init' was cut short here. In the second case remove the file, and repeat the command", f.File("chunkserver"))
+		return fmt.Errorf("%s exists: this machine is already a chunkserver, or an earlier 'dfs init' was interrupted. "+
+			"If it was interrupted, remove the file and run the command again", f.File("chunkserver"))
 	}
 	return daemon.CheckNoOrphanedData(filepath.Join(f.Data, "master"), filepath.Join(f.Data, "backups"), []string{filepath.Join(f.Data, "chunks")})
 }
@@ -160,7 +163,7 @@ func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *In
 	}
 	admin, err := join.Join(ctx, nil, masters, token, "")
 	if err != nil {
-		return fmt.Errorf("this machine does not reach itself at %s (another address: --advertise): %w", made.Address, err)
+		return fmt.Errorf("this machine cannot reach itself at %s (use --advertise to choose another address): %w", made.Address, err)
 	}
 	made.Cluster = admin.Holder.Identity().Cluster.String()
 	if err := f.env.SaveLogin(admin); err != nil {
@@ -198,27 +201,30 @@ func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *In
 
 // Print reports the result and the next steps.
 func (m *InitResult) Print(env *cli.Env) {
-	made := "Made cluster " + m.Cluster
+	made := "Created cluster " + m.Cluster
 	if m.ExistingDir != "" {
-		made = fmt.Sprintf("Found cluster %s again, with its data in %s", m.Cluster, m.ExistingDir)
+		made = fmt.Sprintf("Found existing cluster %s, with its data in %s", m.Cluster, m.ExistingDir)
 	}
-	cli.PrintWrapped(env.Out, "%s. Its master is this machine, reached at %s. Start it:\n\n", made, cli.ShortAddress(m.Address))
+	cli.PrintWrapped(env.Out, "%s. This machine is its master, at %s. To start it, run:\n\n", made, cli.ShortAddress(m.Address))
 	for _, c := range m.Commands {
 		cli.PrintWrapped(env.Out, "  %s\n", c)
 	}
 	if rpc.IsLoopback(m.Address) {
 		cli.PrintWrapped(env.Out,
-			"\nOther machines do not reach %s, so that none can join. For several machines begin anew, with --advertise and an address that they reach.\n",
+			"\nOther machines cannot reach %s, so they cannot join. For a multi-machine cluster, start over and pass a reachable address to --advertise.\n",
 			cli.ShortAddress(m.Address))
 	} else {
-		cli.PrintWrapped(env.Out, "\nFiles over 4 KiB take two chunkservers, and are safest with three; and with three masters, any one machine may fail. On two other machines, within an hour:\n\n  %s\n\n"+
-			"On all further ones, or on each if one master is enough, within a day:\n\n  %s\n\n"+
-			"With - in place of the token it is asked for, and gets into neither 'ps' nor the shell's history.\n"+
-			"For machines that only use files, 'dfs admin token client NAME' prints what to type there.\n", m.Masters, m.Join)
+		cli.PrintWrapped(env.Out, "\nFiles over 4 KiB need at least two chunkservers; three are recommended. "+
+			"With three masters, the cluster tolerates the failure of any one machine. "+
+			"To add two masters, each with a chunkserver, run this on two other machines within an hour:\n\n  %s\n\n"+
+			"To add only a chunkserver, run this on its machine within a day:\n\n  %s\n\n"+
+			"To keep a token out of 'ps' and the shell's history, pass - in its place and paste it at the prompt.\n"+
+			"To add a client machine, run 'dfs admin token client NAME' here; it prints the command to run there.\n", m.Masters, m.Join)
 	}
 	if m.OneDisk {
 		cli.PrintWrapped(env.Out,
-			"\nThe master's disk has the names of all files. Backups of them go to %s every hour, which is on the same disk: mount another one there, best of another machine.\n",
+			"\nThe master writes hourly backups of the metadata to %s, which is on the same disk as the metadata itself. "+
+				"Mount another disk there, preferably from another machine.\n",
 			m.Backups)
 	}
 }
@@ -227,13 +233,13 @@ func (m *InitResult) Print(env *cli.Env) {
 func (f *Initializer) host() (string, error) {
 	if f.Advertise != "" {
 		if _, _, err := net.SplitHostPort(f.Advertise); err == nil {
-			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: want a host without a port", f.Advertise)}
+			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: expected a host without a port", f.Advertise)}
 		}
 		return strings.Trim(f.Advertise, "[]"), nil
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return "", fmt.Errorf("addresses of this machine: %w", err)
+		return "", fmt.Errorf("listing this machine's addresses: %w", err)
 	}
 	var found []string
 	for _, a := range addresses {
@@ -243,11 +249,11 @@ func (f *Initializer) host() (string, error) {
 	}
 	switch len(found) {
 	case 0:
-		return "", errors.New("this machine has no address that others could reach; for one machine alone there is 'dfs mini', or 'dfs local up'")
+		return "", errors.New("this machine has no address that other machines can reach; for a single-machine cluster, use 'dfs mini' or 'dfs local up'")
 	case 1:
 		return found[0], nil
 	}
-	return "", fmt.Errorf("this machine has several addresses: choose that by which the others reach it with --advertise (%s)", strings.Join(found, ", "))
+	return "", fmt.Errorf("this machine has several addresses (%s); use --advertise to choose the one at which other machines reach it", strings.Join(found, ", "))
 }
 
 // anyAddress returns the wildcard listen address for peers that dial host. It covers host's address

@@ -27,8 +27,8 @@ type InstallDirs struct {
 
 // AddFlags adds the options that set the directories.
 func (s *InstallDirs) AddFlags(c *cobra.Command) {
-	c.Flags().StringVar(&s.Config, "config-dir", config.DefaultConfigDir, "where the configuration files go")
-	c.Flags().StringVar(&s.Data, "data-dir", "/var/lib/dfs", "where data and certificates go")
+	c.Flags().StringVar(&s.Config, "config-dir", config.DefaultConfigDir, "directory for the configuration files")
+	c.Flags().StringVar(&s.Data, "data-dir", "/var/lib/dfs", "directory for data and certificates")
 	c.PreRunE = func(*cobra.Command, []string) (err error) { // absolute, because a daemon may start in any directory
 		if s.Config, err = filepath.Abs(s.Config); err == nil {
 			s.Data, err = filepath.Abs(s.Data)
@@ -52,7 +52,7 @@ func (s *InstallDirs) Prepare() error {
 		err = join.MakePublicDir(filepath.Join(s.Data, "tls"))
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("%w: type this as root, or name directories of your own with --config-dir and --data-dir", err)
+		return fmt.Errorf("%w; run the command as root, or choose writable directories with --config-dir and --data-dir", err)
 	}
 	return err
 }
@@ -90,7 +90,7 @@ func (s *InstallDirs) chownTo(name string, dirs ...string) error {
 			return os.Lchown(path, uid, gid)
 		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("giving %s to user %s: %w", dir, name, err)
+			return fmt.Errorf("changing the owner of %s to %s: %w", dir, name, err)
 		}
 	}
 	return nil
@@ -110,15 +110,15 @@ func checkWritableDir(dir string) error {
 
 // WriteConfig writes a TOML file with the given keys.
 func WriteConfig(name string, keys [][2]any) error {
-	text := config.GeneratedMark + " 'dfs config show' prints every key.\n"
+	text := config.GeneratedMark + " Run 'dfs config show' to list all keys.\n"
 	for _, k := range keys {
 		text += fmt.Sprintf("%s = %s\n", k[0], config.TOMLText(conf.Key{Value: reflect.ValueOf(k[1])}))
 	}
 	if err := join.MakePublicDir(filepath.Dir(name)); err != nil {
-		return fmt.Errorf("configuration: %w", err)
+		return fmt.Errorf("writing the configuration: %w", err)
 	}
 	if err := cli.WriteFileAtomic(name, []byte(text)); err != nil {
-		return fmt.Errorf("configuration: %w", err)
+		return fmt.Errorf("writing the configuration: %w", err)
 	}
 	return nil
 }

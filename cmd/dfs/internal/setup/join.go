@@ -31,14 +31,14 @@ func JoinCommand(env *cli.Env) *cobra.Command {
 	j := joiner{env: env}
 	var asJSON bool
 	c := &cobra.Command{
-		Use: "join ADDRESS TOKEN", Short: "Make this machine a chunkserver, or a master, of a cluster", Args: cobra.ExactArgs(2),
-		Long: `Make this machine a chunkserver of the cluster whose master has the address. The token is from 'dfs init' or 'dfs admin token chunkserver'; - reads it from standard input, where others on this
-machine do not see it.
+		Use: "join ADDRESS TOKEN", Short: "Add this machine to a cluster as a chunkserver or master", Args: cobra.ExactArgs(2),
+		Long: `Add this machine as a chunkserver to the cluster whose master is at ADDRESS. Get the token from 'dfs init' or 'dfs admin token chunkserver'. If TOKEN is -, the command reads it from standard input, which hides it from other users of this machine.
+With a token from 'dfs admin token master', the machine also becomes a master, which first copies the metadata from the leader. A cluster with three masters tolerates the failure of any one. An existing chunkserver on the machine is kept.
+With --replace, the machine takes over the id and rack of a dead chunkserver, and then receives copies of its replicas. The old machine loses access. The request is refused while the old chunkserver is alive (use 'dfs admin drain' for that case), or has data that no other chunkserver has. If the command fails, run it again to resume.
 
-With a token from 'dfs admin token master' this machine becomes a master as well: a cluster works on when any one of three fails. It copies the names first. A machine that is a chunkserver already stays one.
-
-With --replace it takes the place of a chunkserver that is dead: it gets its id and rack, and then copies of what that one had. The old machine gets in no more. It is refused while the old one is alive,
-which 'dfs admin drain' empties first, and while it has data that no other chunkserver has. After a failure the same command goes on.`,
+Examples:
+  dfs join store1 -                     add a server
+  dfs join store1 - --replace store3    replace a dead chunkserver`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			masters, token, err := tokenArgs(cmd.Context(), env, args, auth.Chunkserver, auth.Master)
 			if err != nil {
@@ -55,14 +55,14 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 				cli.EncodeJSON(env.Out, map[string]any{"server": j.id.String(), "command": command}, "")
 				return nil
 			}
-			cli.PrintWrapped(env.Out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
+			cli.PrintWrapped(env.Out, "Joined as chunkserver %s. To start it, run:\n\n  %s\n", j.id, command)
 			return nil
 		},
 	}
 	j.AddFlags(c)
-	c.Flags().StringVar(&j.advertise, "advertise", "", "the address, or name, by which the other machines reach this one")
-	c.Flags().BoolVar(&j.masterOnly, "no-chunkserver", false, "with a master's token: keep no files' bytes here")
-	c.Flags().StringVar(&j.replace, "replace", "", "id or address of a dead chunkserver whose place this machine takes")
+	c.Flags().StringVar(&j.advertise, "advertise", "", "address or host name at which other machines reach this one")
+	c.Flags().BoolVar(&j.masterOnly, "no-chunkserver", false, "with a master token: run only a master on this machine")
+	c.Flags().StringVar(&j.replace, "replace", "", "id or address of the dead chunkserver that this machine replaces")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -90,10 +90,11 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	}
 	if _, err := os.Stat(name); err == nil {
 		if known.Server == 0 {
-			return "", fmt.Errorf("%s exists: this machine is a chunkserver already. To have it join anew, remove that file", name)
+			return "", fmt.Errorf("%s exists: this machine is already a chunkserver. To join again, remove that file", name)
 		}
-		return "", fmt.Errorf("%s exists: this machine is a chunkserver already, and %s has data of cluster %s. To have it join that cluster anew, with the data, remove that file. "+
-			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
+		return "", fmt.Errorf("%s exists: this machine is already a chunkserver, and %s has data of cluster %s. "+
+			"To rejoin that cluster with the data, remove the file. "+
+			"To join another cluster, also empty the directory, which discards the data", name, data, known.Cluster)
 	}
 	listen := anyAddress(cli.HostOf(masters[0]), ChunkserverPort)
 	advertise, err := daemon.AdvertisedAddr(j.advertise, listen, masters...)
@@ -109,7 +110,7 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	}
 	warnOfClockSkew(j.env, member)
 	if err := member.Save(filepath.Join(j.tlsDir("chunkserver"), config.ChunkserverFile)); err != nil {
-		return "", fmt.Errorf("certificate: %w", err)
+		return "", fmt.Errorf("saving the certificate: %w", err)
 	}
 	keys := [][2]any{
 		{"dirs", []string{data}},
@@ -151,11 +152,11 @@ func (j *joiner) member(
 		return nil, "", err
 	}
 	if known.Server != 0 && j.replace != "" {
-		return nil, "", fmt.Errorf("%s has the data of chunkserver %s, which can be used: leave --replace out. To have this machine take another's place, empty that directory", data, known.Server)
+		return nil, "", fmt.Errorf("%s has usable data of chunkserver %s; omit --replace to rejoin with it. To replace another chunkserver, empty that directory first", data, known.Server)
 	}
 	key, err := join.KeptKey(j.keyFile())
 	if err != nil {
-		return nil, "", fmt.Errorf("certificates cannot be kept: %w", err)
+		return nil, "", fmt.Errorf("cannot store certificates: %w", err)
 	}
 	if j.replace == "" {
 		if known.Server != 0 {
@@ -178,7 +179,7 @@ func checkSameCluster(data string, had, answers dfs.ClusterID) error {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrNoAccess,
-		"%s has data of cluster %s, and the master is of cluster %s. To give up that data, empty the directory, and repeat the command",
+		"%s has data of cluster %s, but the master belongs to cluster %s. To discard that data, empty the directory and run the command again",
 		data, had, answers)
 }
 
@@ -204,11 +205,10 @@ func LoginCommand(env *cli.Env) *cobra.Command {
 	var asJSON bool
 	var keyFile string
 	c := &cobra.Command{
-		Use: "login ADDRESS TOKEN", Short: "Get access to a cluster from this machine", Args: cobra.ExactArgs(2),
-		Long: `Get access to the cluster whose master has the address, for all commands, mounts and programs of yours on this machine. The token is from 'dfs admin token client NAME', or
-'dfs admin token admin NAME' for who may also change the cluster, who is root over all files then; - reads it from standard input, where others on this machine do not see it.
-
-When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' makes one, with the master's tls/master/ca.pem or a copy of it.`,
+		Use: "login ADDRESS TOKEN", Short: "Log in to a cluster from this machine", Args: cobra.ExactArgs(2),
+		Long: `Log in to the cluster whose master is at ADDRESS. The login applies to all of your commands, mounts and programs on this machine.
+Get the token from 'dfs admin token client NAME'. A token from 'dfs admin token admin NAME' also lets you administer the cluster, and gives root access to all files. If TOKEN is -, the command reads it from standard input, which hides it from other users of this machine.
+If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME' creates one. FILE is a master's tls/master/ca.pem, or a copy of it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			member, err := Login(cmd.Context(), env, args, keyFile)
 			if err != nil {
@@ -233,11 +233,11 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if member.Holder.Users().Gateway {
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
-			cli.PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
+			cli.PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. Next, run: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},
 	}
-	c.Flags().StringVar(&keyFile, "ca-key", "", "file with the key of the cluster's authority; a name for the new administrator takes the place of the token")
+	c.Flags().StringVar(&keyFile, "ca-key", "", "file with the key of the cluster's certificate authority; pass the new administrator's name in place of the token")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -250,11 +250,11 @@ func Login(ctx context.Context, env *cli.Env, args []string, keyFile string) (*j
 			return nil, err
 		}
 		if err := checkWritableDir(env.ConfigDir); err != nil {
-			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
+			return nil, fmt.Errorf("cannot store certificates: %w", err)
 		}
 		key, err := join.KeptKey(env.PendingKeyFile())
 		if err != nil {
-			return nil, fmt.Errorf("certificates cannot be kept: %w", err)
+			return nil, fmt.Errorf("cannot store certificates: %w", err)
 		}
 		m, err := key.Join(ctx, nil, masters, token, "")
 		return m, cli.NoMaster(masters, err)
@@ -297,9 +297,9 @@ func tokenArgs(ctx context.Context, env *cli.Env, args []string, roles ...auth.R
 		}
 	}
 	if token.Role == auth.Chunkserver {
-		return nil, token, errors.New("this token makes chunkservers: use it with 'dfs join'")
+		return nil, token, errors.New("this is a chunkserver token; use it with 'dfs join'")
 	}
-	return nil, token, errors.New("this token is for who uses files: use it with 'dfs login'")
+	return nil, token, errors.New("this is a login token; use it with 'dfs login'")
 }
 
 // maxClockSkew is the largest offset from the master's clock that causes no warning.
@@ -311,7 +311,7 @@ func warnOfClockSkew(env *cli.Env, m *join.Membership) {
 		if d < 0 {
 			word = "ahead of"
 		}
-		cli.PrintWrapped(env.Err, "dfs: this machine's clock is %v %s the master's: set it, or certificates will not count\n", d.Abs(), word)
+		cli.PrintWrapped(env.Err, "dfs: this machine's clock is %v %s the master's; correct it, or certificates may be rejected\n", d.Abs(), word)
 	}
 }
 

@@ -24,7 +24,8 @@ import (
 func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if _, err := os.Stat(j.File("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
 		return &cli.UsageError{
-			Text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'",
+			Text: "--replace applies only to a machine that becomes a chunkserver. " +
+				"To replace a master, join without --replace, and then run 'dfs admin masters replace OLD'",
 		}
 	}
 	ca, command, err := j.master(ctx, masters, token)
@@ -38,7 +39,7 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 			command, err = j.chunkserver(ctx, masters, token)
 		}
 		if err != nil {
-			return fmt.Errorf("this machine is a master now, and no chunkserver yet ('dfs admin token chunkserver' prints how it becomes one): %w", err)
+			return fmt.Errorf("this machine joined as a master, but not as a chunkserver (run 'dfs admin token chunkserver' to add one): %w", err)
 		}
 		commands = append(commands, command)
 	}
@@ -47,7 +48,9 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 		return nil
 	}
 	cli.PrintWrapped(j.env.Out,
-		"Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n",
+		"Joined as master %s. To start it, run:\n\n  %s\n\n"+
+			"The new master copies the metadata, and gets a vote once the cluster has three masters. 'dfs admin masters' shows its state. "+
+			"It also lists chunkservers and mounts of an earlier release that know only the first master; upgrade and restart those.\n",
 		j.masterID, strings.Join(commands, "\n  "))
 	return nil
 }
@@ -57,12 +60,12 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
 	name, data, tls := j.File("master"), filepath.Join(j.Data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {
-		return nil, "", fmt.Errorf("%s exists: this machine is a master already. To have it join anew, remove that file, and empty %s", name, data)
+		return nil, "", fmt.Errorf("%s exists: this machine is already a master. To join again, remove that file and empty %s", name, data)
 	}
 	kept := filepath.Join(tls, "joining.key") // exists until the join completes
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
-			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory",
+			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s; empty that directory before this machine joins as a master",
 				data, cluster), err)
 		}
 	}
@@ -70,11 +73,11 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 		return nil, "", err
 	}
 	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
-		return nil, "", fmt.Errorf("configuration: %w", err)
+		return nil, "", fmt.Errorf("cannot store certificates: %w", err)
 	}
 	key, err := join.KeptKey(kept)
 	if err != nil {
-		return nil, "", fmt.Errorf("certificates cannot be kept: %w", err)
+		return nil, "", fmt.Errorf("cannot store certificates: %w", err)
 	}
 	j.masterID = dfs.ServerID(key.Server()).String()
 	member, err := key.Join(ctx, nil, masters, token, j.masterID)
@@ -83,7 +86,7 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	}
 	warnOfClockSkew(j.env, member)
 	if ca, err = auth.ParseCA(member.Authority); err != nil {
-		return nil, "", fmt.Errorf("the key of the cluster's authority: %w", err)
+		return nil, "", fmt.Errorf("reading the key of the cluster's certificate authority: %w", err)
 	}
 	cluster, backups := member.Holder.Identity().Cluster, filepath.Join(j.Data, "backups")
 	err = errors.Join(os.WriteFile(filepath.Join(tls, config.AuthorityFile), member.Authority, 0o600), os.MkdirAll(backups, 0o700),

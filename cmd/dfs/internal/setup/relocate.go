@@ -28,18 +28,19 @@ func RelocateCommand(env *cli.Env) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "relocate ADDRESSES", Short: "Point this machine at masters that have moved, or make clones a separate cluster", Args: cobra.MinimumNArgs(1),
-		Long: `Tell this machine the new addresses of all masters, after two or three of them have moved or the cluster's machines have been cloned. Stop the servers, and run the command with the same addresses on every machine: as root on masters and chunkservers, and elsewhere as each user who has logged in. Then start the servers.
+		Long: `Set the new addresses of all masters on this machine, after two or three masters have moved or the cluster's machines have been cloned. Stop the servers, and run the command with the same addresses on every machine: as root on masters and chunkservers, and elsewhere as each user who has logged in. Then start the servers.
+The addresses give the cluster a new deployment id. Servers of different deployments refuse each other, so relocated clones cannot affect the original. Never run this command on a machine that must stay in the original cluster.
+The command changes your login, and 'masters' and 'deployment' in the configuration files. It does not use the network. You do not need it to move a single master, or one master of three.
 
-The addresses give the cluster a new deployment id. Servers of different deployments refuse each other, so relocated clones cannot touch the original. Never run this on a machine that is to stay with the original.
-
-The command changes 'masters' and 'deployment' in the configuration files, and your login. It uses no network. One master of three, or a single master, moves without it.`,
+Example:
+  dfs relocate 192.0.2.11,192.0.2.12,192.0.2.13`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			masters, err := cli.ParseMasters(strings.Join(args, ","))
 			if err != nil {
 				return &cli.UsageError{Text: fmt.Sprintf("addresses: %v", err)}
 			}
 			if r.Config == "" && cmd.Flags().Changed("config-dir") {
-				return &cli.UsageError{Text: "--config-dir is empty: want a directory"}
+				return &cli.UsageError{Text: "--config-dir is empty: expected a directory"}
 			}
 			r.Config = cmp.Or(r.Config, env.DaemonDir)
 			r.masters, r.deployment = rpc.Addresses(masters), dfs.DeploymentAt(masters)
@@ -50,13 +51,14 @@ The command changes 'masters' and 'deployment' in the configuration files, and y
 				cli.EncodeJSON(env.Out, map[string]any{"deployment": r.deployment, "masters": r.masters, "changed": r.changed}, "")
 				return nil
 			}
-			cli.PrintWrapped(env.Out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
-				"Every machine must show the same deployment. Correct the addresses in /etc/fstab and gateway.toml, and 'advertise' in chunkserver.toml, where you have them.\n",
+			cli.PrintWrapped(env.Out, "This machine now belongs to deployment %s, with masters at %s. Changed files:\n\n  %s\n\n"+
+				"Every machine must show the same deployment. "+
+				"If you use them, also update the addresses in /etc/fstab and gateway.toml, and 'advertise' in chunkserver.toml.\n",
 				r.deployment, strings.Join(r.masters, ","), strings.Join(r.changed, "\n  "))
 			return nil
 		},
 	}
-	c.Flags().StringVar(&r.Config, "config-dir", "", "where the configuration files are [DFS_CONFIG_DIR, or "+config.DefaultConfigDir+"]")
+	c.Flags().StringVar(&r.Config, "config-dir", "", "directory of the configuration files [DFS_CONFIG_DIR, or "+config.DefaultConfigDir+"]")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -87,7 +89,7 @@ func (r *relocation) run() error {
 		return err
 	}
 	if len(r.changed) == 0 {
-		return fmt.Errorf("there is nothing to relocate: you have no login, and %s has no server's configuration that you can change", r.Config)
+		return fmt.Errorf("there is nothing to relocate: you have no login, and %s has no server configuration that you can write to", r.Config)
 	}
 	return nil
 }
@@ -104,7 +106,7 @@ func (r *relocation) checkMaster() (dfs.ClusterID, error) {
 		return 0, ignoreAbsent(err)
 	}
 	if known := master.Addresses(settings.Dir, dfs.Deployment(settings.Deployment)); len(known) > 2 && len(r.masters) < 2 {
-		return 0, fmt.Errorf("the cluster has %d masters, and at least two must run: name the new addresses of all, with commas in between", len(known))
+		return 0, fmt.Errorf("the cluster has %d masters and needs at least two for a quorum; list the new addresses of all masters, separated by commas", len(known))
 	}
 	return cluster, nil
 }

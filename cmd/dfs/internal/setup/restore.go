@@ -25,15 +25,14 @@ func RestoreCommand(env *cli.Env) *cobra.Command {
 	var without []string
 	var asJSON bool
 	c := &cobra.Command{
-		Use: "restore FILE", Short: "Put a backup into the empty directory of a master that does not run",
-		Long: `Put a backup into the empty directory of a master that does not run. Options, variables and configuration file are those of 'dfs master'.
+		Use: "restore FILE", Short: "Restore a backup into the empty directory of a stopped master",
+		Long: `Restore a backup into the empty directory of a stopped master. The command takes the same options, environment variables and configuration file as 'dfs master'.
+Restore on one master only, even if the cluster had three. The other masters join again afterwards, with empty directories.
+Then start the master. It serves clients only after all chunkservers have reported their replicas, which may be newer than the backup. Names, attributes and files of up to 4 KiB return to their state in the backup; data in chunks keeps its latest writes. The master puts uploads that were in progress during the backup, and chunks created since, into a directory lost+found-<time>.
+Until the master has all reports, nothing else in the cluster changes. You can repeat the restore, or abandon it by emptying the directory.
 
-Restore on one master only, also when the cluster had three: the others join again afterwards, with empty directories.
-
-Then start the master. It waits until all chunkservers have said what they have, which may be newer than the backup, and goes on from there. Names, attributes and
-files of up to 4 KiB are as of the backup, what is in chunks as of the last write. The master puts uploads that were in progress during the backup, and chunks
-created since, into a directory lost+found-<time>.
-Until then nothing has changed anywhere: the restore can be repeated, or given up by emptying the directory.`,
+Example:
+  dfs admin restore --config /etc/dfs/master.toml dfs.backup`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
@@ -53,7 +52,7 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 				}, "")
 				return nil
 			}
-			cli.PrintWrapped(env.Out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
+			cli.PrintWrapped(env.Out, "%s now contains cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir,
 				h.Cluster, h.Time.In(env.Zone).Format(time.DateTime))
 			return nil
@@ -61,7 +60,7 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 	}
 	l.AddFlags(c.Flags())
 	c.Flags().StringSliceVar(&without, "without", nil,
-		"ids of chunkservers that are gone for good: the master does not wait for them, and what only they have is lost")
+		"ids of permanently lost chunkservers; the master does not wait for them, and data that only they have is lost")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -72,11 +71,13 @@ func SalvageCommand(env *cli.Env) *cobra.Command {
 	l := config.NewLayered("master", settings)
 	replace := false
 	c := &cobra.Command{
-		Use: "salvage FILE", Short: "Make a backup out of the directory of a master that does not start any more",
-		Long: `Make a backup out of the directory of a master that does not start any more. Options, variables and configuration file are those of 'dfs master'.
+		Use: "salvage FILE", Short: "Create a backup from the directory of a master that no longer starts",
+		Long: `Create a backup from the directory of a master that no longer starts. The command takes the same options, environment variables and configuration file as 'dfs master'.
+The backup contains everything that can be recovered from the master's metadata and Raft log. While it runs, the command keeps a temporary copy of the metadata next to FILE.
+Afterwards, move the master's directory aside, keep it, and run 'dfs admin restore' with the backup. If you have a newer backup from a working master, restore that one instead.
 
-It has all that the state and the log lead to; a copy of the state lies beside FILE meanwhile. Then move the directory away, keep it, and 'dfs admin restore' the backup. A backup that a working master has made
-is better if it is newer.`,
+Example:
+  dfs admin salvage --config /etc/dfs/master.toml salvaged.backup`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := l.Load(cmd.Flags(), env.Lookup); err != nil {
@@ -96,7 +97,7 @@ is better if it is newer.`,
 				return err
 			}
 			if lacks != nil {
-				cli.PrintWrapped(env.Err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
+				cli.PrintWrapped(env.Err, "dfs: the backup may lack the master's latest changes: %v\n", lacks)
 			}
 			cli.PrintWrapped(env.Out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster,
 				h.Index, h.Time.In(env.Zone).Format(time.DateTime))
@@ -117,7 +118,7 @@ func parseServers(list []string) ([]dfs.ServerID, error) {
 			err = errors.New("it is zero")
 		}
 		if err != nil {
-			return nil, cli.Usagef("restore: --without %q: want the id of a chunkserver, as 'dfs admin report' and the master's log have it", text)
+			return nil, cli.Usagef("restore: --without %q: expected a chunkserver id, as shown by 'dfs admin report' and in the master's log", text)
 		}
 		ids = append(ids, dfs.ServerID(n))
 	}
