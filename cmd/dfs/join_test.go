@@ -124,3 +124,20 @@ func TestNoMasterYet(t *testing.T) {
 		}
 	}
 }
+
+// TestTokenForTheOtherCommand: the error for a token of the wrong role names the command that
+// accepts the token.
+func TestTokenForTheOtherCommand(t *testing.T) {
+	r := newRig(t)
+	ca := must(auth.NewCA(1, time.Now()))
+	for role, c := range map[auth.Role]struct{ typed, want string }{
+		auth.Client:      {"join", "use it with 'dfs login'"},
+		auth.Chunkserver: {"login", "a chunkserver token; use it with 'dfs join'"},
+		auth.Master:      {"login", "a master token; use it with 'dfs join'"},
+	} {
+		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
+		if code, _, errOut := r.run(c.typed, "127.0.0.1:1", token.String()); code != cli.ExitFailed || !strings.Contains(errOut, c.want) {
+			t.Errorf("%s with a %s token: exit %d, %s", c.typed, role, code, errOut)
+		}
+	}
+}

@@ -296,8 +296,8 @@ func tokenArgs(ctx context.Context, env *cli.Env, args []string, roles ...auth.R
 			return masters, token, nil
 		}
 	}
-	if token.Role == auth.Chunkserver {
-		return nil, token, errors.New("this is a chunkserver token; use it with 'dfs join'")
+	if token.Role.Numbered() {
+		return nil, token, fmt.Errorf("this is a %s token; use it with 'dfs join'", token.Role)
 	}
 	return nil, token, errors.New("this is a login token; use it with 'dfs login'")
 }
