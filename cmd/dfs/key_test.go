@@ -83,7 +83,7 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	for _, c := range []struct{ line, says string }{
 		{"key remove " + specified.ID, "no key " + specified.ID},
 		{"key token " + specified.ID + specified.Secret, "no key " + specified.ID + ";"},
-		{"key remove nightly", "expected a key id"},
+		{"key remove nightly", "Expected a key id"},
 		{"gateway --tls-dir nowhere", "no login in nowhere"},
 		{"key new --path backups", "absolute path"},
 		{"key new --path /backups/f", "not a directory"},

@@ -203,7 +203,7 @@ func runKeyList(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	t, listed := cli.Table{}, 0
-	t.Add("Key", "Name", "User", "Access", "Until", "Created on")
+	t.Add("Key", "Name", "User", "Access", "Until", "Created by")
 	for _, k := range keys {
 		if k.Kind == client.KindCode || k.Of != "" && !sh.Opts.On("tokens") {
 			continue

@@ -103,7 +103,7 @@ func InspectVerbs() []*shell.Verb {
 		{
 			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations]]]]",
 			Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
-			Long:  "The exit status is 1 if a chunk is missing or corrupt. Otherwise it is 0, even if the path does not exist.", Raw: true,
+			Long:  "The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt.", Raw: true,
 			PrintsJSON: true, Report: true, Run: runFsck,
 		},
 		{

@@ -25,8 +25,8 @@ func GatewayCommand(env *cli.Env) *cobra.Command {
 		Use: "gateway", Short: "Run a gateway, which serves the web page and WebHDFS", Args: cobra.NoArgs,
 		Long: `Run a gateway, which serves the cluster to browsers and WebHDFS clients. The gateway is a client of the cluster. It handles each request as the user whose key or sign-in the request carries (see 'dfs key' and 'dfs web').
 
-  dfs admin token client gw --gateway    as an administrator
-  dfs login ADDRESS -                    on the gateway's machine, with that token
+  dfs admin token client gw --gateway    as an administrator; prints a token
+  dfs login ADDRESS -                    on the gateway's machine
   dfs gateway
 
 The gateway serves the users that its token allows: by default all except root (see --uids and --root of 'dfs admin token'). It reads /etc/dfs/gateway.toml if that file exists. 'dfs mini' and 'dfs local up' start a gateway automatically.`,
