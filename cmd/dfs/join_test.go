@@ -74,8 +74,8 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, says := range []string{
-		config + " exists: this machine is a chunkserver already, and " + chunks + " has data of cluster 0000000000000001",
-		"dfs: " + chunks + " has data of cluster 0000000000000001, and the master is of cluster 0000000000000002. To give up that data, empty the directory",
+		config + " exists: this machine is already a chunkserver, and " + chunks + " has data of cluster 0000000000000001",
+		"dfs: " + chunks + " has data of cluster 0000000000000001, but the master belongs to cluster 0000000000000002. To discard that data, empty the directory",
 	} {
 		if code, _, errOut := r.run(join...); code != cli.ExitFailed || !strings.Contains(errOut, says) || g.asked != 0 {
 			t.Errorf("exit %d, %d tokens were shown; want %q:\n%s", code, g.asked, says, errOut)
@@ -121,6 +121,23 @@ func TestNoMasterYet(t *testing.T) {
 		want := "dfs: no cluster runs at 127.0.0.1:1: connection refused: is 'dfs master' running there?\n"
 		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != cli.ExitFailed || errOut != want {
 			t.Errorf("%s: exit %d\n%s", line, code, errOut)
+		}
+	}
+}
+
+// TestTokenForTheOtherCommand: the error for a token of the wrong role names the command that
+// accepts the token.
+func TestTokenForTheOtherCommand(t *testing.T) {
+	r := newRig(t)
+	ca := must(auth.NewCA(1, time.Now()))
+	for role, c := range map[auth.Role]struct{ typed, want string }{
+		auth.Client:      {"join", "use it with 'dfs login'"},
+		auth.Chunkserver: {"login", "a chunkserver token; use it with 'dfs join'"},
+		auth.Master:      {"login", "a master token; use it with 'dfs join'"},
+	} {
+		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
+		if code, _, errOut := r.run(c.typed, "127.0.0.1:1", token.String()); code != cli.ExitFailed || !strings.Contains(errOut, c.want) {
+			t.Errorf("%s with a %s token: exit %d, %s", c.typed, role, code, errOut)
 		}
 	}
 }
