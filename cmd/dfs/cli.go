@@ -144,14 +144,16 @@ func normalize(args []string) ([]string, error) {
 func newRoot(env *cli.Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "dfs",
-		Short: "A distributed file system: shell, administration and daemons in one command",
-		Long: `dfs is a distributed file system in one binary.
+		Short: "Use, administer and run the dfs distributed file system",
+		Long: `dfs is a distributed file system. This one program contains the file commands, the mount, the administration commands and the servers.
 
-  dfs mini                            a whole cluster in this terminal; nothing to configure
-  echo hello | dfs put -f - /hello    then, in another terminal
+To try it, start a cluster in one terminal, and use it from another:
+
+  dfs mini
+  echo hello | dfs put -f - /hello
   dfs cat /hello
 
-File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs dfs -ls are the same.`,
+File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs -ls' all mean 'dfs ls'.`,
 		SilenceErrors: true, SilenceUsage: true,
 	}
 	cli.OnlySubcommands(env, root)
@@ -163,21 +165,21 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 		return &cli.UsageError{Text: fmt.Sprintf("%s: %v (see dfs %s --help)", cmd.Name(), err, strings.TrimPrefix(cmd.CommandPath(), "dfs "))}
 	})
 	root.AddGroup(
-		&cobra.Group{ID: "files", Title: "Files:"},
-		&cobra.Group{ID: "web", Title: "Browsers and WebHDFS:"},
+		&cobra.Group{ID: "files", Title: "Files and mounts:"},
+		&cobra.Group{ID: "web", Title: "Gateway access:"},
 		&cobra.Group{ID: "admin", Title: "Administration:"},
-		&cobra.Group{ID: "run", Title: "Running clusters:"},
+		&cobra.Group{ID: "run", Title: "Servers and clusters:"},
 	)
 	for _, v := range shellVerbs() {
 		root.AddCommand(verbCommand(env, v, "files"))
 	}
-	adminGroup := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Look after the cluster", GroupID: "admin"}
+	adminGroup := &cobra.Command{Use: "admin", Aliases: []string{"dfsadmin"}, Short: "Monitor and administer the cluster", GroupID: "admin"}
 	cli.OnlySubcommands(env, adminGroup)
 	for _, v := range verbsOfAdmin() {
 		adminGroup.AddCommand(verbCommand(env, v, ""))
 	}
 	adminGroup.AddCommand(setup.RestoreCommand(env), setup.SalvageCommand(env))
-	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Make, list and remove the keys by which programs use a gateway", GroupID: "web"}
+	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Create, list and remove the keys that authenticate programs at a gateway", GroupID: "web"}
 	cli.OnlySubcommands(env, key)
 	for _, v := range admin.KeyVerbs() {
 		key.AddCommand(verbCommand(env, v, ""))
@@ -221,9 +223,9 @@ func checkArgs(c *cobra.Command) {
 			}
 			name := strings.TrimPrefix(cmd.CommandPath(), "dfs ")
 			if len(args) == 0 || check(cmd, append(slices.Clone(args), "one more")) == nil {
-				return cli.Usagef("%s: an operand is missing (usage: %s)", name, cmd.UseLine())
+				return cli.Usagef("%s: missing argument (usage: %s)", name, cmd.UseLine())
 			}
-			return cli.Usagef("%s: it does not take %q (usage: %s)", name, args, cmd.UseLine())
+			return cli.Usagef("%s: invalid arguments %q (usage: %s)", name, args, cmd.UseLine())
 		}
 	}
 	for _, sub := range c.Commands() {
@@ -239,7 +241,7 @@ func emptyOption(cmd *cobra.Command) (err error) {
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.Type() == "string" && f.Value.String() == "" {
-			err = cli.Usagef("%s: --%s is empty: want %s", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name, f.Usage)
+			err = cli.Usagef("%s: --%s is empty: specify a value, or omit the option", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name)
 		}
 	})
 	return err
@@ -259,7 +261,7 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 // or else another top-level command.
 func helpCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
+		Use: "help [command ...]", Short: "Print the help of a command", DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			wanted := []*cobra.Command{root}
@@ -315,7 +317,7 @@ func verbCommand(env *cli.Env, v *shell.Verb, group string) *cobra.Command {
 // usageCommand prints usage lines, as `hdfs dfs -usage` does.
 func usageCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use: "usage [cmd ...]", Short: "Print the usage lines of commands", DisableFlagParsing: true,
+		Use: "usage [cmd ...]", Short: "Print the usage lines of file commands", DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				for _, v := range shellVerbs() {

@@ -90,7 +90,7 @@ func (k Key) Set(text string) error {
 		}
 		k.Value.Set(reflect.ValueOf(list))
 	default:
-		return errors.New("cannot be given as text")
+		return errors.New("this key cannot be set from text")
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func (k Key) Check() (want string, err error) {
 	least, most := k, k
 	least.Value, most.Value = reflect.New(k.Value.Type()).Elem(), reflect.New(k.Value.Type()).Elem()
 	if err := errors.Join(least.Set(low), most.Set(high)); err != nil {
-		return "", fmt.Errorf("the range of %s: %w", k.Name, err)
+		return "", fmt.Errorf("invalid range tag of %s: %w", k.Name, err)
 	}
 	if n := k.Value.Int(); n < least.Value.Int() || n > most.Value.Int() {
 		return allowed, nil

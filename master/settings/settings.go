@@ -15,14 +15,14 @@ import (
 // Default has the defaults. Code that uses a value must read it each time, or be notified of
 // changes (replicas.Replicas.Adopt).
 type Values struct {
-	MinReplicas           int           `toml:"min_replicas" range:"1 to 16" usage:"fewest replicas that may acknowledge a write; all of them, where a file has fewer"`
-	Fence                 string        `toml:"fence" choice:"auto, process or lease" usage:"when an excluded replica is known to be silent: process (its address refuses connections, else wait), lease (always wait) or auto: process for chunkservers on the master's host, lease for others, for which a firewall may refuse"`
-	DeadAfter             time.Duration `toml:"dead_after" range:"1s to 8760h" usage:"silence after which a chunkserver's replicas are made anew elsewhere"`
-	GarbageGrace          time.Duration `toml:"garbage_grace" range:"0s to 8760h" usage:"how long the replicas of deleted chunks are kept while nothing else needs the room; they count as free"`
-	SafeModeTimeout       time.Duration `toml:"safe_mode_timeout" range:"0s to 8760h" usage:"when safe mode ends although chunkservers are missing"`
-	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"replicas copied at a time in the cluster"`
-	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"replicas copied at a time from or to one chunkserver"`
-	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"bytes copied per second in the cluster; 0: no limit"`
+	MinReplicas           int           `toml:"min_replicas" range:"1 to 16" usage:"minimum number of replicas that must store a write before it is acknowledged; a file with a lower replication factor needs all of its replicas"`
+	Fence                 string        `toml:"fence" choice:"auto, process or lease" usage:"how the leader makes sure that an excluded chunkserver has stopped serving reads: lease waits until its lease expires; process also accepts a refused connection as proof; auto uses process on the master's host and lease elsewhere, because a firewall can refuse connections to a running server"`
+	DeadAfter             time.Duration `toml:"dead_after" range:"1s to 8760h" usage:"time without heartbeats after which a chunkserver is declared dead and its chunks are re-replicated"`
+	GarbageGrace          time.Duration `toml:"garbage_grace" range:"0s to 8760h" usage:"how long chunkservers keep the replicas of deleted chunks; these count as free space, and are removed earlier if the space is needed"`
+	SafeModeTimeout       time.Duration `toml:"safe_mode_timeout" range:"0s to 8760h" usage:"time after which a new leader leaves safe mode even if some chunkservers have not reported"`
+	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster"`
+	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver"`
+	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies in the cluster, in bytes per second; 0 means no limit"`
 }
 
 // Default returns the values that apply unless a setting is configured or set.

@@ -45,7 +45,7 @@ func NoMaster(masters []string, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
 	}
-	return fmt.Errorf("no cluster runs at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
+	return fmt.Errorf("no cluster is running at %s: connection refused%s", strings.Join(masters, ","), isMasterRunning)
 }
 
 // IsLocalAddr reports whether an advertised host:port belongs to this machine. It returns true when

@@ -43,7 +43,7 @@ func (t Target) DialError(err error) error {
 }
 
 // ErrNoCluster means that neither the command line nor the environment names a cluster.
-var ErrNoCluster = errors.New("no cluster is known: start one with 'dfs mini', get access to one with 'dfs login', or name its masters with --masters host:port or DFS_MASTERS")
+var ErrNoCluster = errors.New("no cluster is configured: start one with 'dfs mini', log in to one with 'dfs login', or specify its masters with --masters host:port or DFS_MASTERS")
 
 // FindCluster selects the cluster of a command line. In order of precedence it uses an address in
 // an operand, -fs, --masters, DFS_MASTERS, the first entry of CurrentFile, and the only mounted
@@ -69,7 +69,7 @@ func FindCluster(env *Env, opts Options, operands []string) (t Target, err error
 			continue
 		}
 		if named != "" && named != authority {
-			return t, Failuref(o, "names another cluster than %s%s; one command works on one cluster", Scheme, named)
+			return t, Failuref(o, "is not in the cluster %s%s; all paths of a command must be in the same cluster", Scheme, named)
 		}
 		named = authority
 	}
@@ -97,7 +97,7 @@ func FindCluster(env *Env, opts Options, operands []string) (t Target, err error
 	if list == "" {
 		recorded, err := env.RecordedClusters()
 		if err != nil {
-			return t, fmt.Errorf("reading which cluster is current: %w", err)
+			return t, fmt.Errorf("cannot determine the current cluster: %w", err)
 		}
 		source = env.CurrentFile()
 		if len(recorded) > 0 {
@@ -127,12 +127,12 @@ func (env *Env) Unreachable(where Target, err error) error {
 	}
 	hint := ""
 	if where.Source == env.CurrentFile() {
-		hint = "; 'dfs mini' or 'dfs local up' starts one"
+		hint = "; start one with 'dfs mini' or 'dfs local up'"
 		if env.loggedIn(strings.Join(where.Masters, ",")) {
 			hint = isMasterRunning
 		}
 	}
-	return fmt.Errorf("no cluster runs at %s (from %s): connection refused%s", strings.Join(where.Masters, ","), where.Source, hint)
+	return fmt.Errorf("no cluster is running at %s (from %s): connection refused%s", strings.Join(where.Masters, ","), where.Source, hint)
 }
 
 // ParseMasters parses host:port,host:port. Ports default to DefaultMasterPort. Spaces and
@@ -151,7 +151,7 @@ func ParseMasters(list string) ([]string, error) {
 		masters = append(masters, net.JoinHostPort(host, port))
 	}
 	if len(masters) == 0 {
-		return nil, errors.New("it is empty: want host:port of every master")
+		return nil, errors.New("the list is empty: want host:port of every master")
 	}
 	return masters, nil
 }
@@ -176,7 +176,7 @@ func (env *Env) SetCurrent(masters []string) error {
 		err = os.MkdirAll(env.ConfigDir, 0o755)
 	}
 	if err != nil {
-		return fmt.Errorf("noting the current cluster: %w", err)
+		return fmt.Errorf("cannot save the current cluster: %w", err)
 	}
 	this := strings.Join(masters, ",")
 	recorded = slices.DeleteFunc(recorded, func(other string) bool { return other == this })
@@ -193,7 +193,7 @@ func (env *Env) SetCurrent(masters []string) error {
 // warning, because the cluster is still usable by its address.
 func (env *Env) RecordStarted(masters []string) {
 	if err := env.SetCurrent(masters); err != nil {
-		fmt.Fprintf(env.Err, "dfs: commands have to name this cluster, with --masters %s: %v\n", strings.Join(masters, ","), err)
+		fmt.Fprintf(env.Err, "dfs: cannot make this the current cluster, so pass --masters %s to each command: %v\n", strings.Join(masters, ","), err)
 	}
 }
 
@@ -226,7 +226,7 @@ func (env *Env) DropCurrent(ctx context.Context, masters []string) {
 		err = errors.Join(err, WriteFileAtomic(env.CurrentFile(), []byte(strings.Join(rest, "\n")+"\n")))
 	}
 	if err != nil {
-		env.Debugf("forgetting the current cluster: %v", err)
+		env.Debugf("cannot update the list of clusters: %v", err)
 	}
 }
 
@@ -249,7 +249,7 @@ func listening(ctx context.Context, masters string) bool {
 func (env *Env) MakeHome(ctx context.Context, fsys *client.Client) error {
 	home := "/user/" + env.User
 	if err := fsys.MkdirAll(ctx, home, 0o755); err != nil && !errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("making %s: %w", home, Cause(err))
+		return fmt.Errorf("cannot create the home directory %s: %w", home, Cause(err))
 	}
 	return nil
 }

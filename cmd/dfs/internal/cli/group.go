@@ -30,7 +30,7 @@ func UnknownCommand(env *Env, parent *cobra.Command, name string) error {
 	if near := Nearest(strings.TrimLeft(name, "-"), known); len(near) > 0 {
 		fmt.Fprintf(env.Err, "Did you mean %s?\n", strings.Join(near, ", "))
 	}
-	fmt.Fprintf(env.Err, "'%s --help' lists the commands.\n", parent.CommandPath())
+	fmt.Fprintf(env.Err, "Run '%s --help' for a list of commands.\n", parent.CommandPath())
 	return &ExitError{UsageStatus(parent)}
 }
 

@@ -25,7 +25,7 @@ func (env *Env) PendingKeyFile() string { return filepath.Join(env.LoginDir(), "
 // last, so that the retry of an interrupted login presents the same key.
 func (env *Env) SaveLogin(m *join.Membership) error {
 	if err := m.Save(join.FileIn(env.LoginDir(), m)); err != nil {
-		return fmt.Errorf("certificate: %w", err)
+		return fmt.Errorf("cannot save the certificate: %w", err)
 	}
 	if err := env.SetCurrent(m.Masters); err != nil {
 		return err
@@ -49,15 +49,15 @@ func (env *Env) loggedIn(masters string) bool {
 func (env *Env) AnnounceCluster(ctx context.Context, t Target) {
 	at := strings.Join(t.Masters, ",")
 	if t.emptySource != "" {
-		PrintWrapped(env.Err, "dfs: %s is empty and does not count: this is the cluster at %s (from %s)\n", t.emptySource, at, t.Source)
+		PrintWrapped(env.Err, "dfs: ignoring %s because it is empty; using the cluster at %s (from %s)\n", t.emptySource, at, t.Source)
 		return
 	}
 	if text, err := os.ReadFile(env.endedFile()); err == nil && (t.Source == env.CurrentFile() || t.Source == env.RunDir) {
-		ended, next := strings.TrimSpace(string(text)), "the one at "+at
+		ended, next := strings.TrimSpace(string(text)), "the cluster at "+at
 		if ended == at {
-			next = "one that had this address earlier"
+			next = "an earlier cluster with the same address"
 		}
-		PrintWrapped(env.Err, "dfs: the cluster at %s has ended, and commands go to %s\n", ended, next)
+		PrintWrapped(env.Err, "dfs: the cluster at %s has stopped; using %s\n", ended, next)
 		if env.ErrIsTerminal {
 			_ = os.Remove(env.endedFile()) // on failure the notice only repeats
 		}
@@ -74,14 +74,14 @@ func (env *Env) AnnounceCluster(ctx context.Context, t Target) {
 	if given := m.Instead(ctx, nil, t.RunDir, t.Masters); given != nil {
 		old := m.Holder.Identity().Cluster
 		PrintWrapped(env.Err,
-			"dfs: at %s is cluster %s, which this machine has mounted, and not %s, to which you have logged in there ('dfs logout %s' forgets that)\n",
+			"dfs: %s belongs to cluster %s, which this machine has mounted, but your login for that address is for cluster %s (remove it with 'dfs logout %s')\n",
 			at, given.Holder.Identity().Cluster, old, old)
 		return
 	}
 	if m.Path() == kept[0].Path() {
 		return
 	}
-	PrintWrapped(env.Err, "dfs: at %s is cluster %s again, of an earlier login, and not %s\n", at,
+	PrintWrapped(env.Err, "dfs: %s belongs to cluster %s again, not to cluster %s; using your earlier login\n", at,
 		m.Holder.Identity().Cluster, kept[0].Holder.Identity().Cluster)
 	if env.ErrIsTerminal {
 		_ = m.Prefer() // on failure the notice only repeats
@@ -92,10 +92,10 @@ func (env *Env) AnnounceCluster(ctx context.Context, t Target) {
 func LogoutCommand(env *Env) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
-		Use: "logout [CLUSTER]", Short: "End this machine's access to a cluster, as far as it is yours", Args: cobra.MaximumNArgs(1),
-		Long: `Remove the certificate that 'dfs login' has got. CLUSTER is the id of a cluster, or the address of a master, for all clusters that have had it. Without it the current cluster is meant.
+		Use: "logout [CLUSTER]", Short: "Remove your login for a cluster from this machine", Args: cobra.MaximumNArgs(1),
+		Long: `Remove the certificate that 'dfs login' stored on this machine. CLUSTER is a cluster id or a master's address, and defaults to the current cluster. An address selects every cluster that you have logged in to at that address.
 
-Mounts and programs that run go on until they end. To end the access itself, also of copies of the certificate, an administrator types 'dfs admin expel'.`,
+Running mounts and programs keep their access until they exit. To revoke the certificate itself, including any copies, an administrator must run 'dfs admin expel'.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ending, err := env.loginsFor(cmd.Context(), args)
 			if err != nil {
@@ -114,10 +114,10 @@ Mounts and programs that run go on until they end. To end the access itself, als
 					EncodeJSON(env.Out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "removed": m.Path()}, "")
 					continue
 				}
-				PrintWrapped(env.Out, "Logged out of cluster %s at %s, where this was %s %s: removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
+				PrintWrapped(env.Out, "Logged out of cluster %s at %s (%s %s): removed %s\n", who.Cluster, at, who.Role, who.ID, m.Path())
 			}
 			if next, err := FindCluster(env, Options{}, nil); err == nil && !asJSON {
-				PrintWrapped(env.Out, "Commands go to the cluster at %s now (from %s)\n", strings.Join(next.Masters, ","), next.Source)
+				PrintWrapped(env.Out, "The current cluster is now %s (from %s)\n", strings.Join(next.Masters, ","), next.Source)
 			}
 			return nil
 		},
@@ -136,7 +136,7 @@ func (env *Env) loginsFor(ctx context.Context, args []string) ([]*join.Membershi
 		}
 		m, err := join.Find(ctx, nil, env.LoginDir(), current.Masters)
 		if m == nil && err == nil {
-			err = fmt.Errorf("there is no login for the current cluster, at %s; 'dfs current' lists others", strings.Join(current.Masters, ","))
+			err = fmt.Errorf("you are not logged in to the current cluster at %s; 'dfs current' lists your logins", strings.Join(current.Masters, ","))
 		}
 		return []*join.Membership{m}, err
 	}
@@ -152,7 +152,7 @@ func (env *Env) loginsFor(ctx context.Context, args []string) ([]*join.Membershi
 		return nil, &UsageError{Text: fmt.Sprintf("logout: %v", err)}
 	}
 	if all, err = join.Kept(env.LoginDir(), masters); err == nil && len(all) == 0 {
-		err = fmt.Errorf("there is no login for %s; 'dfs current' lists those that there are", args[0])
+		err = fmt.Errorf("you are not logged in to %s; 'dfs current' lists your logins", args[0])
 	}
 	return all, err
 }

@@ -77,7 +77,7 @@ func (l *Layered) LoadEnv(lookup func(string) (string, bool)) error {
 
 // AddFlags declares a flag for every key, and --config.
 func (l *Layered) AddFlags(flags *pflag.FlagSet) {
-	flags.String("config", "", "TOML file to read ("+l.Variable("config")+")")
+	flags.String("config", "", "TOML configuration file ("+l.Variable("config")+")")
 	for _, s := range l.Settings() {
 		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.Variable(s.Name)))
 	}
@@ -171,7 +171,7 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
 		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
-			return "a path that begins with /: only shells know what ~ is"
+			return "an absolute path, because dfs does not expand ~"
 		}
 	}
 	return ""

@@ -44,7 +44,7 @@ func (l *Layered) LoadFile(path string) error {
 		row, column := wrong.Position()
 		what := strings.TrimPrefix(wrong.Error(), "toml: ")
 		if r := runeAt(text, row, column); r > unicode.MaxASCII && unicode.IsSpace(r) {
-			what = fmt.Sprintf("the character %U looks like a blank and is none: type a blank in its place", r)
+			what = fmt.Sprintf("the character %U looks like a space but is not valid in TOML; replace it with an ordinary space", r)
 		}
 		return fmt.Errorf("%s:%d:%d: %s", path, row, column, what)
 	case err != nil:
@@ -62,9 +62,9 @@ func (l *Layered) LoadFile(path string) error {
 		s, ok := known[name]
 		switch {
 		case !ok:
-			err = fmt.Errorf("unknown key %q of %s%s", key, l.Section, l.hint(name, given[key]))
+			err = fmt.Errorf("unknown %[2]s key %[1]q%[3]s", key, l.Section, l.hint(name, given[key]))
 		case done[name]:
-			err = fmt.Errorf("%s is given twice", name)
+			err = fmt.Errorf("%s is set twice", name)
 		default:
 			err = l.setTOML(s, given[key], path)
 		}
@@ -79,7 +79,7 @@ func (l *Layered) LoadFile(path string) error {
 // hint suggests a correction for an unknown key.
 func (l *Layered) hint(key string, value any) string {
 	if _, ok := value.(map[string]any); ok {
-		return "; its keys stand alone, in no table"
+		return "; write the keys at the top level, without a [table] header"
 	}
 	var known []string
 	for _, s := range l.Settings() {
@@ -137,7 +137,7 @@ func PlainText(data []byte) ([]byte, error) {
 	}
 	if order != nil {
 		if len(data)%2 != 0 {
-			return nil, errors.New("the text is in UTF-16, and its last character is cut")
+			return nil, errors.New("the text is UTF-16 and ends in the middle of a character")
 		}
 		units := make([]uint16, len(data)/2)
 		for i := range units {
@@ -151,7 +151,7 @@ func PlainText(data []byte) ([]byte, error) {
 		for r, n := utf8.DecodeRune(data); r != utf8.RuneError || n > 1; r, n = utf8.DecodeRune(data[i:]) {
 			i += n
 		}
-		return nil, fmt.Errorf("line %s: the byte 0x%02x is not UTF-8; save the file in that encoding", position(data, i), data[i])
+		return nil, fmt.Errorf("line %s: the byte 0x%02x is not valid UTF-8; save the file as UTF-8", position(data, i), data[i])
 	}
 	return data, nil
 }

@@ -14,46 +14,46 @@ import (
 
 // LogSettings are shared by all daemons.
 type LogSettings struct {
-	LogLevel   string `toml:"log_level" choice:"off, error, warn, info, debug or trace" usage:"off, error, warn, info, debug or trace"`
-	LogFormat  string `toml:"log_format" choice:"text, json or auto" usage:"text, json, or auto: json when standard error is not a terminal"`
-	HTTPListen string `toml:"http_listen" address:"own" empty:"allowed" usage:"host:port to serve /metrics for Prometheus and /healthz on, without encryption or authentication; any address; they reveal version, load, capacity and disk paths, but no file names, users or data; empty: none"`
-	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none"`
+	LogLevel   string `toml:"log_level" choice:"off, error, warn, info, debug or trace" usage:"log level: off, error, warn, info, debug or trace"`
+	LogFormat  string `toml:"log_format" choice:"text, json or auto" usage:"log format: text, json or auto; auto selects text if standard error is a terminal, and json otherwise"`
+	HTTPListen string `toml:"http_listen" address:"own" empty:"allowed" usage:"host:port on which to serve Prometheus metrics (/metrics) and the health check (/healthz), or empty to disable them; any address is allowed, but there is no encryption or authentication; they reveal the version, load, capacity and disk paths, but no file names, users or data"`
+	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"loopback host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them"`
 }
 
 // Master configure `dfs master`.
 type Master struct {
-	Dir             string       `toml:"dir" usage:"where the metadata lives"`
-	Cluster         string       `toml:"cluster" empty:"allowed" usage:"id of the cluster whose metadata dir has, as 'dfs init' writes it: where nothing is, a disk is not mounted; empty: any, and where nothing is a new cluster begins"`
+	Dir             string       `toml:"dir" usage:"directory that stores the metadata"`
+	Cluster         string       `toml:"cluster" empty:"allowed" usage:"id of the cluster that the metadata directory must contain, written by 'dfs init'; it keeps the master from creating a new cluster when its disk is not mounted; if empty, the master accepts any cluster, and creates one in an empty directory"`
 	Existing        bool         `toml:"-"` // dir must already hold a cluster, as with Cluster, but of any id
-	Listen          string       `toml:"listen" address:"own" usage:"host:port to serve on; loopback only, unless there is a tls_dir"`
-	Masters         []string     `toml:"masters" address:"others" empty:"allowed" usage:"host:port of other masters, one of which this one finds when it joins them"`
-	Deployment      string       `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
-	TLSDir          string       `toml:"tls_dir" empty:"allowed" usage:"where the key of the cluster's CA is; empty: connections are not encrypted"`
-	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
-	BackupDir       string       `toml:"backup_dir" empty:"allowed" usage:"where a backup is made every hour, best on another disk; the last 24 stay, and one a day for four weeks; empty: none is made"`
-	AuditLog        string       `toml:"audit_log" empty:"allowed" usage:"file that gets a line for each call of a client about the tree: who, from where, what, allowed or not; empty: none"`
+	Listen          string       `toml:"listen" address:"own" usage:"host:port to listen on; it must be a loopback address unless tls_dir is set"`
+	Masters         []string     `toml:"masters" address:"others" empty:"allowed" usage:"host:port of other masters, which this master contacts to join the cluster"`
+	Deployment      string       `toml:"deployment" empty:"allowed" usage:"deployment id that 'dfs relocate' assigned, which must be the same on all servers; empty if the cluster was never relocated"`
+	TLSDir          string       `toml:"tls_dir" empty:"allowed" usage:"directory with the key of the cluster's certificate authority; if empty, connections are not encrypted"`
+	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections without authentication; it requires a loopback listen address"`
+	BackupDir       string       `toml:"backup_dir" empty:"allowed" usage:"directory for hourly metadata backups, preferably on another disk, or empty to disable them; the master keeps the last 24, and one per day for four weeks"`
+	AuditLog        string       `toml:"audit_log" empty:"allowed" usage:"audit log file, or empty to disable it; the master logs each namespace request with its user, address and operation, and whether it was allowed"`
 	settings.Values              // the cluster-wide settings
 	Configured      []conf.Given `toml:"-"` // those that this configuration sets
 	CacheSize       conf.Size    `toml:"cache_size" range:"1MiB to 1TiB" usage:"memory for metadata caches"`
-	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
+	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"soft limit on the heap size, above which the Go garbage collector runs more often; 0 means no limit"`
 	LogSettings
 }
 
 // Chunkserver configure `dfs chunkserver`.
 type Chunkserver struct {
 	Dirs          []string      `toml:"dirs" usage:"data directories, one per disk"`
-	Listen        string        `toml:"listen" address:"own" usage:"host:port to serve on; loopback only, unless there is a tls_dir"`
-	Advertise     string        `toml:"advertise" empty:"allowed" usage:"host, or host:port, that others dial; empty: listen's, or the address that leads to the master when that is 0.0.0.0 or [::]"`
-	TLSDir        string        `toml:"tls_dir" empty:"allowed" usage:"where this server's certificate is, as 'dfs join' has got it; empty: connections are not encrypted"`
-	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
+	Listen        string        `toml:"listen" address:"own" usage:"host:port to listen on; it must be a loopback address unless tls_dir is set"`
+	Advertise     string        `toml:"advertise" empty:"allowed" usage:"host or host:port at which clients and other servers reach this chunkserver; if empty, the listen address is used, or, if that is 0.0.0.0 or [::], the local address of the route to the master"`
+	TLSDir        string        `toml:"tls_dir" empty:"allowed" usage:"directory with the certificate that 'dfs join' obtained for this server; if empty, connections are not encrypted"`
+	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections without authentication; it requires a loopback listen address"`
 	Masters       []string      `toml:"masters" address:"others" usage:"host:port of every master"`
-	Deployment    string        `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
-	Rack          string        `toml:"rack" empty:"allowed" usage:"failure domain"`
-	LocalReads    string        `toml:"local_reads" choice:"on or off" usage:"on or off: clients on this machine that run as the same user, or root, read replicas from the disk directly"`
-	Reserve       conf.Size     `toml:"reserve" range:"0 to 1PiB" usage:"space kept free on each disk; 0: a twentieth of it, at most 1GiB"`
-	ScrubInterval time.Duration `toml:"scrub_interval" range:"1s to 87600h" usage:"time in which every replica is read and verified once"`
-	ScrubRate     conf.Size     `toml:"scrub_rate" range:"1KiB to 1TiB" usage:"bytes verified per second on each disk"`
-	PackAfter     time.Duration `toml:"pack_after" range:"0s to 87600h" usage:"how long nobody must have used the replicas of small files before they are moved to a file that they share; 0: never"`
+	Deployment    string        `toml:"deployment" empty:"allowed" usage:"deployment id that 'dfs relocate' assigned, which must be the same on all servers; empty if the cluster was never relocated"`
+	Rack          string        `toml:"rack" empty:"allowed" usage:"name of this server's rack (failure domain); the replicas of a chunk are spread across racks"`
+	LocalReads    string        `toml:"local_reads" choice:"on or off" usage:"on or off: let clients on this machine read replicas directly from disk, if they run as root or as the chunkserver's user"`
+	Reserve       conf.Size     `toml:"reserve" range:"0 to 1PiB" usage:"space to keep free on each disk; 0 means 5% of the disk, up to 1GiB"`
+	ScrubInterval time.Duration `toml:"scrub_interval" range:"1s to 87600h" usage:"period within which scrubbing reads every replica and verifies its checksums"`
+	ScrubRate     conf.Size     `toml:"scrub_rate" range:"1KiB to 1TiB" usage:"maximum throughput of scrubbing on each disk, in bytes per second"`
+	PackAfter     time.Duration `toml:"pack_after" range:"0s to 87600h" usage:"idle time after which small replicas are moved into shared pack files; 0 disables packing"`
 	LogSettings
 }
 
@@ -114,16 +114,16 @@ const (
 
 // Gateway configure `dfs gateway`.
 type Gateway struct {
-	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of the masters; empty: those of the current cluster, as 'dfs login' has noted it"`
-	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7440"`
-	URL         string    `toml:"url" empty:"allowed" usage:"the address at which people reach it, as https://example.org/dfs; needed behind a proxy; empty: by listen and the machine's name"`
-	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"auto: on for a cluster with certificates, or with cert; off: loopback only, for a proxy on this machine"`
-	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
-	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
-	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
-	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"file that gets a line for each request: time, address, user, key id, operation, path, status, bytes and duration; empty: none"`
-	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on: add requests and bytes by user name and key id to /metrics, which has no authentication"`
-	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
+	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of every master; if empty, the gateway uses the current cluster, which 'dfs login' sets"`
+	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to listen on; if empty, port 7443 on all addresses for an encrypted cluster, and 127.0.0.1:7440 otherwise"`
+	URL         string    `toml:"url" empty:"allowed" usage:"public URL of the gateway, such as https://example.org/dfs, which is required behind a proxy; if empty, it is derived from the listen address and the host name"`
+	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"whether to serve HTTPS: on, off or auto; auto means on if the cluster is encrypted or cert is set; off requires a loopback address, and is meant for a proxy on this machine"`
+	Cert        string    `toml:"cert" empty:"allowed" usage:"PEM file with the HTTPS certificate and its chain, which is reloaded when it changes; if empty, the gateway uses a self-signed certificate"`
+	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of the HTTPS certificate"`
+	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"directory with the gateway's login and its self-signed certificate; if empty, the directory in which 'dfs login' stores this user's logins"`
+	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"access log file, or empty to disable it; the gateway logs each request with its time, address, user, key id, operation, path, status, bytes and duration"`
+	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on or off: add request and byte counts by user name and key id to /metrics, which has no authentication"`
+	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"soft limit on the heap size, above which the Go garbage collector runs more often; 0 means no limit"`
 	LogSettings
 }
 

@@ -26,14 +26,14 @@ func chown(ctx context.Context, sh *shell.Shell, owner, group string, paths []st
 	if owner != "" {
 		id, ok := sh.Env.Names.UID(owner)
 		if !ok {
-			return cli.Failuref(owner, "no such user on this machine; give the number instead")
+			return cli.Failuref(owner, "no such user on this machine; use the numeric id instead")
 		}
 		uid = int(id)
 	}
 	if group != "" {
 		id, ok := sh.Env.Names.GID(group)
 		if !ok {
-			return cli.Failuref(group, "no such group on this machine; give the number instead")
+			return cli.Failuref(group, "no such group on this machine; use the numeric id instead")
 		}
 		gid = int(id)
 	}

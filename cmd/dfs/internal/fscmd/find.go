@@ -13,12 +13,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
+const findHelp = `An expression consists of these tests and actions:
+  -name PATTERN           the name matches a glob pattern
+  -iname PATTERN          like -name, but ignore case
+  -type f|d|l|p|s|b|c     the entry is a file, directory, symbolic link, fifo, socket, block device or character device
+  -size [+-]N[c|k|M|G|T]  the size, rounded up to the unit, is more than (+), less than (-) or exactly N; without a unit, N is in bytes
+  -mtime [+-]DAYS         the entry was modified more than (+), less than (-) or exactly DAYS days ago
+  -newer FILE             the entry was modified later than FILE
+  -maxdepth N             descend at most N levels
+  -print, -print0         print the path, followed by a newline or a NUL byte
+
+Combine them with -a (and, which may be omitted), -o (or), ! (not) and parentheses.
+
+Example:
+  dfs find /logs -name '*.gz' -mtime +30`
+
 func findVerbs() []*shell.Verb {
 	return []*shell.Verb{{
 		Name: "find", Usage: "<path> ... <expression> ...", Short: "Find files by name, type, size and time", Raw: true, PrintsJSON: true, Run: runFind,
-		Long: `Expressions: -name PATTERN, -iname PATTERN (patterns as in ls), -type f|d|l|p|s|b|c,
--size [+-]N[c|k|M|G|T] (rounded up to the unit; without one, bytes), -mtime [+-]DAYS, -newer FILE,
--maxdepth N, -print, -print0; joined by -a (or nothing), -o, ! and ( ).`,
+		Long: findHelp,
 	}}
 }
 
@@ -159,7 +172,7 @@ func (p *findParser) not() (findTest, error) {
 	word, ok := p.next()
 	switch {
 	case !ok:
-		return nil, cli.Usagef("the expression ends too early")
+		return nil, cli.Usagef("the expression is incomplete")
 	case word == "!" || word == "-not":
 		inner, err := p.not()
 		return func(ctx context.Context, o shell.Operand) bool { return !inner(ctx, o) }, err

@@ -13,23 +13,24 @@ import (
 )
 
 func aclVerbs() []*shell.Verb {
-	recursive := shell.Flag{Name: "R", Long: "recursive", Help: "also what is below"}
+	recursive := shell.Flag{Name: "R", Long: "recursive", Help: "include everything below directories"}
 	return []*shell.Verb{
 		{
-			Name: "getfacl", Usage: "[-R] <path> ...", Short: "Print access control lists",
+			Name: "getfacl", Usage: "[-R] <path> ...", Short: "Print access control lists (ACLs)",
 			Flags: []shell.Flag{recursive}, Min: 1, PrintsJSON: true, Run: runGetfacl,
 		},
 		{
-			Name: "setfacl", Usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", Short: "Change access control lists",
+			Name: "setfacl", Usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", Short: "Change access control lists (ACLs)",
 			Long: "<acl_spec> is a list such as user:ann:rw-,group:ops:r-x,default:other::---. An ACL has at most 32 entries.\n" +
-				"On a mount, getfacl(1) and setfacl(1) work too, unless it has the option noacl.",
+				"getfacl(1) and setfacl(1) also work on a mount, unless it has the option noacl.\n\n" +
+"Example:\n  dfs setfacl -R -m group:ops:r-x /projects",
 			Flags: []shell.Flag{
 				recursive,
-				{Name: "b", Long: "remove-all", Help: "remove all entries but those of owner, group and others"},
+				{Name: "b", Long: "remove-all", Help: "remove all entries except those for the owner, the group and others"},
 				{Name: "k", Long: "remove-default", Help: "remove the default ACL"},
-				{Name: "m", Long: "modify", Value: "acl_spec", Help: "add entries, or change them"},
-				{Name: "x", Long: "remove", Value: "acl_spec", Help: "remove entries, which are named without permissions"},
-				{Name: "set", Value: "acl_spec", Help: "replace the ACL; the list has user::, group:: and other::"},
+				{Name: "m", Long: "modify", Value: "acl_spec", Help: "add or change entries"},
+				{Name: "x", Long: "remove", Value: "acl_spec", Help: "remove entries; omit the permissions, as in user:ann"},
+				{Name: "set", Value: "acl_spec", Help: "replace the whole ACL; the list must include the entries user::, group:: and other::"},
 			}, Min: 1, Run: runSetfacl,
 		},
 	}

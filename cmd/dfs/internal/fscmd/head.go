@@ -61,7 +61,7 @@ func endOptions(sh *shell.Shell) (size, lines int64, err error) {
 		*into = n
 	}
 	if sh.Opts.On("c") && sh.Opts.On("n") {
-		return 0, 0, cli.Usagef("Options -c and -n exclude each other")
+		return 0, 0, cli.Usagef("Options -c and -n cannot be used together")
 	}
 	return size, lines, nil
 }

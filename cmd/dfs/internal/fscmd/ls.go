@@ -17,24 +17,24 @@ import (
 func lsVerbs() []*shell.Verb {
 	flags := []shell.Flag{
 		{Name: "C", Help: "print paths only"},
-		{Name: "d", Long: "directory", Help: "list directories themselves, not what is in them"},
-		{Name: "h", Long: "human-readable", Help: "print sizes as 1.5 K, 64 M"},
-		{Name: "q", Long: "hide-control-chars", Help: "print ? for characters that cannot be printed, as always on a terminal"},
-		{Name: "R", Long: "recursive", Help: "list what is below, too"},
-		{Name: "t", Help: "newest first"},
-		{Name: "S", Help: "largest first"},
-		{Name: "r", Long: "reverse", Help: "the other way round"},
-		{Name: "u", Help: "show and sort by time of last access"},
-		{Name: "l", Help: "accepted: listings are always long"},
-		{Name: "a", Long: "all", Help: "accepted: every name is always listed"},
+		{Name: "d", Long: "directory", Help: "list directories themselves, not their contents"},
+		{Name: "h", Long: "human-readable", Help: "print sizes with units, such as 1.5 K or 64 M"},
+		{Name: "q", Long: "hide-control-chars", Help: "print ? for unprintable characters; always on for a terminal"},
+		{Name: "R", Long: "recursive", Help: "list subdirectories recursively"},
+		{Name: "t", Help: "sort by modification time, newest first"},
+		{Name: "S", Help: "sort by size, largest first"},
+		{Name: "r", Long: "reverse", Help: "reverse the sort order"},
+		{Name: "u", Help: "show and sort by the access time instead of the modification time"},
+		{Name: "l", Help: "ignored: ls always uses the long format"},
+		{Name: "a", Long: "all", Help: "ignored: ls always lists all entries"},
 	}
 	ls := &shell.Verb{
 		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", Short: "List files and directories",
-		Long:  "Columns: permissions, with a + if there is an ACL, replication, owner, group, size in bytes, time of last modification (local), path.",
+		Long:  "The columns are the permissions (followed by + if there is an ACL), replication factor, owner, group, size in bytes, modification time in the local time zone, and path.",
 		Flags: flags, PrintsJSON: true, Run: runLs,
 	}
 	lsr := *ls
-	lsr.Name, lsr.Replaced, lsr.Short = "lsr", "ls -R", "Old spelling of ls -R"
+	lsr.Name, lsr.Replaced, lsr.Short = "lsr", "ls -R", "List directories recursively (deprecated: use ls -R)"
 	lsr.Run = func(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.Opts["R"] = ""
 		return runLs(ctx, sh, args)

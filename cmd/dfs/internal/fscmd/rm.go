@@ -31,10 +31,10 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	return sh.EachOperand(ctx, args, false, missing, func(o shell.Operand) error {
 		if o.Path == "/" {
-			return cli.Failuref(o.Shown, "Operation not permitted: the root directory is never removed")
+			return cli.Failuref(o.Shown, "Operation not permitted: cannot remove the root directory")
 		}
 		if last := path.Base(o.Shown); last == "." || last == ".." {
-			return cli.Failuref(o.Shown, "Invalid argument: %s is never removed; name the directory", last)
+			return cli.Failuref(o.Shown, "Invalid argument: refusing to remove '%s'; specify the directory by its name", last)
 		}
 		if !o.IsDir() {
 			if err := sh.FS.Remove(ctx, o.Path); err != nil {

@@ -53,7 +53,7 @@ func runSetrep(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	if live < n {
-		sh.Notify("%s: %d replicas are wanted and %d chunkservers are live: the files stay under-replicated until more join", sh.As, n, live)
+		sh.Notify("%s: replication %d exceeds the number of live chunkservers (%d): the files stay under-replicated until more join", sh.As, n, live)
 	}
 	if !sh.Opts.On("w") {
 		return nil

@@ -17,28 +17,28 @@ func Verbs() []*shell.Verb {
 
 func treeVerbs() []*shell.Verb {
 	rmFlags := []shell.Flag{
-		{Name: "f", Long: "force", Help: "no message and no error for what does not exist"},
-		{Name: "r", Long: "recursive", Help: "remove directories and what is below them"},
+		{Name: "f", Long: "force", Help: "ignore paths that do not exist"},
+		{Name: "r", Long: "recursive", Help: "remove directories and their contents"},
 		{Name: "R", Help: "the same as -r"},
-		{Name: "skipTrash", Help: "accepted: there is no trash, removal is always at once"},
+		{Name: "skipTrash", Help: "ignored: dfs has no trash, and always deletes immediately"},
 		{Name: "safely", Help: "ask before removing more than 100 files"},
 	}
 	rm := &shell.Verb{
-		Name: "rm", Usage: "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", Short: "Remove files; with -r, directories",
-		Long: "A directory is removed in one step on the master, or not at all if something below is not yours to remove. A large one goes in parts. " +
-			"Its space comes back in the background.",
+		Name: "rm", Usage: "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", Short: "Remove files or directories",
+		Long: "The master removes a directory tree atomically, and removes nothing if you lack permission for any entry in it. A large tree is removed in several steps. " +
+			"The space is reclaimed in the background.",
 		Flags: rmFlags, Min: 1, PrintsJSON: true, Run: runRm,
 	}
 	rmr := *rm
-	rmr.Name, rmr.Replaced, rmr.Short = "rmr", "rm -r", "Old spelling of rm -r"
+	rmr.Name, rmr.Replaced, rmr.Short = "rmr", "rm -r", "Remove directories recursively (deprecated: use rm -r)"
 	rmr.Run = func(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.Opts["r"] = ""
 		return runRm(ctx, sh, args)
 	}
 	return []*shell.Verb{
 		{
-			Name: "mkdir", Usage: "[-p] <path> ...", Short: "Make directories",
-			Flags: []shell.Flag{{Name: "p", Long: "parents", Help: "make missing parents, be content with existing directories"}},
+			Name: "mkdir", Usage: "[-p] <path> ...", Short: "Create directories",
+			Flags: []shell.Flag{{Name: "p", Long: "parents", Help: "create missing parents, and do not fail if the directory exists"}},
 			Min:   1, Run: runMkdir,
 		},
 		rm, &rmr,
@@ -46,19 +46,19 @@ func treeVerbs() []*shell.Verb {
 			Name: "rmdir", Usage: "[--ignore-fail-on-non-empty] <dir> ...", Short: "Remove empty directories",
 			Flags: []shell.Flag{{
 				Name: "-ignore-fail-on-non-empty", Long: "ignore-fail-on-non-empty",
-				Help: "leave directories that are not empty without a word",
+				Help: "silently skip directories that are not empty",
 			}},
 			Min: 1, Run: runRmdir,
 		},
 		{
-			Name: "mv", Usage: "[-f] <src> ... <dst>", Short: "Rename, or move into a directory",
+			Name: "mv", Usage: "[-f] <src> ... <dst>", Short: "Rename or move files and directories",
 			Flags: []shell.Flag{{Name: "f", Long: "force", Help: "replace an existing file"}},
 			Min:   2, Run: runMv,
 		},
 		{
-			Name: "ln", Usage: "[-s] [-f] <target> ... <link>", Short: "Make a link to a file; with -s, a symbolic link",
+			Name: "ln", Usage: "[-s] [-f] <target> ... <link>", Short: "Create hard or symbolic links",
 			Flags: []shell.Flag{
-				{Name: "s", Long: "symbolic", Help: "make symbolic links; the target is stored as written"},
+				{Name: "s", Long: "symbolic", Help: "create symbolic links; the target is stored exactly as given"},
 				{Name: "f", Long: "force", Help: "replace an existing file"},
 			},
 			Min: 2, Run: runLn,
@@ -71,74 +71,92 @@ func treeVerbs() []*shell.Verb {
 
 func contentVerbs() []*shell.Verb {
 	ends := []shell.Flag{
-		{Name: "c", Long: "bytes", Value: "n", Help: "so many bytes instead of 1024"},
-		{Name: "n", Long: "lines", Value: "n", Help: "so many lines"},
+		{Name: "c", Long: "bytes", Value: "n", Help: "print n bytes instead of 1024"},
+		{Name: "n", Long: "lines", Value: "n", Help: "print n lines"},
 	}
 	appendFile := &shell.Verb{
 		Name: "append", Aliases: []string{"appendToFile"}, Usage: "<localsrc> ... <dst>",
-		Short: "Append local files (- is standard input) to a file, which is made if it is not there", Min: 2, Run: transfer.RunAppend,
+		Short: "Append local files to a file in the cluster",
+Long: "The destination is created if it does not exist. Use - as the source to read standard input.",
+Min: 2, Run: transfer.RunAppend,
 	}
 	return []*shell.Verb{
 		{
-			Name: "cat", Usage: "[-ignoreCrc] <src> ...", Short: "Print files",
-			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "accepted: checksums are always verified"}}, Min: 1, Run: transfer.RunCat,
+			Name: "cat", Usage: "[-ignoreCrc] <src> ...", Short: "Print the contents of files",
+			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "ignored: checksums are always verified"}}, Min: 1, Run: transfer.RunCat,
 		},
 		{
 			Name: "text", Usage: "[-ignoreCrc] <src> ...", Short: "Print files, decompressing gzip and bzip2",
-			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "accepted: checksums are always verified"}}, Min: 1, Run: runText,
+			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "ignored: checksums are always verified"}}, Min: 1, Run: runText,
 		},
 		{Name: "head", Usage: "[-c <n> | -n <n>] <file>", Short: "Print the first 1024 bytes of a file", Flags: ends, Min: 1, Max: 1, Run: runHead},
 		{
 			Name: "tail", Usage: "[-f] [-s <sleep interval>] [-c <n> | -n <n>] <file>", Short: "Print the last 1024 bytes of a file",
-			Long: "With a plus, +<n>, printing begins at that byte or line of the file.",
+			Long: "If the value of -c or -n is written as +<n>, the output starts at that byte or line of the file.",
 			Flags: append([]shell.Flag{
-				{Name: "f", Long: "follow", Help: "go on printing what is appended"},
-				{Name: "s", Long: "sleep-interval", Value: "ms", Help: "with -f: look for new data so often (default 1000)"},
+				{Name: "f", Long: "follow", Help: "keep printing data as it is appended"},
+				{Name: "s", Long: "sleep-interval", Value: "ms", Help: "polling interval of -f (default 1000)"},
 			}, ends...), Min: 1, Max: 1, Run: runTail,
 		},
 		{
 			Name: "getmerge", Usage: "[-nl] [-skip-empty-file] <src> ... <localdst>",
-			Short: "Concatenate files, or the files of directories, into one local file; - is standard output",
+			Short: "Concatenate files into one local file",
+Long: "If a source is a directory, the files in it are concatenated. Use - as the destination to write to standard output.",
 			Flags: []shell.Flag{
-				{Name: "nl", Help: "end each file with a newline"},
-				{Name: "skip-empty-file", Help: "add no newline for an empty file"},
+				{Name: "nl", Help: "add a newline after each file"},
+				{Name: "skip-empty-file", Help: "with -nl, add no newline after an empty file"},
 			}, Min: 2, Run: transfer.RunGetmerge,
 		},
 		{
-			Name: "checksum", Usage: "[-v] <src> ...", Short: "Print the CRC32C of the content",
-			Flags: []shell.Flag{{Name: "v", Long: "verbose", Help: "print the chunk size, too"}}, Min: 1, PrintsJSON: true, Run: runChecksum,
+			Name: "checksum", Usage: "[-v] <src> ...", Short: "Print the CRC32C checksums of files",
+			Flags: []shell.Flag{{Name: "v", Long: "verbose", Help: "also print the chunk size"}}, Min: 1, PrintsJSON: true, Run: runChecksum,
 		},
 		appendFile,
 		{
-			Name: "truncate", Usage: "[-w] [-g] <length> <path> ...", Short: "Cut files to a length",
+			Name: "truncate", Usage: "[-w] [-g] <length> <path> ...", Short: "Truncate files to a given length",
 			Flags: []shell.Flag{
-				{Name: "w", Help: "say what is waited for"},
-				{Name: "g", Long: "grow", Help: "allow a length beyond the end; the new bytes read as zero"},
+				{Name: "w", Help: "print a \"Waiting for\" line for each file, as HDFS does; the command always waits"},
+				{Name: "g", Long: "grow", Help: "allow a length greater than the file's size; the added bytes are zeros"},
 			}, Min: 2, PrintsJSON: true, Run: runTruncate,
 		},
 		{
-			Name: "touch", Usage: "[-a] [-m] [-t TIMESTAMP (yyyyMMdd:HHmmss) ] [-c] <path> ...", Short: "Set access and modification times; make missing files",
+			Name: "touch", Usage: "[-a] [-m] [-t TIMESTAMP (yyyyMMdd:HHmmss) ] [-c] <path> ...", Short: "Set access and modification times, and create missing files",
 			Flags: []shell.Flag{
-				{Name: "a", Help: "only the access time"},
-				{Name: "m", Help: "only the modification time"},
-				{Name: "t", Value: "timestamp", Help: "this time, yyyyMMdd:HHmmss local, instead of now"},
-				{Name: "c", Long: "no-create", Help: "make no files"},
+				{Name: "a", Help: "set only the access time"},
+				{Name: "m", Help: "set only the modification time"},
+				{Name: "t", Value: "timestamp", Help: "use this local time (yyyyMMdd:HHmmss) instead of the current time"},
+				{Name: "c", Long: "no-create", Help: "do not create missing files"},
 			}, Min: 1, Run: runTouch,
 		},
-		{Name: "touchz", Usage: "<path> ...", Short: "Make empty files", Min: 1, Run: runTouchz},
+		{Name: "touchz", Usage: "<path> ...", Short: "Create empty files", Min: 1, Run: runTouchz},
 	}
 }
 
+const statHelp = `The format defaults to %y, and may contain these sequences:
+  %a, %A  permissions, in octal or as letters
+  %b, %s  size in bytes
+  %F      file type
+  %g      group
+  %n      name
+  %o      chunk size
+  %r      replication factor
+  %u      owner
+  %x, %X  access time, as a UTC date or in milliseconds since 1970
+  %y, %Y  modification time, in the same two forms
+
+Example:
+  dfs stat '%n %b %r' /data/report.csv`
+
 func usageVerbs() []*shell.Verb {
-	human := shell.Flag{Name: "h", Long: "human-readable", Help: "print sizes as 1.5 K, 64 M"}
+	human := shell.Flag{Name: "h", Long: "human-readable", Help: "print sizes with units, such as 1.5 K or 64 M"}
 	header := shell.Flag{Name: "v", Long: "header", Help: "print a header line"}
 	du := &shell.Verb{
 		Name: "du", Usage: "[-s] [-h] [-v] <path> ...", Short: "Print the size of files and directories",
-		Long:  "Columns: bytes, bytes with all replicas, path. A directory shows what is in it; with -s, its total.",
-		Flags: []shell.Flag{{Name: "s", Long: "summarize", Help: "one line per argument"}, human, header}, Min: 1, PrintsJSON: true, Run: runDu,
+		Long:  "The columns are the size in bytes, the size of all replicas together, and the path. For a directory, du prints one line per entry.",
+		Flags: []shell.Flag{{Name: "s", Long: "summarize", Help: "print one total per argument"}, human, header}, Min: 1, PrintsJSON: true, Run: runDu,
 	}
 	dus := *du
-	dus.Name, dus.Replaced, dus.Short = "dus", "du -s", "Old spelling of du -s"
+	dus.Name, dus.Replaced, dus.Short = "dus", "du -s", "Print total sizes (deprecated: use du -s)"
 	dus.Run = func(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.Opts["s"] = ""
 		return runDu(ctx, sh, args)
@@ -146,55 +164,56 @@ func usageVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		du, &dus,
 		{
-			Name: "df", Usage: "[-h] [<path> ...]", Short: "Print the cluster's space",
-			Long:  "It is counted as the chunkservers' disks have it, with every replica: a file with three takes three times its size. df(1) on a mount divides by three.",
+			Name: "df", Usage: "[-h] [<path> ...]", Short: "Print the cluster's capacity, used space and free space",
+			Long:  "The figures are raw disk space and include every replica: a file with three replicas uses three times its size. On a mount, df(1) shows them divided by three.",
 			Flags: []shell.Flag{human}, PrintsJSON: true, Run: runDf,
 		},
 		{
 			Name: "count", Usage: "[-q] [-h] [-v] [-u] <path> ...", Short: "Count directories, files and bytes",
-			Long: "Columns: DIR_COUNT FILE_COUNT CONTENT_SIZE PATHNAME; with -q, quotas first.",
+			Long: "The columns are DIR_COUNT, FILE_COUNT, CONTENT_SIZE and PATHNAME. The quota columns exist for compatibility with HDFS: dfs has no quotas, so they always show none and inf.",
 			Flags: []shell.Flag{
-				{Name: "q", Long: "quota", Help: "print quotas, too"},
-				{Name: "u", Help: "print quotas only"},
+				{Name: "q", Long: "quota", Help: "print the quota columns before the others"},
+				{Name: "u", Help: "print only the quota columns and the path"},
 				human, header,
 			}, Min: 1, PrintsJSON: true, Run: runCount,
 		},
 		{
-			Name: "stat", Usage: "[format] <path> ...", Short: "Print attributes",
-			Long:  "Format: %a mode in octal, %A in letters, %b or %s bytes, %F type, %g group, %n name, %o chunk size, %r replication,\n%u owner, %x %X access time (UTC, ms), %y %Y modification time. Default %y.",
-			Flags: []shell.Flag{{Name: "c", Long: "format", Value: "format", Help: "the format, where stat(1) takes it"}},
+			Name: "stat", Usage: "[format] <path> ...", Short: "Print the attributes of files and directories",
+			Long:  statHelp,
+			Flags: []shell.Flag{{Name: "c", Long: "format", Value: "format", Help: "give the format as an option, as in stat(1)"}},
 			Min:   1, PrintsJSON: true, Run: runStat,
 		},
 		{
-			Name: "test", Usage: "-[defswrz] <path>", Short: "Answer a question about a path with the exit status",
+			Name: "test", Usage: "-[defswrz] <path>", Short: "Test a path, and report the result in the exit status",
+Long: "The exit status is 0 if the condition is true, and 1 if it is false.",
 			Flags: []shell.Flag{
-				{Name: "d", Help: "is it a directory?"},
-				{Name: "e", Help: "does it exist?"},
-				{Name: "f", Help: "is it a file?"},
-				{Name: "s", Help: "is it longer than zero bytes?"},
-				{Name: "w", Help: "may it be written?"},
-				{Name: "r", Help: "may it be read?"},
-				{Name: "z", Help: "is it zero bytes long?"},
+				{Name: "d", Help: "the path is a directory"},
+				{Name: "e", Help: "the path exists"},
+				{Name: "f", Help: "the path is a regular file"},
+				{Name: "s", Help: "the size is greater than zero"},
+				{Name: "w", Help: "you have write permission"},
+				{Name: "r", Help: "you have read permission"},
+				{Name: "z", Help: "the size is zero"},
 			}, Min: 1, Max: 1, Run: runTest,
 		},
 	}
 }
 
 func attrVerbs() []*shell.Verb {
-	recursive := shell.Flag{Name: "R", Long: "recursive", Help: "also what is below directories"}
+	recursive := shell.Flag{Name: "R", Long: "recursive", Help: "include everything below directories"}
 	return []*shell.Verb{
 		{
 			Name: "chmod", Usage: "[-R] <MODE[,MODE]... | OCTALMODE> PATH...", Short: "Change permissions",
 			Flags: []shell.Flag{recursive}, Min: 2, Lenient: true, Run: runChmod,
 		},
-		{Name: "chown", Usage: "[-R] [OWNER][:[GROUP]] PATH...", Short: "Change owner and group", Flags: []shell.Flag{recursive}, Min: 2, Run: runChown},
+		{Name: "chown", Usage: "[-R] [OWNER][:[GROUP]] PATH...", Short: "Change the owner and group", Flags: []shell.Flag{recursive}, Min: 2, Run: runChown},
 		{Name: "chgrp", Usage: "[-R] GROUP PATH...", Short: "Change the group", Flags: []shell.Flag{recursive}, Min: 2, Run: runChgrp},
 		{
-			Name: "setrep", Usage: "[-R] [-w] <rep> <path> ...", Short: "Set how many replicas the chunks of files have",
-			Long: "A directory means every file below it.",
+			Name: "setrep", Usage: "[-R] [-w] <rep> <path> ...", Short: "Set the replication factor of files",
+			Long: "For a directory, the command changes every file below it.\n\nExample:\n  dfs setrep -w 2 /scratch",
 			Flags: []shell.Flag{
-				{Name: "R", Help: "accepted: directories are always descended into"},
-				{Name: "w", Long: "wait", Help: "wait until the replicas are there; fail at once when there are fewer chunkservers"},
+				{Name: "R", Help: "ignored: setrep is always recursive"},
+				{Name: "w", Long: "wait", Help: "wait until replication is complete; fail immediately if there are too few live chunkservers"},
 			}, Min: 2, PrintsJSON: true, Run: runSetrep,
 		},
 	}

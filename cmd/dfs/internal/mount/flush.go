@@ -17,11 +17,10 @@ import (
 // FlushCommand returns `dfs flush`.
 func FlushCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use: "flush [PATH...]", Short: "Wait until all that was done on mounts is on stable storage",
-		Long: `Wait until the cluster has on stable storage everything that programs have done on the mounts that hold each PATH.
-Without a PATH, on all dfs mounts of this machine.
+		Use: "flush [PATH...]", Short: "Wait until all changes made through mounts are on stable storage",
+		Long: `Wait until all changes made through a mount are on stable storage in the cluster. Each PATH selects the mount that contains it. Without a PATH, the command flushes every dfs mount of this machine.
 
-It does for dfs what sync(1) does for local disks: the kernel does not pass sync and syncfs on to a mount.`,
+Use this command instead of sync(1), because the kernel does not forward sync and syncfs calls to a dfs mount.`,
 		Args: cobra.ArbitraryArgs, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
@@ -50,7 +49,7 @@ func flushMount(ctx context.Context, env *cli.Env, path string) error {
 		select {
 		case err := <-done:
 			if errors.Is(err, dfserr.ErrUnsupported) {
-				return errors.New("it is not on a dfs mount, or on one of an older release")
+				return errors.New("not on a dfs mount, or the mount runs an older release that does not support flush")
 			}
 			return err
 		case <-time.After(pendingReportInterval):

@@ -36,30 +36,31 @@ import (
 
 // MountOptionHelp lists the options of -o with their help texts.
 var MountOptionHelp = []struct{ Name, Usage string }{
-	{"ro", "read-only"},
-	{"allow_other", "other users may use the mount (the default for root)"},
-	{"noallow_other", "only the user who mounts may"},
-	{"default_permissions", "the kernel checks permissions too (always so)"},
-	{"nonempty", "mount over a directory that is not empty"},
-	{"bg", "if no master answers mount all the same, and go on trying: programs that use the mount wait for the cluster. For /etc/fstab"},
+	{"ro", "mount read-only"},
+	{"allow_other", "let other users access the mount; this is the default when root mounts"},
+	{"noallow_other", "restrict access to the user who mounted the file system"},
+	{"default_permissions", "ignored: the kernel always checks permissions"},
+	{"nonempty", "allow mounting over a directory that is not empty"},
+	{"bg", "mount even if no master responds, and keep connecting in the background; programs that use the mount block until the cluster is reachable; recommended for /etc/fstab"},
 	{"subdir=PATH", "mount this directory of the cluster instead of its root"},
-	{"noatime", "reading does not change access times (the default is relatime)"},
-	{"acl, noacl", "with acl, the default, programs can read and set POSIX ACLs, and the kernel enforces them. noacl makes access to other users' files and directories faster; the masters still enforce ACLs"},
-	{"local_locks", "file locks of this mount alone, kept by the kernel: other mounts do not see them"},
-	{"no_local_reads", "read all bytes through sockets, also those of chunkservers on this machine"},
-	{"rack=NAME", "the rack of this machine, if it has no chunkserver: those in the rack are read from and written to first"},
-	{"sync", "every write waits until the replicas have it (the default is to wait at fsync, close and when others want the file); dirsync too"},
-	{"dirsync", "names are made, changed and removed for good when the call returns (the default is a few milliseconds later, or at fsync)"},
-	{"attr_timeout=TIME", "use attributes and names for so long without asking [0]; others' changes are seen that much later"},
-	{"max_readahead=SIZE", "how far the kernel reads ahead [16m]"},
-	{"max_inodes=N", "have the kernel evict unused inodes when it caches more than N, which bounds the mount's memory [500000]"},
-	{"http_listen=HOST:PORT", "serve /metrics and /healthz there, without authentication"},
-	{"uid=N, gid=N", "show everything as owned by N"},
-	{"umask=MODE", "show permissions without these bits"},
-	{"idmap", "directories can be mounted elsewhere with other owners, as runtimes do for containers with user namespaces. The kernel alone checks permissions then, and the mount asks the cluster as root: for root of a machine that may (--root), with Linux 6.12"},
-	{"noexec, nosuid, nodev", "as for any mount"},
-	{"masters=A;B", "the masters, in fstab where the source is \"dfs\""},
-	{"log_file=FILE", "where a background mount logs instead of the system's log; log_level=info and so on says how much"},
+	{"noatime", "do not update access times on reads; the default is relatime"},
+	{"acl, noacl", "with acl, the default, programs can read and set POSIX ACLs, and the kernel enforces them; noacl speeds up access to other users' files and directories, and the masters still enforce ACLs"},
+	{"local_locks", "keep file locks in the local kernel, where other mounts do not see them"},
+	{"no_local_reads", "disable local (short-circuit) reads, and use sockets even for chunkservers on this machine"},
+	{"rack=NAME", "set the rack of a machine that runs no chunkserver; reads and writes prefer chunkservers in that rack"},
+	{"sync", "disable write-back of data, so that each write waits for the replicas; implies dirsync; by default, the mount waits at fsync, at close, and when another client accesses the file"},
+	{"dirsync", "disable write-back of directory changes, so that each create, rename and remove is committed before it returns; by default, they are committed a few milliseconds later or at fsync"},
+	{"attr_timeout=TIME", "cache attributes and names for this long without revalidation, which delays changes from other clients by up to the same time; the default is 0"},
+	{"max_readahead=SIZE", "set the kernel's maximum readahead, from 4k to 1g; the default is 16m"},
+	{"max_inodes=N", "ask the kernel to evict unused inodes when it caches more than N, which limits the mount's memory use; the minimum is 1000 and the default is 500000"},
+	{"http_listen=HOST:PORT", "serve Prometheus metrics (/metrics) and the health check (/healthz) on this address, without authentication"},
+	{"uid=N, gid=N", "show all files as owned by this user or group id"},
+	{"umask=MODE", "clear these octal bits in the permissions that the mount shows"},
+	{"idmap", "allow ID-mapped mounts, which container runtimes use for user namespaces; only the kernel checks permissions, and the mount sends all requests as root; requires Linux 6.12 or later, root, and a machine whose token was created with --root"},
+	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8)"},
+	{"masters=A;B", "set the addresses of the masters, separated by semicolons, for an fstab line whose source is \"dfs\""},
+	{"log_file=FILE", "write the log of a background mount to this file instead of syslog"},
+{"log_level=LEVEL", "set the log level: off, error, warn, info, debug or trace; the default is warn"},
 }
 
 // Args is a parsed command line of `dfs mount`.
@@ -137,7 +138,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 	switch name {
 	case "":
 	case "remount":
-		return errors.New("a mount cannot be changed while it serves; unmount it and mount it again")
+		return errors.New("remounting is not supported; unmount the file system and mount it again")
 	case "ro":
 		m.Opts.ReadOnly = true
 	case "allow_other":
@@ -188,7 +189,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		if m.Opts.AttrTimeout, err = time.ParseDuration(value); err != nil {
 			seconds, perr := strconv.ParseFloat(value, 64)
 			if perr != nil || seconds < 0 || seconds > 1e6 {
-				return fmt.Errorf("%q is not a time such as 1s or 200ms", value)
+				return fmt.Errorf("%q is not a duration such as 1s or 200ms", value)
 			}
 			m.Opts.AttrTimeout, err = time.Duration(seconds*float64(time.Second)), nil
 		}
@@ -214,7 +215,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		return fmt.Errorf("%w%s", errUnknownOption, nearestMountOption(name))
 	}
 	if hasValue && value == "" {
-		return errors.New("it needs a value")
+		return errors.New("this option needs a value")
 	}
 	return err
 }
@@ -257,11 +258,18 @@ func (m *Args) SetSource(s string) {
 	}
 }
 
+// Description is the help of `dfs mount`, without the list of options.
+const Description = `Mount the cluster on DIR, through FUSE. MASTERS is a comma-separated list of host:port, and defaults to the current cluster. Append :/DIR to mount only that directory of the cluster.
+
+Examples:
+  dfs mount -d /mnt/dfs
+  dfs mount -d -o ro 192.0.2.1:7400:/datasets /mnt/datasets`
+
 // Command returns `dfs mount`.
 func Command(env *cli.Env) *cobra.Command {
 	m := NewArgs()
 	var list []string
-	long := "Mount the cluster on DIR. MASTERS is host:port[,host:port…]; without it the current cluster is mounted.\n\nOptions of -o, separated by commas:\n"
+	long := Description + "\n\nOptions of -o, separated by commas:\n"
 	for _, o := range MountOptionHelp {
 		long += fmt.Sprintf("  %-22s %s\n", o.Name, o.Usage)
 	}
@@ -282,9 +290,9 @@ func Command(env *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().StringArrayVarP(&list, "options", "o", nil, "mount options, separated by commas")
-	c.Flags().BoolVarP(&m.Background, "daemon", "d", false, "serve in the background; return when the mount serves")
-	c.Flags().StringVar(&m.logLevel, "log-level", m.logLevel, "error, warn, info, debug or trace")
-	c.Flags().StringVar(&m.logFile, "log-file", "", "where a background mount logs [the system's log]")
+	c.Flags().BoolVarP(&m.Background, "daemon", "d", false, "run in the background, and return once the mount is ready")
+	c.Flags().StringVar(&m.logLevel, "log-level", m.logLevel, "log level: error, warn, info, debug or trace")
+	c.Flags().StringVar(&m.logFile, "log-file", "", "file to which a background mount logs instead of syslog")
 	return c
 }
 
@@ -292,11 +300,10 @@ func Command(env *cli.Env) *cobra.Command {
 func UmountCommand(env *cli.Env) *cobra.Command {
 	var lazy bool
 	c := &cobra.Command{
-		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount what dfs mount has mounted",
-		Long: `Unmount what dfs mount has mounted, once the cluster has everything that programs have done on it.
+		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount a dfs file system",
+		Long: `Write all pending changes to the cluster, and then unmount DIR.
 
-While masters or chunkservers are away it waits, and says for what; an interrupt leaves DIR mounted.
-With -f, as with umount(8), it does not wait: the mount's process stays until the cluster has everything.`,
+If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !lazy {
@@ -306,7 +313,7 @@ With -f, as with umount(8), it does not wait: the mount's process stays until th
 			}
 			err := fusefs.Unmount(args[0], lazy)
 			if fusefs.IsBusy(err) {
-				return fmt.Errorf("%w; programs use it (see: fuser -vm %s); -f detaches it all the same", err, quote.Shell(args[0]))
+				return fmt.Errorf("%w; programs are using the mount (list them with: fuser -vm %s); use -f to detach it anyway", err, quote.Shell(args[0]))
 			}
 			if fusefs.IsNotMounted(err) {
 				return fmt.Errorf("%s: nothing is mounted there", args[0])
@@ -314,7 +321,7 @@ With -f, as with umount(8), it does not wait: the mount's process stays until th
 			return err
 		},
 	}
-	c.Flags().BoolVarP(&lazy, "force", "f", false, "do not wait, and detach a mount that is in use: it ends when its last user does")
+	c.Flags().BoolVarP(&lazy, "force", "f", false, "do not wait, and detach the mount even if it is busy; it ends when the last program stops using it")
 	return c
 }
 
@@ -382,7 +389,7 @@ func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) error {
 	sayAt := time.Now().Add(pendingReportDelay)
 	for now := first; now.err == nil; {
 		if now.Lost > first.Lost {
-			return fmt.Errorf("%s: changes of names that programs had made came to nothing (the mount's log has them); %s is still mounted", dir, dir)
+			return fmt.Errorf("%s: some write-back directory changes failed and are lost (the mount's log lists them); %s is still mounted", dir, dir)
 		}
 		if now.Pending == "" {
 			return nil
@@ -419,7 +426,7 @@ func (m *Args) run(ctx context.Context, env *cli.Env) error {
 	if m.Background {
 		return m.spawn(ctx, env)
 	}
-	return m.serve(ctx, env, env.Err, func(notice string) { fmt.Fprintf(env.Err, "%s%s is mounted; Ctrl-C unmounts it\n", notice, m.Dir) })
+	return m.serve(ctx, env, env.Err, func(notice string) { fmt.Fprintf(env.Err, "%s%s is mounted; press Ctrl-C to unmount it\n", notice, m.Dir) })
 }
 
 // cluster returns the cluster to mount.
@@ -463,7 +470,7 @@ func (m *Args) serve(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 	watched.mount.Store(a.mount)
 	notice := ""
 	if a.dialErr != nil {
-		notice = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.dialErr, m.Dir)
+		notice = fmt.Sprintf("%v; programs that use %s will block until the cluster is reachable\n", a.dialErr, m.Dir)
 	}
 	ready(notice)
 	select {
@@ -487,7 +494,7 @@ type ActiveMount struct {
 // Attach mounts the cluster. When it fails, nothing is left mounted.
 func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, error) {
 	if show := m.Opts.Show; m.Opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
-		return nil, &cli.UsageError{Text: "mount: -o idmap is for root, and goes without bg, uid, gid and umask: the kernel needs to know what is true"}
+		return nil, &cli.UsageError{Text: "mount: -o idmap requires root, and cannot be combined with bg, uid, gid or umask, because the kernel needs the real owners and permissions"}
 	}
 	timeout := MountDialTimeout
 	if m.retryInBackground {
@@ -531,7 +538,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		return nil, 0, where.DialError(err)
 	}
 	if m.Opts.Mapped && c.CountsAs(client.Caller{}).UID != 0 {
-		return nil, 0, errors.Join(errors.New("idmap: this machine may not ask the cluster as root: it needs a token made with --root"), c.Close())
+		return nil, 0, errors.Join(errors.New("idmap: this machine has no root access to the cluster; log in with a token that was created with --root"), c.Close())
 	}
 	if m.Subdir == "" {
 		return c, dfs.RootInode, nil
@@ -556,10 +563,10 @@ func (m *Args) retryConnect(ctx context.Context, where cli.Target, a *ActiveMoun
 			told = kind
 			if errors.Is(why, dfserr.ErrNoAccess) {
 				a.mount.Refuse(why)
-				m.Opts.Logger.Warn("programs that use the mount get errors", "dir", m.Dir, "because", why)
+				m.Opts.Logger.Warn("access to the cluster denied; requests on the mount fail", "dir", m.Dir, "error", why)
 			} else {
 				a.mount.Refuse(nil)
-				m.Opts.Logger.Warn("programs that use the mount wait for the cluster", "dir", m.Dir, "because", why)
+				m.Opts.Logger.Warn("cluster unreachable; requests on the mount block", "dir", m.Dir, "error", why)
 			}
 		}
 		if pause.Wait(ctx) != nil {
@@ -582,10 +589,10 @@ func (m *Args) begin(ctx context.Context, a *ActiveMount, c *client.Client, root
 		return
 	}
 	// Other users share root's mount, so issue certificates to them.
-	failed := func(err error) { m.Opts.Logger.Warn("a user of this machine has got no certificate", "error", err) }
+	failed := func(err error) { m.Opts.Logger.Warn("cannot issue a certificate to a local user", "error", err) }
 	var err error
 	if a.close, err = join.ServeLogins(ctx, nil, where.RunDir, filepath.Join(join.ConfigDir(), "login"), where.Masters, failed); err != nil {
-		m.Opts.Logger.Warn("users of this machine have to log in themselves to use the shell", "error", err)
+		m.Opts.Logger.Warn("cannot issue certificates to local users; they must run 'dfs login' to use the shell", "error", err)
 	}
 }
 
@@ -659,7 +666,7 @@ func (m *Args) spawn(ctx context.Context, env *cli.Env) error {
 			cli.PrintWrapped(env.Err, "%s", notice)
 			return nil
 		case text == "":
-			return fmt.Errorf("the background process ended without mounting: %w", cmd.Wait())
+			return fmt.Errorf("the background process exited before mounting: %w", cmd.Wait())
 		}
 		_ = cmd.Wait() // text holds the reason
 		return errors.New(text)

@@ -117,7 +117,7 @@ func (c *FS) Link(ctx context.Context, old, new string) error {
 	err := c.Client.Link(ctx, old, new)
 	if errors.Is(err, client.ErrNotPermitted) {
 		if info, infoErr := c.lstat(ctx, old); infoErr == nil && !info.Mode.IsDir() {
-			return &cli.Refusal{Text: "Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=" +
+			return &cli.Refusal{Text: "Permission denied: to create a hard link, you must own the file or have read and write access to it: user=" +
 				c.user() + ", inode=" + c.inode(old, info), Err: err}
 		}
 	}
@@ -139,9 +139,9 @@ func (c *FS) RemoveAll(ctx context.Context, path string) error {
 		return explained
 	}
 	if errors.Is(err, client.ErrNotPermitted) && c.IDs.UID == 0 { // only an inode flag can stop root
-		return &cli.Refusal{Text: "Operation not permitted: something in \"" + path + "\" is immutable or append-only; lsattr -R on a mount shows what", Err: err}
+		return &cli.Refusal{Text: "Operation not permitted: an entry below \"" + path + "\" is immutable or append-only; find it with lsattr -R on a mount", Err: err}
 	}
-	return &cli.Refusal{Text: "Permission denied: user=" + c.user() + " may not remove all that is in \"" + path + "\"", Err: err}
+	return &cli.Refusal{Text: "Permission denied: user=" + c.user() + " lacks permission to remove some entries below \"" + path + "\"", Err: err}
 }
 
 // Rename moves old to new. Without replace, an existing new is fs.ErrExist.

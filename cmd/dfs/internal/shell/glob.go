@@ -77,7 +77,7 @@ func ExpandBraces(pattern string) ([]string, error) {
 				}
 				all = append(all, more...)
 				if len(all) > maxPatterns {
-					return nil, dfserr.Errorf(dfserr.ErrInvalid, "pattern %.60q stands for more than %d paths", pattern, maxPatterns)
+					return nil, dfserr.Errorf(dfserr.ErrInvalid, "pattern %.60q expands to more than %d paths", pattern, maxPatterns)
 				}
 			}
 			return all, nil

@@ -56,7 +56,7 @@ func (o Operand) SizeKnown() error {
 		return nil
 	}
 	return cli.Failuref(o.Shown,
-		"Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s",
+		"Cannot determine the exact length (at least %d bytes): no chunkserver with the last chunk responds; run dfs fsck %s",
 		o.Info.Size, quote.Operand(o.Shown))
 }
 
@@ -89,7 +89,7 @@ func RefuseScheme(arg string) error {
 		return nil
 	}
 	return &cli.OperandError{
-		Path: arg, Text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name),
+		Path: arg, Text: fmt.Sprintf("the scheme %s:// is not supported; use a plain path, and select the cluster with --masters host:port", name),
 		Err: dfserr.ErrInvalid,
 	}
 }

@@ -33,7 +33,7 @@ func (c *FS) user() string {
 	if c.IDs.UID == c.env.IDs.UID {
 		return is
 	}
-	return fmt.Sprintf("%s (as %s counts here: see 'dfs admin token --help')", c.env.Names.User(c.IDs.UID), is)
+	return fmt.Sprintf("%s (%s is mapped to this user: see 'dfs admin token --help')", c.env.Names.User(c.IDs.UID), is)
 }
 
 // inode describes an inode by path, owner, group and permissions.
@@ -69,9 +69,9 @@ func (c *FS) explainFlags(ctx context.Context, err error, paths ...string) error
 		for _, at := range []string{path, ParentOf(path)} {
 			switch info, _ := c.stat(ctx, at); {
 			case info.Flags&client.Immutable != 0:
-				return &cli.Refusal{Text: "Operation not permitted: \"" + at + "\" is immutable; root ends that on a mount, with chattr -i", Err: err}
+				return &cli.Refusal{Text: "Operation not permitted: \"" + at + "\" is immutable; root can clear the flag with chattr -i on a mount", Err: err}
 			case info.Flags&client.AppendOnly != 0:
-				return &cli.Refusal{Text: "Operation not permitted: \"" + at + "\" is append-only; root ends that on a mount, with chattr -a", Err: err}
+				return &cli.Refusal{Text: "Operation not permitted: \"" + at + "\" is append-only; root can clear the flag with chattr -a on a mount", Err: err}
 			}
 		}
 	}
@@ -110,7 +110,7 @@ func (c *FS) protectedSymlink(ctx context.Context, path string, parent *FileInfo
 		link.UID == c.IDs.UID || link.UID == parent.UID {
 		return ""
 	}
-	return "a symbolic link of somebody else's is not followed in a directory with the sticky bit: " + c.inode(path, link)
+	return "cannot follow another user's symbolic link in a sticky directory: " + c.inode(path, link)
 }
 
 // prefixes yields "/", "/a" and "/a/b" for /a/b.

@@ -79,9 +79,9 @@ func (f Flag) longName() string {
 // GlobalFlags are options of every verb.
 func GlobalFlags(printsJSON bool) []Flag {
 	defs := []Flag{
-		{Name: "--masters", Long: "masters", Value: "host:port,…", Help: "the cluster's masters (else DFS_MASTERS, else the current cluster)"},
-		{Name: "fs", Long: "fs", Value: "dfs://host:port", Help: "the same as an address"},
-		{Name: "--log-level", Long: "log-level", Value: "level", Help: "what the client logs to standard error: off, error, warn, info, debug"},
+		{Name: "--masters", Long: "masters", Value: "host:port,…", Help: "addresses of the masters; defaults to DFS_MASTERS, then to the current cluster"},
+		{Name: "fs", Long: "fs", Value: "dfs://host:port", Help: "like --masters, but as a URI"},
+		{Name: "--log-level", Long: "log-level", Value: "level", Help: "level of the client's log on standard error: off, error, warn, info, debug or trace"},
 		{Name: "help", Long: "help", Help: "show this help"},
 	}
 	if printsJSON {
@@ -356,7 +356,7 @@ func (v *Verb) UsageLine() string {
 func PrintVerbHelp(env *cli.Env, v *Verb) {
 	text := fmt.Sprintf("%s\n\n%s\n", v.UsageLine(), v.Description())
 	if len(v.Aliases) > 0 {
-		text += fmt.Sprintf("\nAlso: %s\n", strings.Join(v.Aliases, ", "))
+		text += fmt.Sprintf("\nAliases: %s\n", strings.Join(v.Aliases, ", "))
 	}
 	text += "\nOptions:\n" + OptionsText(append(slices.Clone(v.Flags), GlobalFlags(v.PrintsJSON)...))
 	env.PrintHelp(text)

@@ -57,7 +57,7 @@ func TargetIn(ctx context.Context, sh *shell.Shell, dst shell.Operand, base stri
 		return dst, nil
 	}
 	if base == "" || base == "." || base == ".." {
-		return shell.Operand{}, cli.Failuref(dst.Shown, "the source has no name of its own; give the full destination")
+		return shell.Operand{}, cli.Failuref(dst.Shown, "cannot derive a file name from the source; specify the full destination path")
 	}
 	target := dst.Within(base)
 	return target, sh.Fill(ctx, &target, false)

@@ -50,7 +50,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		switch {
 		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
-			return cli.Failuref(src.Shown, "has no name of its own; give the full destination")
+			return cli.Failuref(src.Shown, "cannot derive a file name from this source; specify the full destination path")
 		default:
 			to = inside.within(base)
 		}
@@ -233,7 +233,7 @@ func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMod
 		}
 		if was := (localSource{info: now}).Info(); was.uid != info.uid || was.gid != info.gid {
 			if err := at.chown(info.uid, info.gid); err != nil {
-				return fmt.Errorf("cannot keep the owner %d:%d: %w", info.uid, info.gid, err)
+				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.uid, info.gid, err)
 			}
 		}
 	}
@@ -311,7 +311,7 @@ func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarg
 		}
 		f.Close() //nolint:errcheck // already failed, or closed
 		if removeErr := temp.remove(); removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
-			sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", sh.As, temp.shown, cli.Describe(removeErr))
+			sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", sh.As, temp.shown, cli.Describe(removeErr))
 		}
 	}()
 	w := &localWriter{File: f}

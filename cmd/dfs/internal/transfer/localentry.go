@@ -153,7 +153,7 @@ func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	case there.IsDir():
 		return cli.Failure(p.shown, dfserr.ErrIsDir)
 	case there&fs.ModeSymlink == 0 && !there.IsRegular():
-		return cli.Failuref(p.shown, "is a %s, which is written to only where it is the destination itself", cli.TypeText(there))
+		return cli.Failuref(p.shown, "is a %s; to write to it, specify it as the destination itself", cli.TypeText(there))
 	case there&fs.ModeSymlink != 0 && !replace:
 		return linkInTheWay(p.shown)
 	case !replace:

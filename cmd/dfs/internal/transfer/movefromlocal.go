@@ -15,7 +15,7 @@ func runMoveFromLocal(ctx context.Context, sh *shell.Shell, args []string) error
 		return err
 	}
 	if sh.Failed {
-		sh.Notify("%s: not everything was stored, so nothing was removed here", sh.As)
+		sh.Notify("%s: some files were not stored, so no local files were removed", sh.As)
 		return nil
 	}
 	// Sort a directory's entries before the directory itself.

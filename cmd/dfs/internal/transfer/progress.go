@@ -81,9 +81,9 @@ func (p *Progress) Stored() string {
 	case perhaps == 0:
 		return "stored: " + wording.Count(files, "file")
 	case files == 0:
-		return "stored: perhaps " + wording.Count(perhaps, "file")
+		return "possibly stored: " + wording.Count(perhaps, "file")
 	}
-	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
+	return fmt.Sprintf("stored: %s, and possibly %d more", wording.Count(files, "file"), perhaps)
 }
 
 // stallTimeout is how long a copy may make no progress before the user gets an explanation.
@@ -118,13 +118,13 @@ func StallReason(ctx context.Context, sh *shell.Shell) string {
 	r, err := sh.FS.Admin.ClusterReport(ctx)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
-		return "no master answers"
+		return "no master is responding"
 	case err != nil:
 		return ""
 	case r.Refuses != "":
-		return "the master takes no changes: " + r.Refuses
+		return "the master is rejecting changes: " + r.Refuses
 	case r.SafeMode:
-		return "the master has started, and waits for chunkservers"
+		return "the master is in safe mode until the chunkservers have reported"
 	}
 	return health.RefusesData(r)
 }

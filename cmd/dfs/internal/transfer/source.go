@@ -169,7 +169,7 @@ func (s localSource) checkCycle() error {
 		}
 	}
 	if back {
-		return cli.Failuref(s.path, "leads back into its own path; it was skipped")
+		return cli.Failuref(s.path, "skipped because it links to one of its own parent directories")
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (s localSource) remove() error {
 	}
 	written := now.Size() != s.info.Size() || !now.ModTime().Equal(s.info.ModTime())
 	if !os.SameFile(now, s.info) || written && now.Mode().IsRegular() {
-		return cli.Failuref(s.path, "has changed since it was stored, and stays here")
+		return cli.Failuref(s.path, "not removed, because it has changed since it was stored")
 	}
 	return os.Remove(s.path)
 }
@@ -257,18 +257,18 @@ func (f *localFile) Unchanged(n int64) error {
 	switch {
 	case n < f.was.Size() || now.Size() < f.was.Size():
 		return cli.Failuref(f.path,
-			"changed while it was read (it had %d bytes and became shorter: %d were read, now it has %d); nothing was stored, try again when nobody cuts it",
+			"was truncated during the copy (initial size %d bytes, %d read, current size %d) and was not stored; try again when it is not in use",
 			f.was.Size(), n, now.Size())
 	case now.Size() == f.was.Size() && !now.ModTime().Equal(f.was.ModTime()):
-		return cli.Failuref(f.path, "changed while it was read (it was modified at %s); nothing was stored, try again when nobody writes to it",
+		return cli.Failuref(f.path, "was modified during the copy (at %s) and was not stored; try again when it is not in use",
 			now.ModTime().Format(time.RFC3339Nano))
 	}
 	named, err := os.Stat(f.path)
 	if err != nil {
-		return cli.Failuref(f.path, "vanished while it was read; nothing was stored")
+		return cli.Failuref(f.path, "was removed during the copy and was not stored")
 	}
 	if !os.SameFile(named, now) {
-		return cli.Failuref(f.path, "was replaced while it was read; nothing was stored, try again")
+		return cli.Failuref(f.path, "was replaced during the copy and was not stored; try again")
 	}
 	return nil
 }

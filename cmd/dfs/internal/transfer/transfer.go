@@ -90,7 +90,7 @@ func (zeros) Read(p []byte) (int, error) {
 }
 
 // errShorter means that a file shrank while it was being read.
-var errShorter = errors.New("the file became shorter")
+var errShorter = errors.New("the file was truncated during the copy")
 
 // transfer is like CopyFrames, but preserves the holes of r. shown is r's name for messages.
 func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
@@ -185,7 +185,7 @@ func (r *exactReader) Read(p []byte) (int, error) {
 // at. A corruption error already names the affected bytes.
 func unreadable(shown string, at int64, err error) error {
 	if errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
-		return &cli.OperandError{Path: shown, Text: fmt.Sprintf("Bytes from %d on cannot be read: %v", at, cli.Cause(err)), Err: err}
+		return &cli.OperandError{Path: shown, Text: fmt.Sprintf("Cannot read from offset %d: %v", at, cli.Cause(err)), Err: err}
 	}
 	if errors.Is(err, io.EOF) {
 		return err

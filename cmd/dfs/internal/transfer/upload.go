@@ -164,7 +164,7 @@ func (c *copyJob) checkNotTargetDir(src source) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.targetDirs[inode] {
-		return cli.Failuref(src.Shown(), "is where the copies go; it was skipped")
+		return cli.Failuref(src.Shown(), "skipped because it is the destination of the copy")
 	}
 	return nil
 }
@@ -264,7 +264,7 @@ func (c *copyJob) makeDir(ctx context.Context, target shell.Operand, fresh bool)
 // linkInTheWay returns the error for a symbolic link at a destination below the path from the
 // command line.
 func linkInTheWay(shown string) error {
-	return cli.Failuref(shown, "is a symbolic link, which is not followed; -f replaces it")
+	return cli.Failuref(shown, "is a symbolic link, which is not followed; use -f to replace it")
 }
 
 // makeDirs concurrently creates a directory in target for each directory among items.
@@ -424,7 +424,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 			return err
 		}
 		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
-			return cli.Failuref(target.Shown, "is a fifo, a socket or a device, which a copy does not replace")
+			return cli.Failuref(target.Shown, "is a fifo, socket or device, and cannot be overwritten")
 		}
 		if now.IsDir() && c.force {
 			return cli.Failure(target.Shown, dfserr.ErrIsDir)
@@ -488,7 +488,7 @@ func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 	defer cancel()
 	err := c.sh.FS.Remove(ctx, temp)
 	if err != nil && !cli.IsGone(err) {
-		c.sh.Notify("%s: `%s': could not be removed (%s); it is an unfinished copy", c.sh.As, temp, cli.Describe(err))
+		c.sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", c.sh.As, temp, cli.Describe(err))
 	}
 	return !cli.IsGone(err)
 }
@@ -504,7 +504,7 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target she
 		}
 		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
 			if err := c.sh.FS.Chown(ctx, at, info.uid, info.gid); err != nil {
-				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot keep the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
+				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
 			}
 		}
 	}
