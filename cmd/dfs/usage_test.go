@@ -128,6 +128,18 @@ func TestHelpFits(t *testing.T) {
 	})
 }
 
+// TestHelpMovesDefault checks that wrapping moves an option's default to the first line, and leaves
+// the rest of the description in order.
+func TestHelpMovesDefault(t *testing.T) {
+	var out strings.Builder
+	env := &cli.Env{Out: &out, Columns: 40}
+	env.PrintHelp("  -t n  files to copy in parallel (default 16); more if they are small\n")
+	const want = "-t n (default 16) files to copy in parallel; more if they are small"
+	if got := strings.Join(strings.Fields(out.String()), " "); got != want {
+		t.Errorf("help is %q, want %q", got, want)
+	}
+}
+
 func TestNearest(t *testing.T) {
 	known := []string{"ls", "du", "df", "cp", "mv", "rm", "report", "revert", "checksum"}
 	for word, want := range map[string]string{

@@ -30,13 +30,16 @@ func (env *Env) PrintHelp(text string) {
 				indent += 4
 			}
 			// Move the default value forward, so that it stays on the option's first line.
-			if rest, standard, ok := strings.Cut(line, " (default "); ok && len(line) > env.Columns {
-				line = rest[:m[4]] + "(default " + standard + " " + rest[m[4]:]
+			if d := defaultValue.FindStringIndex(line); d != nil && d[0] > m[4] && len(line) > env.Columns {
+				line = line[:m[4]] + line[d[0]+1:d[1]] + " " + line[m[4]:d[0]] + line[d[1]:]
 			}
 		}
 		fmt.Fprintln(env.Out, fold(line, indent, env.Columns))
 	}
 }
+
+// defaultValue matches the default in an option's description.
+var defaultValue = regexp.MustCompile(` \(default [^)]*\)`)
 
 // PrintWrapped prints a message, and wraps long lines if w is a terminal. A line that begins with a
 // space is a command for the user to copy, so it is never wrapped.
