@@ -76,17 +76,17 @@ func TestConfigPrecedence(t *testing.T) {
 
 func TestConfigErrors(t *testing.T) {
 	for file, want := range map[string]string{
-		"dir = \"/x\"\n  colour = 1\n": "master.toml:2:3: unknown key \"colour\" of master",
+		"dir = \"/x\"\n  colour = 1\n": "master.toml:2:3: unknown key \"colour\" for the master",
 		"[chunk]\nsize = 1\n":          "unknown key \"chunk",
 		"min_replicas = \"many\"\n":    "master.toml:1:",
 		"dead_after = \"soon\"\n":      "\"soon\" is not a duration",
 		"repair_rate = \"much\"\n":     "\"much\" is not a size",
 		"dir = \"/x\"\ndir = \"/y\"\n": "master.toml:2:",
 		"dir =\n":                      "master.toml:1:",
-		"min_replicas = 0\n":           "want 1 to 16",
-		"min_replicas = 17\n":          "want 1 to 16",
+		"min_replicas = 0\n":           "expected 1 to 16",
+		"min_replicas = 17\n":          "expected 1 to 16",
 		"dead_after = \"-1m\"\n":       "dead_after is -1m0s (from ",
-		"cache_size = 0\n":             "want 1MiB to 1TiB",
+		"cache_size = 0\n":             "expected 1MiB to 1TiB",
 	} {
 		if _, _, err := loadMaster(t, file, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", file, err, want)
@@ -121,7 +121,7 @@ func TestConfigRanges(t *testing.T) {
 		"master --dead-after=-1m": 2, "chunkserver --scrub-rate 0": 2, "config show master --repair-copies 0": 2,
 		"mini --log-level loud": 2, "ls --log-level foo /": 255,
 	} {
-		if code, _, errOut := r.run(strings.Fields(line)...); code != want || !strings.Contains(errOut, ": want ") {
+		if code, _, errOut := r.run(strings.Fields(line)...); code != want || !strings.Contains(errOut, ": expected ") {
 			t.Errorf("dfs %s: exit %d %s", line, code, errOut)
 		}
 	}
@@ -171,22 +171,22 @@ func TestConfigAsWritten(t *testing.T) {
 // TestConfigRefusals checks that errors name the key, the value's origin and the allowed values.
 func TestConfigRefusals(t *testing.T) {
 	for file, want := range map[string]string{
-		"log_level = \"loud\"\n":                     `log_level is "loud" (from FILE): want off, error, warn, info, debug or trace`,
-		"log_level = \"\"\n":                         `log_level is "" (from FILE): want off, error, warn, info, debug or trace`,
-		"log_format = \"xml\"\n":                     `log_format is "xml" (from FILE): want text, json or auto`,
-		"fence = \"none\"\n":                         `fence is "none" (from FILE): want auto, process or lease`,
-		"dir = \"\"\n":                               `dir is "" (from FILE): want where the metadata lives`,
+		"log_level = \"loud\"\n":                     `log_level is "loud" (from FILE): expected off, error, warn, info, debug or trace`,
+		"log_level = \"\"\n":                         `log_level is "" (from FILE): expected off, error, warn, info, debug or trace`,
+		"log_format = \"xml\"\n":                     `log_format is "xml" (from FILE): expected text, json or auto`,
+		"fence = \"none\"\n":                         `fence is "none" (from FILE): expected auto, process or lease`,
+		"dir = \"\"\n":                               `dir is "" (from FILE): expected directory that stores the metadata`,
 		"garbage_grace = 60\n":                       `FILE:1:1: garbage_grace: "60" is not a duration such as 500ms, 30s, 1m30s or 12h`,
 		"repair_rate = 1.5\n":                        `FILE:1:1: repair_rate: "1.5" is not a size such as 64MiB`,
-		"listen = true\n":                            `FILE:1:1: listen: want host:port to serve on; loopback only, unless there is a tls_dir`,
-		"min_replicas = 1\n\n[master]\ndir = 1":      `FILE:3:2: unknown key "master" of master; its keys stand alone, in no table`,
-		"# x\nded_after = \"1m\"\n":                  `FILE:2:1: unknown key "ded_after" of master; did you mean dead_after?`,
-		"dir = [\"/a\"]\n":                           `FILE:1:1: dir: want where the metadata lives`,
-		"dead-after = \"1m\"\ndead_after = \"2m\"\n": `FILE:2:1: dead_after is given twice`,
-		"dir\u00a0= \"/a\"\n":                        `FILE:1:4: the character U+00A0 looks like a blank and is none: type a blank in its place`,
-		"dir = \"~/dfs\"\n":                          `dir is "~/dfs" (from FILE): want a path that begins with /: only shells know what ~ is`,
-		"# x\ndir = \"gr\xf6\xdfe\"\n":               `FILE: line 2:10: the byte 0xf6 is not UTF-8; save the file in that encoding`,
-		"\xff\xfed\x00i":                             `FILE: the text is in UTF-16, and its last character is cut`,
+		"listen = true\n":                            `FILE:1:1: listen: expected host:port to listen on; it must be a loopback address unless tls_dir is set`,
+		"min_replicas = 1\n\n[master]\ndir = 1":      `FILE:3:2: unknown key "master" for the master; write the keys at the top level, without a [table] header`,
+		"# x\nded_after = \"1m\"\n":                  `FILE:2:1: unknown key "ded_after" for the master; did you mean dead_after?`,
+		"dir = [\"/a\"]\n":                           `FILE:1:1: dir: expected directory that stores the metadata`,
+		"dead-after = \"1m\"\ndead_after = \"2m\"\n": `FILE:2:1: dead_after is set twice`,
+		"dir\u00a0= \"/a\"\n":                        `FILE:1:4: the character U+00A0 looks like a space but is not valid in TOML; replace it with an ordinary space`,
+		"dir = \"~/dfs\"\n":                          `dir is "~/dfs" (from FILE): expected an absolute path, because dfs does not expand ~`,
+		"# x\ndir = \"gr\xf6\xdfe\"\n":               `FILE: line 2:10: the byte 0xf6 is not valid UTF-8; save the file as UTF-8`,
+		"\xff\xfed\x00i":                             `FILE: the text is UTF-16 and ends in the middle of a character`,
 	} {
 		_, _, err := loadMaster(t, file, nil)
 		if err == nil {
@@ -202,19 +202,19 @@ func TestConfigRefusals(t *testing.T) {
 		variable, value, line, want string
 		code                        int
 	}{
-		{"DFS_MASTERS", " , ", "ls /", "ls: DFS_MASTERS: it is empty: want host:port of every master\n", 1},
+		{"DFS_MASTERS", " , ", "ls /", "ls: DFS_MASTERS: the list is empty: expected host:port of every master\n", 1},
 		{"DFS_MASTERS", "a:b", "ls /", "ls: DFS_MASTERS: \"a:b\" is not a list of host:port\n", 1},
-		{"DFS_LOG_LEVEL", "", "ls /", "ls: DFS_LOG_LEVEL is \"\": want off, error, warn, info, debug or trace\n", 1},
-		{"DFS_MASTER_LOG_LEVEL", "", "master", "dfs: log_level is \"\" (from DFS_MASTER_LOG_LEVEL): want off, error, warn, info, debug or trace\n", 1},
-		{"DFS_MASTER_CONFIG", "", "master", "dfs: DFS_MASTER_CONFIG is empty: want a TOML file\n", 1},
-		{"DFS_CHUNKSERVER_DIRS", "", "chunkserver", "dfs: dirs is [] (from DFS_CHUNKSERVER_DIRS): want data directories, one per disk\n", 1},
-		{"DFS_CHUNKSERVER_MASTERS", "a:b", "chunkserver", "dfs: masters is [\"a:b\"] (from DFS_CHUNKSERVER_MASTERS): want host:port of every master\n", 1},
+		{"DFS_LOG_LEVEL", "", "ls /", "ls: DFS_LOG_LEVEL is \"\": expected off, error, warn, info, debug or trace\n", 1},
+		{"DFS_MASTER_LOG_LEVEL", "", "master", "dfs: log_level is \"\" (from DFS_MASTER_LOG_LEVEL): expected off, error, warn, info, debug or trace\n", 1},
+		{"DFS_MASTER_CONFIG", "", "master", "dfs: DFS_MASTER_CONFIG is empty: expected a TOML file\n", 1},
+		{"DFS_CHUNKSERVER_DIRS", "", "chunkserver", "dfs: dirs is [] (from DFS_CHUNKSERVER_DIRS): expected data directories, one per disk\n", 1},
+		{"DFS_CHUNKSERVER_MASTERS", "a:b", "chunkserver", "dfs: masters is [\"a:b\"] (from DFS_CHUNKSERVER_MASTERS): expected host:port of every master\n", 1},
 		{
 			"", "", "master --pprof 7400",
-			"dfs: pprof is \"7400\" (from --pprof): want host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none\n",
+			"dfs: pprof is \"7400\" (from --pprof): expected host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them; loopback only\n",
 			2,
 		},
-		{"", "", "master --config=", "dfs: --config is empty: want a TOML file\n", 2},
+		{"", "", "master --config=", "dfs: --config is empty: expected a TOML file\n", 2},
 	} {
 		r.env.Lookup = lookupIn(map[string]string{c.variable: c.value})
 		if code, _, errOut := r.run(strings.Fields(c.line)...); code != c.code || errOut != c.want {
@@ -410,9 +410,9 @@ func TestNoClusterThere(t *testing.T) {
 		return nil, fmt.Errorf("cannot reach the cluster at %s: %w", where.Masters[0], dfserr.Errorf(refused, "cannot reach %s", where.Masters[0]))
 	}
 	for line, want := range map[string]string{
-		"ls /": "ls: No cluster runs at 127.0.0.1:7400 (from " + r.env.CurrentFile() +
-			"): connection refused; 'dfs mini' or 'dfs local up' starts one\n",
-		"--masters 127.0.0.1:1 ls /": "ls: No cluster runs at 127.0.0.1:1 (from --masters): connection refused\n",
+		"ls /": "ls: No cluster is running at 127.0.0.1:7400 (from " + r.env.CurrentFile() +
+			"): connection refused; start one with 'dfs mini' or 'dfs local up'\n",
+		"--masters 127.0.0.1:1 ls /": "ls: No cluster is running at 127.0.0.1:1 (from --masters): connection refused\n",
 	} {
 		if code, _, errOut := r.run(strings.Fields(line)...); code != 1 || errOut != want {
 			t.Errorf("dfs %s: exit %d\n%s", line, code, errOut)
@@ -424,7 +424,7 @@ func TestNoClusterThere(t *testing.T) {
 func TestConfigShowInstalled(t *testing.T) {
 	r := newRig(t)
 	file := r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\nreserve = 1\n")
-	if code, _, errOut := r.run("config", "show"); code != 1 || !strings.Contains(errOut, `unknown key "reserve" of master`) {
+	if code, _, errOut := r.run("config", "show"); code != 1 || !strings.Contains(errOut, `unknown key "reserve" for the master`) {
 		t.Errorf("a wrong file: exit %d %s", code, errOut)
 	}
 	r.local("etc/master.toml", "listen = \"127.0.0.1:7\"\n")

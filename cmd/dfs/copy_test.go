@@ -151,7 +151,7 @@ func TestPutKeepsOutOfTheWay(t *testing.T) {
 		"mv /d /d/e":                              "mv: `/d' to `/d/e': is a subdirectory of itself",
 		"put " + r.dir + "/none " + large + " /d": "put: `" + r.dir + "/none': No such file or directory",
 		"put -f " + small + " /d -f":              "put: `/d': No such file",
-		"ls dfs://a/x dfs://b/x":                  "ls: `dfs://b/x': names another cluster than dfs://a; one command works on one cluster",
+		"ls dfs://a/x dfs://b/x":                  "ls: `dfs://b/x': is not in the cluster dfs://a; all paths of a command must be in the same cluster",
 	} {
 		code, _, errOut := r.run(strings.Fields(line)...)
 		if got, _, _ := strings.Cut(errOut, "\n"); code == 0 || got != want && want != "put: `/d': No such file" {
@@ -201,10 +201,10 @@ func TestStandardStreams(t *testing.T) {
 // final name.
 func TestSourceChanges(t *testing.T) {
 	for name, change := range map[string]func(path string) error{
-		"changed while it was read (it had": func(path string) error { return os.WriteFile(path, []byte("short"), 0o644) },
-		"changed while it was read (it was": func(path string) error { return os.Chtimes(path, time.Now(), recordedAt) },
-		"vanished while it was read":        os.Remove,
-		"was replaced while it was read": func(path string) error {
+		"was truncated during the copy": func(path string) error { return os.WriteFile(path, []byte("short"), 0o644) },
+		"was modified during the copy":  func(path string) error { return os.Chtimes(path, time.Now(), recordedAt) },
+		"was removed during the copy":   os.Remove,
+		"was replaced during the copy": func(path string) error {
 			return os.Rename(filepath.Join(filepath.Dir(path), "other"), path)
 		},
 	} {
@@ -291,7 +291,7 @@ func TestInterrupt(t *testing.T) {
 						t.Errorf("step %d: %s holds %d of %d bytes", step, path, len(got), len(want))
 					}
 				}
-				if specified := strings.Contains(errOut, ": interrupted; stored: "); specified != (there > 0) && !strings.Contains(errOut, "perhaps") {
+				if specified := strings.Contains(errOut, ": interrupted; stored: "); specified != (there > 0) && !strings.Contains(errOut, "possibly") {
 					t.Errorf("step %d: %d files are there\n%s", step, there, errOut)
 				}
 			}

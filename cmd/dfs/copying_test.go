@@ -151,7 +151,7 @@ func TestPutFollowsLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	line := func(name, text string) string { return "put: `" + tree + "/" + name + "': " + text }
-	const back = "leads back into its own path; it was skipped"
+	const back = "skipped because it links to one of its own parent directories"
 	r.fails([]string{
 		line("none", "No such file or directory"), line("round", "Too many levels of symbolic links"), line("own", back),
 		line("sub/up", back), line("above", back),
@@ -249,7 +249,7 @@ func TestIntoItself(t *testing.T) {
 	r.ok("rm", "-r", "/a/b/z")
 	r.fails([]string{in("mv", "/a", "/link/x")}, "mv", "/a", "/link/x")
 	// Below the target a link leads into the source: /m/a/b is /a/b/c.
-	r.fails([]string{"cp: `/m/a/b': is a symbolic link, which is not followed; -f replaces it"}, "cp", "/a", "/m")
+	r.fails([]string{"cp: `/m/a/b': is a symbolic link, which is not followed; use -f to replace it"}, "cp", "/a", "/m")
 	if got := r.ok("ls", "-C", "-R", "/a"); got != "/a/b\n/a/b/c\n/a/f\n" {
 		t.Errorf("/a holds\n%s", got)
 	}
@@ -446,7 +446,7 @@ func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 		return errors.Join(err, f.Close())
 	}
 	code, _, errOut := r.run("moveFromLocal", "-t", "1", filepath.Join(r.dir, "tree"), "/t")
-	if code != cli.ExitFailed || !strings.Contains(errOut, "`"+log+"': has changed since it was stored, and stays here") {
+	if code != cli.ExitFailed || !strings.Contains(errOut, "`"+log+"': not removed, because it has changed since it was stored") {
 		t.Errorf("exit %d: %s", code, errOut)
 	}
 	for path, there := range map[string]bool{

@@ -268,7 +268,7 @@ func TestLocalCluster(t *testing.T) {
 		}
 	}
 	w.ok("local", "down", "--dir", dir)
-	if code, _, errOut := w.dfs("ls", "/"); code != 1 || !strings.Contains(errOut, "No cluster is known") {
+	if code, _, errOut := w.dfs("ls", "/"); code != 1 || !strings.Contains(errOut, "No cluster is configured") {
 		t.Errorf("ls without a cluster: exit %d %s", code, errOut)
 	}
 	w.ok("local", "up", "--dir", dir, "--chunkservers", "3")

@@ -166,7 +166,7 @@ func TestHealthUnknown(t *testing.T) {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}
 	r.env.ConfigDir = t.TempDir()
-	if code, out, _ := r.run("admin", "health"); code != 3 || !strings.HasPrefix(out, "UNKNOWN: No cluster is known") {
+	if code, out, _ := r.run("admin", "health"); code != 3 || !strings.HasPrefix(out, "UNKNOWN: No cluster is configured") {
 		t.Errorf("without a cluster: exit %d\n%s", code, out)
 	}
 }

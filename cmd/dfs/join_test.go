@@ -118,7 +118,7 @@ func TestNoMasterYet(t *testing.T) {
 		auth.Chunkserver: "join --config-dir " + r.dir + "/etc --data-dir " + r.dir + "/var 127.0.0.1:1",
 	} {
 		token := auth.NewToken(role, ca.KeyHash(), time.Now().Add(time.Hour))
-		want := "dfs: no cluster runs at 127.0.0.1:1: connection refused: is 'dfs master' running there?\n"
+		want := "dfs: no cluster is running at 127.0.0.1:1: connection refused: is 'dfs master' running there?\n"
 		if code, _, errOut := r.run(append(strings.Fields(line), token.String())...); code != cli.ExitFailed || errOut != want {
 			t.Errorf("%s: exit %d\n%s", line, code, errOut)
 		}

@@ -72,7 +72,7 @@ func TestGetStaysInItsDirectory(t *testing.T) {
 	r.place("/shared/a/", "", time.Time{})
 	r.place("/shared/a/authorized_keys", "mine", time.Time{})
 	r.place("/shared/b", "mine", time.Time{})
-	const refused = "': is a symbolic link, which is not followed; -f replaces it"
+	const refused = "': is a symbolic link, which is not followed; use -f to replace it"
 	r.fails([]string{"get: `" + copies + "/a" + refused, "get: `" + copies + "/b" + refused}, "get", "/shared/*", copies)
 	r.ok("get", "-f", "-p", "/shared/*", copies)
 	if _, err := os.Stat(filepath.Join(elsewhere, "authorized_keys")); err == nil {
@@ -103,7 +103,7 @@ func TestGetMeetsDevices(t *testing.T) {
 		t.Fatal(err)
 	}
 	written := newPipe(t, pipe)
-	want := "get: `" + pipe + "': is a fifo, which is written to only where it is the destination itself"
+	want := "get: `" + pipe + "': is a fifo; to write to it, specify it as the destination itself"
 	r.fails([]string{want}, "get", "/d/pipe", filepath.Dir(pipe))
 	r.fails([]string{want}, "get", "-f", "/d/pipe", filepath.Dir(pipe))
 	r.ok("get", "/d/pipe", pipe)
@@ -169,7 +169,7 @@ func TestNamesLeadNowhere(t *testing.T) {
 	if code, _, errOut := r.run("get", "/d/sub", into); code != cli.ExitFailed || strings.Count(errOut, "\n") != 6 {
 		t.Errorf("exit %d\n%s", code, errOut)
 	}
-	r.fails([]string{"get: `/d/sub/..': has no name of its own; give the full destination"}, "get", "/d/sub/..", into)
+	r.fails([]string{"get: `/d/sub/..': cannot derive a file name from this source; specify the full destination path"}, "get", "/d/sub/..", into)
 	var all []string
 	err := filepath.WalkDir(filepath.Join(r.dir, "a"), func(path string, _ fs.DirEntry, err error) error {
 		all = append(all, strings.TrimPrefix(path, r.dir))
@@ -204,7 +204,7 @@ func TestCopiesStayBelow(t *testing.T) {
 				}
 				verb := args[0]
 				r.fails([]string{
-					verb + ": `/d/tree/sub': is a symbolic link, which is not followed; -f replaces it",
+					verb + ": `/d/tree/sub': is a symbolic link, which is not followed; use -f to replace it",
 					verb + ": `/d/tree/small': File exists", verb + ": `/d/tree/large': File exists",
 				}, args...)
 				r.ok(append([]string{verb, "-f"}, args[1:]...)...)

@@ -47,7 +47,7 @@ func TestEndOfCurrentCluster(t *testing.T) {
 	}
 	says("")
 	r.env.DropCurrent(t.Context(), []string{"127.0.0.1:7401"})
-	const line = "dfs: the cluster at 127.0.0.1:7401 has ended, and commands go to the one at 192.0.2.1:7400\n"
+	const line = "dfs: the cluster at 127.0.0.1:7401 has stopped; using the cluster at 192.0.2.1:7400\n"
 	says(line)
 	if code, _, errOut := r.run("--masters", "192.0.2.1", "ls", "/"); code != 0 || errOut != "" {
 		t.Errorf("to whoever names the cluster it is said, too: exit %d %s", code, errOut)
@@ -79,7 +79,7 @@ func TestEarlierLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.loginTo(2, own.Masters...)
-	want := "dfs: at " + own.Masters[0] + " is cluster 0000000000000001 again, of an earlier login, and not 0000000000000002\n"
+	want := "dfs: " + own.Masters[0] + " belongs to cluster 0000000000000001 again, not to cluster 0000000000000002; using your earlier login\n"
 	for i, line := range []string{want, want, ""} {
 		r.env.ErrIsTerminal = i > 0
 		if code, _, errOut := r.run("rm", "-r", "-f", "/nothing"); code != 0 || errOut != line {
@@ -94,8 +94,8 @@ func TestEmptyMasters(t *testing.T) {
 	r := newRig(t)
 	current := "127.0.0.1:7400 (from " + r.env.CurrentFile() + ")\n"
 	for _, c := range []struct{ variable, line, says string }{
-		{"", "ls /", "dfs: DFS_MASTERS is empty and does not count: this is the cluster at " + current},
-		{"e:1", "--masters= ls /", "dfs: --masters is empty and does not count: this is the cluster at e:1 (from DFS_MASTERS)\n"},
+		{"", "ls /", "dfs: ignoring DFS_MASTERS because it is empty; using the cluster at " + current},
+		{"e:1", "--masters= ls /", "dfs: ignoring --masters because it is empty; using the cluster at e:1 (from DFS_MASTERS)\n"},
 		{"e:1", "ls /", ""},
 		{"", "--masters f:1 ls /", ""},
 	} {
@@ -118,14 +118,14 @@ func TestLogout(t *testing.T) {
 		says   string
 		ending []*join.Membership
 	}{
-		{"192.0.2.9", 1, `no login for 192\.0\.2\.9`, nil},
+		{"192.0.2.9", 1, `not logged in to 192\.0\.2\.9`, nil},
 		{
-			"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400, where this was client ws1: removed .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`,
+			"", 0, `cluster 0000000000000004 at 192\.0\.2\.4:7400 \(client ws1\): removed .*\nThe current cluster is now 192\.0\.2\.2:7400`,
 			[]*join.Membership{fourth},
 		},
-		{"0000000000000001", 0, `cluster 0000000000000001 .*\nCommands go to the cluster at 192\.0\.2\.2:7400 now`, []*join.Membership{first}},
+		{"0000000000000001", 0, `cluster 0000000000000001 .*\nThe current cluster is now 192\.0\.2\.2:7400`, []*join.Membership{first}},
 		{"192.0.2.2", 0, `^(Logged out of cluster 000000000000000[23] .*\n){2}$`, []*join.Membership{second, third}},
-		{"", 1, `no cluster is known`, nil},
+		{"", 1, `no cluster is configured`, nil},
 	} {
 		code, out, errOut := r.run(append([]string{"logout"}, strings.Fields(c.args)...)...)
 		if code != c.code || !regexp.MustCompile(c.says).MatchString(out+errOut) {

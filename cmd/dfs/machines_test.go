@@ -68,7 +68,7 @@ func firstDay(t *testing.T, hosts []*host) {
 		{user, join, "exists"},
 		{first, "dfs admin expel admin init", "No administrator would be left"},
 		{first, "dfs admin expel client nobody", "dfs admin members"},
-		{first, "dfs join " + second.addr, "an operand is missing"},
+		{first, "dfs join " + second.addr, "missing argument"},
 	} {
 		if c.line == join {
 			c.who.file("etc/chunkserver.toml", "")

@@ -35,7 +35,7 @@ func TestMountOptions(t *testing.T) {
 	}
 	for option, want := range map[string]string{
 		"alow_other": "allow_other", "read_ahead=1": "unknown option", "rro": "did you mean ro", "uid=x": "not a number", "umask=9": "not a number",
-		"remount": "unmount it", "attr_timeout=soon": "not a time", "max_readahead=1": "4k to 1g", "subdir=": "needs a value",
+		"remount": "unmount it", "attr_timeout=soon": "not a duration", "max_readahead=1": "4k to 1g", "subdir=": "needs a value",
 	} {
 		if err := m.SetOptions(option); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), option) {
 			t.Errorf("-o %s: %v, want %q", option, err, want)
@@ -219,7 +219,7 @@ func TestMountCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	busy := must(os.Open(filepath.Join(mnt, "sub")))
-	if code, _, errOut := w.dfs("umount", mnt); code != 1 || !strings.Contains(errOut, "programs use it") {
+	if code, _, errOut := w.dfs("umount", mnt); code != 1 || !strings.Contains(errOut, "programs are using the mount") {
 		t.Errorf("umount of a busy mount: exit %d %s", code, errOut)
 	}
 	if err := busy.Close(); err != nil {
@@ -312,7 +312,7 @@ func TestMountBeforeCluster(t *testing.T) {
 	if err := free.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := w.dfs("mount", "-d", "-o", "bg", address+":/sub", mnt); code != 0 || !strings.Contains(errOut, "wait for the cluster") {
+	if code, _, errOut := w.dfs("mount", "-d", "-o", "bg", address+":/sub", mnt); code != 0 || !strings.Contains(errOut, "will block until the cluster is reachable") {
 		t.Fatalf("exit %d %s", code, errOut)
 	}
 	if out, err := exec.Command("df", mnt).CombinedOutput(); err != nil {

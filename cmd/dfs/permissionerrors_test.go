@@ -42,7 +42,7 @@ func TestPermissionDenied(t *testing.T) {
 		},
 		{
 			"ln /g/a.txt /g/b.txt",
-			`ln: Permission denied: only who owns a file, or may read and write it, makes a hard link to it: user=carol, inode="/g/a.txt":root:supergroup:-rw-r--r--`,
+			`ln: Permission denied: to create a hard link, you must own the file or have read and write access to it: user=carol, inode="/g/a.txt":root:supergroup:-rw-r--r--`,
 		},
 		{
 			"cat /g/d/secret/f",
@@ -86,7 +86,7 @@ func TestDeniedToNobody(t *testing.T) {
 	r.ok("touchz", "/g/n.txt")
 	r.ok("chmod", "640", "/g/n.txt")
 	r.env.IDs = cli.Identity{}
-	want := "cat: Permission denied: user=65534 (as root counts here: see 'dfs admin token --help'), access=READ"
+	want := "cat: Permission denied: user=65534 (root is mapped to this user: see 'dfs admin token --help'), access=READ"
 	if code, _, errOut := r.run("cat", "/g/n.txt"); code != 1 || !strings.HasPrefix(errOut, want) {
 		t.Errorf("exit %d: %s", code, errOut)
 	}

@@ -40,7 +40,7 @@ func TestStoredText(t *testing.T) {
 	for _, c := range []struct {
 		files, perhaps int64
 		want           string
-	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "stored: perhaps 2 files"}, {3, 1, "stored: 3 files, and perhaps 1 more"}} {
+	}{{0, 0, "nothing was stored"}, {1, 0, "stored: 1 file"}, {0, 2, "possibly stored: 2 files"}, {3, 1, "stored: 3 files, and possibly 1 more"}} {
 		var p transfer.Progress
 		p.Files.Store(c.files)
 		p.Uncertain.Store(c.perhaps)

@@ -407,7 +407,7 @@ func TestSpellings(t *testing.T) {
 		t.Errorf("dfs -lss says %q", errOut)
 	}
 	if _, out, errOut := r.run("dfsadmin", "-reprt"); out != "" ||
-		errOut != "reprt: Unknown command\nDid you mean report?\n'dfs admin --help' lists the commands.\n" {
+		errOut != "reprt: Unknown command\nDid you mean report?\nRun 'dfs admin --help' for a list of commands.\n" {
 		t.Errorf("dfs dfsadmin -reprt says %q %q", out, errOut)
 	}
 	if a, b := r.ok("help", "ls"), r.ok("ls", "--help"); a != b {
@@ -443,14 +443,14 @@ func TestRefusedOperands(t *testing.T) {
 	r.files()
 	before := r.names()
 	for line, want := range map[string]string{
-		"mkdir -p hdfs://nn:8020/data/x": "mkdir: `hdfs://nn:8020/data/x': there is no hdfs:// here; give the path alone, and name the cluster with --masters host:port",
-		"ls s3a://bucket/*":              "ls: `s3a://bucket/*': there is no s3a:// here; give the path alone, and name the cluster with --masters host:port",
-		"ln hdfs://nn/a /g/b":            "ln: `hdfs://nn/a': there is no hdfs:// here; give the path alone, and name the cluster with --masters host:port",
-		"find /g -newer hdfs://nn/a":     "find: `hdfs://nn/a': there is no hdfs:// here; give the path alone, and name the cluster with --masters host:port",
-		"rm -r .":                        "rm: `.': Invalid argument: . is never removed; name the directory",
-		"rm -r -f /g/d/./":               "rm: `/g/d/.': Invalid argument: . is never removed; name the directory",
-		"rm -r /g/d/..":                  "rm: `/g/d/..': Invalid argument: .. is never removed; name the directory",
-		"rm -r /g/*/..":                  "rm: `/g/d/..': Invalid argument: .. is never removed; name the directory",
+		"mkdir -p hdfs://nn:8020/data/x": "mkdir: `hdfs://nn:8020/data/x': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"ls s3a://bucket/*":              "ls: `s3a://bucket/*': the scheme s3a:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"ln hdfs://nn/a /g/b":            "ln: `hdfs://nn/a': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"find /g -newer hdfs://nn/a":     "find: `hdfs://nn/a': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"rm -r .":                        "rm: `.': Invalid argument: refusing to remove '.'; specify the directory by its name",
+		"rm -r -f /g/d/./":               "rm: `/g/d/.': Invalid argument: refusing to remove '.'; specify the directory by its name",
+		"rm -r /g/d/..":                  "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
+		"rm -r /g/*/..":                  "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
 	} {
 		code, _, errOut := r.run(strings.Fields(line)...)
 		if got, _, _ := strings.Cut(errOut, "\n"); code != 1 || got != want {
@@ -467,7 +467,7 @@ func TestSetrepWait(t *testing.T) {
 	r := newRig(t)
 	r.files()
 	code, out, errOut := r.run("setrep", "-w", "4", "/g/big.bin")
-	if code != 1 || out != "Replication 4 set: /g/big.bin\n" || !strings.Contains(errOut, "4 replicas are wanted and 3 chunkservers are live") {
+	if code != 1 || out != "Replication 4 set: /g/big.bin\n" || !strings.Contains(errOut, "replication 4 exceeds the number of live chunkservers (3)") {
 		t.Errorf("exit %d\n%s%s", code, out, errOut)
 	}
 }

@@ -58,7 +58,7 @@ func FindCluster(env *Env, opts Options, operands []string) (t Target, err error
 	}
 	if given {
 		if _, err := LogLevel(level); err != nil {
-			return t, UsageIfFlag(source, fmt.Errorf("%s is %q: want %s", source, level, LogLevels))
+			return t, UsageIfFlag(source, fmt.Errorf("%s is %q: expected %s", source, level, LogLevels))
 		}
 		t.logLevel = strings.ToLower(strings.TrimSpace(level))
 	}
@@ -151,7 +151,7 @@ func ParseMasters(list string) ([]string, error) {
 		masters = append(masters, net.JoinHostPort(host, port))
 	}
 	if len(masters) == 0 {
-		return nil, errors.New("the list is empty: want host:port of every master")
+		return nil, errors.New("the list is empty: expected host:port of every master")
 	}
 	return masters, nil
 }

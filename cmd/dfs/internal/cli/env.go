@@ -80,7 +80,7 @@ const LogLevels = "off, error, warn, info, debug or trace"
 func LogLevel(text string) (hclog.Level, error) {
 	level := hclog.LevelFromString(text)
 	if level == hclog.NoLevel {
-		return level, fmt.Errorf("log level %q: want %s", text, LogLevels)
+		return level, fmt.Errorf("log level %q: expected %s", text, LogLevels)
 	}
 	return level, nil
 }

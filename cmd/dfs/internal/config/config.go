@@ -93,7 +93,7 @@ func (l *Layered) Load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	}
 	switch {
 	case given && path == "":
-		return cli.UsageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
+		return cli.UsageIfFlag(from, fmt.Errorf("%s is empty: expected a TOML file", from))
 	case given:
 		if err := l.LoadFile(path); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (l *Layered) Check() error {
 		if s.Value.Kind() == reflect.Slice {
 			shown = TOMLText(s)
 		}
-		return cli.UsageIfFlag(l.Origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.Origin[s.Name], want))
+		return cli.UsageIfFlag(l.Origin[s.Name], fmt.Errorf("%s is %s (from %s): expected %s", s.Name, shown, l.Origin[s.Name], want))
 	}
 	return nil
 }

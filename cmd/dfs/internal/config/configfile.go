@@ -62,7 +62,7 @@ func (l *Layered) LoadFile(path string) error {
 		s, ok := known[name]
 		switch {
 		case !ok:
-			err = fmt.Errorf("unknown %[2]s key %[1]q%[3]s", key, l.Section, l.hint(name, given[key]))
+			err = fmt.Errorf("unknown key %q for the %s%s", key, l.Section, l.hint(name, given[key]))
 		case done[name]:
 			err = fmt.Errorf("%s is set twice", name)
 		default:
@@ -101,7 +101,7 @@ func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 		text = fmt.Sprint(v)
 	case bool:
 		if !strings.HasPrefix(s.Tag.Get("choice"), "on") {
-			return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+			return fmt.Errorf("%s: expected %s", s.Name, s.Usage())
 		}
 		text = map[bool]string{true: "on", false: "off"}[v]
 	case []any:
@@ -109,7 +109,7 @@ func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 		for _, item := range v {
 			one, ok := item.(string)
 			if !ok || s.Value.Kind() != reflect.Slice {
-				return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+				return fmt.Errorf("%s: expected %s", s.Name, s.Usage())
 			}
 			list = append(list, strings.TrimSpace(one))
 		}
@@ -117,7 +117,7 @@ func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 		l.Origin[s.Name] = path
 		return nil
 	default:
-		return fmt.Errorf("%s: want %s", s.Name, s.Usage())
+		return fmt.Errorf("%s: expected %s", s.Name, s.Usage())
 	}
 	if err := l.set(s, text, path); err != nil {
 		return fmt.Errorf("%s: %w", s.Name, err)

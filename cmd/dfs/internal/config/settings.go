@@ -17,7 +17,7 @@ type LogSettings struct {
 	LogLevel   string `toml:"log_level" choice:"off, error, warn, info, debug or trace" usage:"log level: off, error, warn, info, debug or trace"`
 	LogFormat  string `toml:"log_format" choice:"text, json or auto" usage:"log format: text, json or auto; auto selects text if standard error is a terminal, and json otherwise"`
 	HTTPListen string `toml:"http_listen" address:"own" empty:"allowed" usage:"host:port on which to serve Prometheus metrics (/metrics) and the health check (/healthz), or empty to disable them; any address is allowed, but there is no encryption or authentication; they reveal the version, load, capacity and disk paths, but no file names, users or data"`
-	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"loopback host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them"`
+	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them; loopback only"`
 }
 
 // Master configure `dfs master`.
@@ -142,7 +142,7 @@ func MasterSettingsIn(path string) (*Master, error) {
 func ParseDeployment(text string) (dfs.Deployment, error) {
 	d, ok := dfs.ParseDeployment(text)
 	if !ok {
-		return "", fmt.Errorf("deployment is %q: want the id that 'dfs relocate' prints", text)
+		return "", fmt.Errorf("deployment is %q: expected the id that 'dfs relocate' prints", text)
 	}
 	return d, nil
 }

@@ -23,7 +23,7 @@ func aclVerbs() []*shell.Verb {
 			Name: "setfacl", Usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", Short: "Change access control lists (ACLs)",
 			Long: "<acl_spec> is a list such as user:ann:rw-,group:ops:r-x,default:other::---. An ACL has at most 32 entries.\n" +
 				"getfacl(1) and setfacl(1) also work on a mount, unless it has the option noacl.\n\n" +
-"Example:\n  dfs setfacl -R -m group:ops:r-x /projects",
+				"Example:\n  dfs setfacl -R -m group:ops:r-x /projects",
 			Flags: []shell.Flag{
 				recursive,
 				{Name: "b", Long: "remove-all", Help: "remove all entries except those for the owner, the group and others"},

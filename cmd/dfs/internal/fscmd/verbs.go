@@ -25,7 +25,7 @@ func treeVerbs() []*shell.Verb {
 	}
 	rm := &shell.Verb{
 		Name: "rm", Usage: "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", Short: "Remove files or directories",
-		Long: "The master removes a directory tree atomically, and removes nothing if you lack permission for any entry in it. A large tree is removed in several steps. " +
+		Long: "With -r, the master removes a tree in one step, or not at all if you lack permission for any entry in it. Only a large tree takes several steps. " +
 			"The space is reclaimed in the background.",
 		Flags: rmFlags, Min: 1, PrintsJSON: true, Run: runRm,
 	}
@@ -77,8 +77,8 @@ func contentVerbs() []*shell.Verb {
 	appendFile := &shell.Verb{
 		Name: "append", Aliases: []string{"appendToFile"}, Usage: "<localsrc> ... <dst>",
 		Short: "Append local files to a file in the cluster",
-Long: "The destination is created if it does not exist. Use - as the source to read standard input.",
-Min: 2, Run: transfer.RunAppend,
+		Long:  "The destination is created if it does not exist. Use - as the source to read standard input.",
+		Min:   2, Run: transfer.RunAppend,
 	}
 	return []*shell.Verb{
 		{
@@ -101,7 +101,7 @@ Min: 2, Run: transfer.RunAppend,
 		{
 			Name: "getmerge", Usage: "[-nl] [-skip-empty-file] <src> ... <localdst>",
 			Short: "Concatenate files into one local file",
-Long: "If a source is a directory, the files in it are concatenated. Use - as the destination to write to standard output.",
+			Long:  "If a source is a directory, the files in it are concatenated. Use - as the destination to write to standard output.",
 			Flags: []shell.Flag{
 				{Name: "nl", Help: "add a newline after each file"},
 				{Name: "skip-empty-file", Help: "with -nl, add no newline after an empty file"},
@@ -185,11 +185,11 @@ func usageVerbs() []*shell.Verb {
 		},
 		{
 			Name: "test", Usage: "-[defswrz] <path>", Short: "Test a path, and report the result in the exit status",
-Long: "The exit status is 0 if the condition is true, and 1 if it is false.",
+			Long: "The exit status is 0 if the condition is true, and 1 if it is false.",
 			Flags: []shell.Flag{
 				{Name: "d", Help: "the path is a directory"},
 				{Name: "e", Help: "the path exists"},
-				{Name: "f", Help: "the path is a regular file"},
+				{Name: "f", Help: "the path exists and is not a directory"},
 				{Name: "s", Help: "the size is greater than zero"},
 				{Name: "w", Help: "you have write permission"},
 				{Name: "r", Help: "you have read permission"},

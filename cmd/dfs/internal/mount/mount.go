@@ -60,7 +60,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8)"},
 	{"masters=A;B", "set the addresses of the masters, separated by semicolons, for an fstab line whose source is \"dfs\""},
 	{"log_file=FILE", "write the log of a background mount to this file instead of syslog"},
-{"log_level=LEVEL", "set the log level: off, error, warn, info, debug or trace; the default is warn"},
+	{"log_level=LEVEL", "set the log level: off, error, warn, info, debug or trace; the default is warn"},
 }
 
 // Args is a parsed command line of `dfs mount`.
@@ -138,7 +138,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 	switch name {
 	case "":
 	case "remount":
-		return errors.New("remounting is not supported; unmount the file system and mount it again")
+		return errors.New("remounting is not supported; to change a mount, unmount it and mount it again")
 	case "ro":
 		m.Opts.ReadOnly = true
 	case "allow_other":
@@ -199,12 +199,12 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 			return err
 		}
 		if size < 4*dfs.KiB || size > dfs.GiB {
-			return fmt.Errorf("%q: want 4k to 1g", value)
+			return fmt.Errorf("%q: expected 4k to 1g", value)
 		}
 		m.Opts.MaxReadahead = uint32(size)
 	case "max_inodes":
 		if m.Opts.MaxInodes, err = strconv.Atoi(value); err != nil || m.Opts.MaxInodes < minInodes {
-			return fmt.Errorf("%q: want a number of at least %d", value, minInodes)
+			return fmt.Errorf("%q: expected a number of at least %d", value, minInodes)
 		}
 	case "http_listen":
 		m.HTTPListen, err = value, config.ListenRule(name, false)(value)
@@ -426,7 +426,9 @@ func (m *Args) run(ctx context.Context, env *cli.Env) error {
 	if m.Background {
 		return m.spawn(ctx, env)
 	}
-	return m.serve(ctx, env, env.Err, func(notice string) { fmt.Fprintf(env.Err, "%s%s is mounted; press Ctrl-C to unmount it\n", notice, m.Dir) })
+	return m.serve(ctx, env, env.Err, func(notice string) {
+		fmt.Fprintf(env.Err, "%s%s is mounted; press Ctrl-C to unmount it\n", notice, m.Dir)
+	})
 }
 
 // cluster returns the cluster to mount.
@@ -773,7 +775,7 @@ func ParseMountHelper(args []string) (*Args, error) {
 		}
 	}
 	if len(operands) != 2 {
-		return nil, fmt.Errorf("want SOURCE and DIR, got %q", operands)
+		return nil, fmt.Errorf("expected SOURCE and DIR, got %q", operands)
 	}
 	if fake {
 		return nil, nil

@@ -118,7 +118,7 @@ func StallReason(ctx context.Context, sh *shell.Shell) string {
 	r, err := sh.FS.Admin.ClusterReport(ctx)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
-		return "no master is responding"
+		return "no master answers"
 	case err != nil:
 		return ""
 	case r.Refuses != "":

@@ -18,7 +18,7 @@ func Verbs() []*shell.Verb {
 			Short: "Copy local files and directories into the cluster",
 			Long: "Use - as the source to read standard input. Symbolic links are followed unless you pass -P. If a file grows during the copy, only its initial length is copied.\n" +
 				"A file appears under its name only when it is complete. An interrupted put removes its partial files. A killed put may leave files named <name>._COPYING_…, which you can delete.\n\n" +
-"Examples:\n  dfs put photos /backup\n  tar -c src | dfs put - /backup/src.tar",
+				"Examples:\n  dfs put photos /backup\n  tar -c src | dfs put - /backup/src.tar",
 			Flags: []shell.Flag{force, keep, keepLinks, recursive, recursiveToo, uploads}, Min: 1, Run: runPut,
 		},
 		{
