@@ -124,13 +124,22 @@ fmt-check: $(TOOLS)/gofumpt ## fail when a file is not formatted
 	@out=$$($(TOOLS)/gofumpt -l $$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$')); \
 	  if [ -n "$$out" ]; then echo "not formatted (run make fmt):"; echo "$$out"; exit 1; fi
 
-gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## generate Go from proto/ (needs Debian's protobuf-compiler)
+gen: gen-proto gen-docs ## generate Go from proto/ (needs Debian's protobuf-compiler), and the reference pages from the help texts
+
+gen-proto: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 	PATH=$(CURDIR)/$(TOOLS):$$PATH protoc -I proto --go_out=paths=source_relative:proto --go-grpc_out=paths=source_relative:proto $(PROTOS)
 
-gen-check: ## fail when generated code differs from proto/
+gen-docs: build ## generate only the reference pages: commands, configuration and mount options
+	bin/dfs man --markdown dfs.1 >docs/reference/commands.md
+	bin/dfs man --markdown dfs.toml.5 >docs/reference/configuration.md
+	bin/dfs man --markdown mount.dfs.8 >docs/reference/mount-options.md
+
+gen-check: ## fail when generated code or a generated reference page is out of date
 	@command -v protoc >/dev/null || { echo "protoc is missing: install Debian's package protobuf-compiler"; exit 1; }
-	@rm -rf out/gen && mkdir -p out/gen && cp -r proto out/gen/before
-	@$(MAKE) -s gen && diff -r proto out/gen/before || { echo "generated code was out of date; make gen has updated it"; exit 1; }
+	@rm -rf out/gen && mkdir -p out/gen && cp -r proto docs/reference out/gen
+	@$(MAKE) -s gen
+	@diff -r out/gen/proto proto && diff -r out/gen/reference docs/reference || \
+	  { echo "generated files were out of date; make gen has updated them"; exit 1; }
 
 cover: ## coverage by package
 	$(GO) test -coverprofile=out/cover.out $(PKGS) && $(GO) tool cover -func=out/cover.out | tail -1
@@ -151,4 +160,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean

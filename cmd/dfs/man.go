@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,113 +16,156 @@ import (
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
+	"dfs/internal/wording"
 	"dfs/master/settings"
 )
 
-// manPages returns the generators of the manual pages, by file name. They take all text about
-// commands, options and keys from the help texts.
-func manPages() map[string]func(p *roff, root *cobra.Command) {
-	return map[string]func(*roff, *cobra.Command){"dfs.1": manOfCommands, "dfs.toml.5": manOfKeys, "mount.dfs.8": manOfMount}
+// manPage is a generated reference page. It takes all text about commands, options and keys from
+// the help texts.
+type manPage struct {
+	name  string // of the man page's file
+	file  string // of the Markdown page, in docs/reference
+	title string // of the Markdown page
+	build func(d *document, root *cobra.Command)
 }
 
-// manCommand prints a manual page, much as the completion command prints its scripts.
+func manPages() []manPage {
+	return []manPage{
+		{"dfs.1", "commands.md", "Command reference", manOfCommands},
+		{"dfs.toml.5", "configuration.md", "Configuration reference", manOfKeys},
+		{"mount.dfs.8", "mount-options.md", "Mount options", manOfMount},
+	}
+}
+
+// topic splits the page's name: dfs.toml.5 gives dfs.toml and 5.
+func (p manPage) topic() (topic, section string) {
+	ext := filepath.Ext(p.name)
+	return strings.TrimSuffix(p.name, ext), ext[1:]
+}
+
+// reference returns the form in which texts refer to the page, such as dfs.toml(5).
+func (p manPage) reference() string {
+	topic, section := p.topic()
+	return topic + "(" + section + ")"
+}
+
+// manCommand prints a reference page, much as the completion command prints its scripts.
 func manCommand(env *cli.Env) *cobra.Command {
-	pages := slices.Sorted(maps.Keys(manPages()))
-	return &cobra.Command{
-		Use: "man " + strings.Join(pages, "|"), Short: "Print a page of the manual", ValidArgs: pages,
-		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
-		Long: "Print a page of the manual, as man(1) reads it: dfs man dfs.1 | man -l -",
+	var names []string
+	for _, p := range manPages() {
+		names = append(names, p.name)
+	}
+	var asMarkdown bool
+	c := &cobra.Command{
+		Use: "man [--markdown] " + strings.Join(names, "|"), Short: "Print a reference page for man(1), or as Markdown", ValidArgs: names,
+		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs), DisableFlagsInUseLine: true,
+		Long: `Print a reference page in the format that man(1) reads. The page dfs.1 describes the commands, dfs.toml.5 the configuration keys, and mount.dfs.8 the mount options.
+
+Example:
+  dfs man dfs.1 | man -l -`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var p roff
-			section := filepath.Ext(args[0])
-			date := ""
-			if day, _, known := strings.Cut(thisBuild().Date, "T"); known {
-				date = day
+			d := &document{page: manPages()[slices.Index(names, args[0])]}
+			d.page.build(d, cmd.Root())
+			var text string
+			if asMarkdown {
+				text = d.markdown()
+			} else {
+				text = d.roff(version, buildDay())
 			}
-			p.macro("TH", strings.ToUpper(strings.TrimSuffix(args[0], section)), section[1:], date, "dfs "+version, "dfs manual")
-			p.macro("nh") // no hyphenation, so that users can copy commands
-			p.macro("ad l")
-			manPages()[args[0]](&p, cmd.Root())
-			_, err := fmt.Fprint(env.Out, p.b.String())
+			_, err := fmt.Fprint(env.Out, text)
 			return err
 		},
 	}
+	c.Flags().BoolVar(&asMarkdown, "markdown", false, "print the page as Markdown")
+	return c
 }
 
-// manOfCommands writes dfs(1), which covers every command.
-func manOfCommands(p *roff, root *cobra.Command) {
-	p.heading("SH", "NAME")
-	p.fill("dfs - " + root.Short)
-	p.heading("SH", "SYNOPSIS")
-	p.macro("B", "dfs [generic options] command [options] [operands]")
-	p.heading("SH", "DESCRIPTION")
-	p.text(root.Long)
-	p.heading("SH", "GENERIC OPTIONS")
-	p.fill("The commands that have them in their usage line take these, also after their name:")
-	p.text(shell.OptionsText(shell.GlobalFlags(false)))
-	for _, g := range append(root.Groups(), &cobra.Group{Title: "Others:"}) {
-		p.heading("SH", "COMMANDS: "+strings.ToUpper(strings.TrimSuffix(g.Title, ":")))
+// buildDay returns the day of the binary's commit, or "" if it is unknown.
+func buildDay() string {
+	if day, _, known := strings.Cut(thisBuild().Date, "T"); known {
+		return day
+	}
+	return ""
+}
+
+// manOfCommands builds dfs(1), which covers every command.
+func manOfCommands(d *document, root *cobra.Command) {
+	d.summary = root.Short
+	d.section("Synopsis")
+	d.add(synopsis("dfs [generic options] command [options] [arguments]"))
+	d.section("Description")
+	d.text(root.Long)
+	d.section("Generic options")
+	d.text("A command whose usage line shows [generic options] accepts these options, before or after its name.")
+	d.options(shell.OptionsText(shell.GlobalFlags(false)))
+	d.text("A command uses the first cluster that it finds in this order: the address in a path such as dfs://host:port/dir, -fs, --masters, " +
+		"DFS_MASTERS, the cluster that you last started or logged in to, and the cluster that this machine has mounted, if there is only one.")
+	for _, g := range slices.Concat(root.Groups(), []*cobra.Group{{Title: "Other commands:"}}) {
+		d.section(strings.TrimSuffix(g.Title, ":"))
 		for _, c := range root.Commands() {
 			if c.GroupID == g.ID {
-				manOfCommand(p, c)
+				manOfCommand(d, c)
 			}
 		}
 	}
-	p.heading("SH", "EXIT STATUS")
-	for _, s := range []struct {
-		code    int
-		meaning string
-	}{
-		{cli.ExitDone, "done"},
-		{cli.ExitFailed, "an operand failed"},
-		{cli.ExitNativeUsage, "wrong usage of a command that HDFS does not have"},
-		{cli.ExitInterrupted, "interrupted"},
-		{cli.ExitVerbUsage, "wrong usage of a command that HDFS has"},
-	} {
-		p.term(fmt.Sprint(s.code), s.meaning)
-	}
-	p.fill("What is different for a command stands with it.")
-	p.heading("SH", "SEE ALSO")
-	p.fill("mount.dfs(8), dfs.toml(5)")
+	d.section("Environment")
+	d.add(table{kind: "Variable", rows: []row{
+		{term: "DFS_MASTERS", meaning: "default for --masters"},
+		{term: "DFS_LOG_LEVEL", meaning: "default for the generic option --log-level"},
+		{term: "DFS_CONFIG_DIR", meaning: "directory in which commands look for the servers' configuration files, instead of " + config.DefaultConfigDir},
+		{term: "XDG_CONFIG_HOME", meaning: "directory below which dfs stores your logins and the current cluster, instead of ~/.config"},
+	}})
+	d.text("The variables that configure the servers are listed in dfs.toml(5).")
+	d.section("Exit status")
+	d.text("These statuses apply unless the description of a command says otherwise.")
+	d.add(table{kind: "Status", rows: []row{
+		{term: fmt.Sprint(cli.ExitDone), meaning: "success"},
+		{term: fmt.Sprint(cli.ExitFailed), meaning: "the command failed, for at least one of its arguments"},
+		{term: fmt.Sprint(cli.ExitNativeUsage), meaning: "invalid usage of a command that takes no generic options"},
+		{term: fmt.Sprint(cli.ExitInterrupted), meaning: "the command was interrupted by a signal"},
+		{term: fmt.Sprint(cli.ExitVerbUsage), meaning: "an unknown command, or invalid usage of a command that takes the generic options, as in HDFS"},
+	}})
+	d.section("See also")
+	d.text("dfs.toml(5), mount.dfs(8)")
 }
 
-// manOfCommand writes the entries of a command and its subcommands.
-func manOfCommand(p *roff, c *cobra.Command) {
+// manOfCommand adds the entries of a command and its subcommands.
+func manOfCommand(d *document, c *cobra.Command) {
 	if c.Hidden {
 		return
 	}
-	call := c.UseLine()
+	call, text := c.UseLine(), cmp.Or(c.Long, c.Short+".")
 	v := verbOf(c)
-	if v != nil {
-		call = "dfs [generic options] " + strings.TrimPrefix(call, "dfs ")
-	}
-	p.heading("SS", strings.TrimPrefix(c.CommandPath(), "dfs "))
-	p.macro("B", call)
-	p.apart = true
-	text := cmp.Or(c.Long, c.Short)
 	switch {
 	case v != nil:
-		text = v.Description()
+		call, text = "dfs [generic options] "+strings.TrimPrefix(call, "dfs "), v.Description()
+	case c.CommandPath() == "dfs mount":
+		text = mount.Description + "\n\nThe options of -o are listed in mount.dfs(8)."
 	case c.Parent().Name() == "completion":
-		text = c.Short // cobra's long text is Markdown, and explains a setup that the packages already do
+		text = c.Short + "." // cobra's long text explains a setup that the packages already do
 	}
-	p.text(text)
+	if c.HasSubCommands() {
+		call = c.CommandPath() + " [command]"
+	}
+	d.add(heading{title: c.CommandPath(), sub: true, summary: c.Short}, synopsis(strings.TrimSpace(call)))
+	d.text(text)
+	if c.Example != "" {
+		d.text("Examples:\n" + c.Example)
+	}
 	if len(c.Aliases) > 0 {
-		p.apart = true
-		p.fill("Also: " + strings.Join(c.Aliases, ", "))
+		d.text("Aliases: " + strings.Join(c.Aliases, ", "))
 	}
 	if v != nil {
-		p.text(shell.OptionsText(slices.Concat(v.Flags, shell.GlobalFlags(v.PrintsJSON)[len(shell.GlobalFlags(false)):])))
+		d.options(shell.OptionsText(slices.Concat(v.Flags, shell.GlobalFlags(v.PrintsJSON)[len(shell.GlobalFlags(false)):])))
 	} else {
 		options, section := ownOptions(c)
-		p.text(options.FlagUsages())
+		d.options(options.FlagUsages())
 		if section != "" {
-			p.apart = true
-			p.fill(fmt.Sprintf("Each key of the %s in dfs.toml(5) is an option, too, with - for _.", section))
+			d.text(fmt.Sprintf("Every %s key in dfs.toml(5) is also an option of this command.", section))
 		}
 	}
 	for _, sub := range c.Commands() {
-		manOfCommand(p, sub)
+		manOfCommand(d, sub)
 	}
 }
 
@@ -150,52 +192,75 @@ func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	return own, section
 }
 
-// manOfMount writes mount.dfs(8), the reference for /etc/fstab.
-func manOfMount(p *roff, root *cobra.Command) {
+// manOfMount builds mount.dfs(8), the reference for -o and /etc/fstab.
+func manOfMount(d *document, root *cobra.Command) {
 	c := childNamed(root, "mount")
-	p.heading("SH", "NAME")
-	p.fill("mount.dfs - " + c.Short)
-	p.heading("SH", "SYNOPSIS")
-	p.macro("B", "mount -t dfs [-o OPTIONS] MASTERS[:/DIR] DIR")
-	p.heading("SH", "DESCRIPTION")
-	p.fill("This is 'dfs mount -d' for mount(8) and fstab(5). In their place for a device, dfs stands for the current cluster.")
-	p.apart = true
-	p.text(c.Long)
-	p.fill("Accepted, and without a meaning here: " + strings.Join(mount.IgnoredMountOptions, ", ") + ", and what begins with x-.")
-	p.heading("SH", "EXAMPLES")
-	p.text("A line of /etc/fstab. _netdev has the mount wait for the network, nofail the machine boot without it, and bg the mount wait for the cluster:\n" +
-		"  192.0.2.1:7400 /mnt/dfs dfs _netdev,nofail,bg 0 0")
-	p.heading("SH", "SEE ALSO")
-	p.fill("dfs(1), mount(8), fstab(5)")
+	d.summary = c.Short
+	d.section("Synopsis")
+	d.add(synopsis(c.UseLine()), synopsis("mount -t dfs [-o OPTIONS] MASTERS[:/DIR] DIR"))
+	d.section("Description")
+	d.text(mount.Description)
+	d.section("Options")
+	d.text("Pass these options with -o or in /etc/fstab, separated by commas.")
+	options := table{kind: "Option"}
+	for _, o := range mount.MountOptionHelp {
+		options.rows = append(options.rows, row{term: o.Name, meaning: o.Usage})
+	}
+	d.add(options)
+	d.text("dfs accepts and ignores all options that begin with x-, and these: " + strings.Join(mount.IgnoredMountOptions, ", ") + ".")
+	d.section("Mounting from fstab")
+	d.text(`mount(8) runs the helper mount.dfs, which works like 'dfs mount -d'. This line in /etc/fstab mounts a cluster at boot:
+  192.0.2.1:7400 /mnt/dfs dfs _netdev,nofail,bg 0 0
+
+With _netdev the system mounts after the network is up, with nofail it boots even if the mount fails, and with bg the mount succeeds ` +
+		`even if the cluster is not reachable yet. To mount the current cluster, write "dfs" instead of the addresses of the masters.`)
+	d.section("See also")
+	d.text("dfs(1), mount(8), fstab(5)")
 }
 
-// manOfKeys writes dfs.toml(5), which covers every configuration key of the daemons.
-func manOfKeys(p *roff, _ *cobra.Command) {
-	p.heading("SH", "NAME")
-	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")
-	p.heading("SH", "DESCRIPTION")
+// manOfKeys builds dfs.toml(5), which covers the cluster settings and every key of the daemons.
+func manOfKeys(d *document, _ *cobra.Command) {
+	d.summary = "Configure the master, the chunkserver, the gateway and the cluster"
+	d.section("Description")
 	at := setup.InstallDirs{Config: config.DefaultConfigDir}
-	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
-		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.",
+	d.text(fmt.Sprintf(`Each server reads the TOML file that its --config option names. The systemd units use %s, %s and %s. Keys are written at the top level, without a table header:
+  dirs = ["/var/lib/dfs/disk1", "/var/lib/dfs/disk2"]
+  rack = "r1"
+  scrub_rate = "64MiB"
+
+Every key is also a flag and an environment variable. A flag overrides the variable, and the variable overrides the file. 'dfs config show --origin' prints the effective values and where each one comes from.
+Write durations as 500ms, 30s, 1m30s or 12h, and sizes as 64MiB, 64m or a number of bytes. Every size unit is a power of 1024, with or without the i. In a flag or a variable, separate the items of a list with commas.`,
 		at.File("master"), at.File("chunkserver"), at.File("gateway")))
-	p.apart = true
-	p.fill("Keys stand here with their defaults. 'dfs config show --origin' prints those in force.")
-	var shared []string
-	for _, k := range conf.Keys(&settings.Values{}) {
-		shared = append(shared, k.Name)
+	clusterWide := func(k conf.Key) bool {
+		return slices.ContainsFunc(conf.Keys(&settings.Values{}), func(s conf.Key) bool { return s.Name == k.Name })
 	}
-	p.fill("These are settings of the whole cluster, which 'dfs admin settings' lists, and changes while it works: " + strings.Join(shared, ", ") +
-		". A start of the master takes over what has changed in its configuration since the one before.")
+	var cluster []row
 	for _, l := range config.DaemonSettings() {
-		p.heading("SH", "KEYS OF THE "+strings.ToUpper(l.Section))
-		for _, s := range l.Settings() {
-			meaning := s.Usage()
-			if allowed := s.Tag.Get("range"); allowed != "" {
-				meaning += "; " + allowed
+		var own []row
+		for _, k := range l.Settings() {
+			r := row{
+				term: k.Name, spellings: []string{"--" + k.Flag(), l.Variable(k.Name)},
+				values: []string{config.TOMLText(k), k.Tag.Get("range")}, meaning: k.Usage(),
 			}
-			p.term(s.Name+" = "+config.TOMLText(s), fmt.Sprintf("%s (%s)", meaning, l.Variable(s.Name)))
+			if clusterWide(k) {
+				cluster = append(cluster, r)
+			} else {
+				own = append(own, r)
+			}
 		}
+		d.section(wording.Capital(l.Section) + " keys")
+		d.add(keyTable(own))
 	}
-	p.heading("SH", "SEE ALSO")
-	p.fill("dfs(1)")
+	d.section("Cluster settings")
+	d.text(`These settings apply to the whole cluster and are stored in the replicated metadata. 'dfs admin settings' lists them, and changes them without a restart:
+  dfs admin settings set dead_after=10m
+
+They are also keys of the master. When a master starts, it applies only the values that have changed in its configuration since the previous start, so a restart does not undo a change made with 'dfs admin settings'.`)
+	d.add(keyTable(cluster))
+	d.section("See also")
+	d.text("dfs(1)")
+}
+
+func keyTable(rows []row) table {
+	return table{kind: "Key, flag and variable", columns: []string{"Default", "Range"}, rows: rows}
 }

@@ -17,14 +17,14 @@ import (
 // pages may use.
 func readRoff(t *testing.T, page string) string {
 	t.Helper()
-	signs := strings.NewReplacer(`\-`, "-", `\(aq`, "'", `\(dq`, `"`, `\(ga`, "`", `\(ha`, "^", `\(ti`, "~", `\(rs`, `\`, `\&.`, ".")
-	bare := regexp.MustCompile(`\\(-|&\.|\(aq|\(dq|\(ga|\(ha|\(ti|\(rs)`)
+	signs := strings.NewReplacer(`\-`, "-", `\(aq`, "'", `\(dq`, `"`, `\(ga`, "`", `\(ha`, "^", `\(ti`, "~", `\(rs`, `\`, `\&`, "")
+	bare := regexp.MustCompile(`\\(-|&|\(aq|\(dq|\(ga|\(ha|\(ti|\(rs)`)
 	var words []string
 	for line := range strings.Lines(page) {
 		line = strings.TrimSuffix(line, "\n")
 		if rest, ok := strings.CutPrefix(line, "."); ok {
 			name, args, _ := strings.Cut(rest, " ")
-			if !slices.Contains(strings.Fields("TH nh ad SH SS PP TP B"), name) {
+			if !slices.Contains(strings.Fields("TH nh ad SH SS PP TP B br RS RE nf fi"), name) {
 				t.Errorf("unknown macro: %s", line)
 			}
 			line = strings.ReplaceAll(args, `"`, "") // around each
@@ -41,7 +41,8 @@ func readRoff(t *testing.T, page string) string {
 func TestManual(t *testing.T) {
 	r := newRig(t)
 	pages := map[string]string{}
-	for name := range manPages() {
+	for _, page := range manPages() {
+		name := page.name
 		source := r.ok("man", name)
 		pages[name] = readRoff(t, source)
 		if groff, err := exec.LookPath("groff"); err == nil {
@@ -66,13 +67,18 @@ func TestManual(t *testing.T) {
 		if c.Hidden || words[0] == "completion" {
 			return
 		}
-		has("dfs.1", c.UseLine()[len("dfs "):])
+		if !c.HasSubCommands() {
+			has("dfs.1", c.UseLine()[len("dfs "):])
+		}
 		for line := range strings.Lines(r.ok(append([]string{"help"}, words...)...)) {
 			line = strings.TrimRight(line, "\n")
 			switch {
 			case line == "", passed.MatchString(line), c.HasSubCommands() && strings.HasPrefix(line, "  ") && !strings.Contains(line, " --"):
 			case strings.HasPrefix(strings.TrimSpace(line), "--") && regexp.MustCompile(`\] \(DFS_[A-Z_]+\)$`).MatchString(line): // a key
 			case len(c.Aliases) > 0 && strings.HasPrefix(line, "  "+c.Name()+", "):
+			case words[0] == "mount" && strings.HasPrefix(line, "Options of -o"):
+			case words[0] == "mount" && strings.HasPrefix(line, "  ") && !strings.Contains(line, "  -"):
+				has("mount.dfs.8", line)
 			default:
 				has("dfs.1", line)
 				lines++
@@ -84,8 +90,12 @@ func TestManual(t *testing.T) {
 	}
 	for _, l := range config.DaemonSettings() {
 		for _, s := range l.Settings() {
-			has("dfs.toml.5", s.Name+" = "+config.TOMLText(s)+" "+s.Usage())
-			has("dfs.toml.5", "("+l.Variable(s.Name)+")")
+			has("dfs.toml.5", s.Name+", --"+s.Flag()+", "+l.Variable(s.Name)+" "+s.Usage()+" Default: "+config.TOMLText(s))
+			for choice := range strings.SplitSeq(strings.ReplaceAll(s.Tag.Get("choice"), " or ", ", "), ", ") {
+				if !strings.Contains(s.Usage(), choice) {
+					t.Errorf("the help of %s does not mention the value %s", s.Name, choice)
+				}
+			}
 		}
 	}
 	for _, o := range mount.MountOptionHelp {
@@ -96,11 +106,11 @@ func TestManual(t *testing.T) {
 // TestRoff checks the escaping of text that man(1) could mistake for markup.
 func TestRoff(t *testing.T) {
 	const text = `.PP 'dfs ls' "a\nb" --fs x^y~z ` + "`id`" + ` \fB …`
-	var p roff
-	p.macro("TH", "X", "1", "", "", "")
-	p.text(text + "\n\n" + strings.Repeat("word .B ", 40) + "\n  .so x  .so y")
+	d := document{page: manPage{name: "x.1"}}
+	d.text(text + "\n\n" + strings.Repeat("word .B ", 40) + "\n  .so x  .so y\n\n  .so z")
+	source := d.roff("1", "")
 	reads := strings.ReplaceAll(text, "…", "...")
-	if got := readRoff(t, p.b.String()); !strings.Contains(got, reads+" word .B word") || !strings.HasSuffix(got, "word .B .so x .so y") {
+	if got := readRoff(t, source); !strings.Contains(got, reads+" word .B word") || !strings.HasSuffix(got, "word .B .so x .so y .so z") {
 		t.Errorf("read back as %s", got)
 	}
 	groff, err := exec.LookPath("groff")
@@ -108,10 +118,10 @@ func TestRoff(t *testing.T) {
 		t.Skip("what groff makes of it is not known without groff")
 	}
 	cmd := exec.Command(groff, "-man", "-ww", "-Tutf8", "-P-cbou")
-	cmd.Stdin = strings.NewReader(p.b.String())
+	cmd.Stdin = strings.NewReader(source)
 	out, err := cmd.CombinedOutput()
 	if shown := strings.Join(strings.Fields(string(out)), " "); err != nil || !strings.Contains(shown, reads) ||
-		strings.Count(shown, "word .B") != 40 || !strings.Contains(shown, ".so x .so y") {
+		strings.Count(shown, "word .B") != 40 || !strings.Contains(shown, ".so x .so y .so z") {
 		t.Errorf("%v, groff shows:\n%s", err, out)
 	}
 }

@@ -5,18 +5,31 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"dfs/cmd/dfs/internal/cli"
 )
 
-// roff builds a manual page from help texts.
+// roff renders a document for man(1).
 type roff struct {
 	b     strings.Builder
-	apart bool // the next text starts a new paragraph
+	apart bool // the current section already has text
 }
 
 // roffLine is the maximum length of a source line, unless a single word is longer.
 const roffLine = 78
+
+// roff returns the document as a man page. The footer shows the version and the date.
+func (d *document) roff(version, date string) string {
+	var p roff
+	topic, section := d.page.topic()
+	p.macro("TH", strings.ToUpper(topic), section, date, "dfs "+version, "dfs manual")
+	p.macro("nh") // no hyphenation, so that users can copy commands
+	p.macro("ad l")
+	p.macro("SH", "NAME")
+	p.fill(topic + " - " + d.summary)
+	for _, b := range d.blocks {
+		b.writeRoff(&p)
+	}
+	return p.b.String()
+}
 
 // macro writes a line that begins with a dot.
 func (p *roff) macro(name string, args ...string) {
@@ -27,42 +40,61 @@ func (p *roff) macro(name string, args ...string) {
 	p.b.WriteByte('\n')
 }
 
-// heading begins a section (SH) or a subsection (SS).
-func (p *roff) heading(kind, title string) {
-	p.macro(kind, title)
+func (h heading) writeRoff(p *roff) {
+	if h.sub {
+		p.macro("SS", h.title)
+	} else {
+		p.macro("SH", strings.ToUpper(h.title))
+	}
 	p.apart = false
 }
 
-// text writes paragraphs. An indented line holds a term and, after at least two spaces, its
-// description. An empty line ends a paragraph.
-func (p *roff) text(s string) {
-	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
-		switch m := cli.TermAndMeaning.FindStringSubmatch(line); {
-		case m != nil:
-			p.term(m[1], m[2])
-		case line == "":
-			p.apart = true
-		default:
-			p.fill(line)
+func (text paragraph) writeRoff(p *roff) {
+	p.paragraph()
+	p.fill(string(text))
+}
+
+func (s synopsis) writeRoff(p *roff) {
+	p.paragraph()
+	p.macro("B", string(s))
+}
+
+func (e example) writeRoff(p *roff) {
+	p.paragraph()
+	p.macro("RS")
+	p.macro("nf")
+	for _, line := range e {
+		p.b.WriteString(`\&` + escapeRoff(line) + "\n") // a leading dot would start a macro
+	}
+	p.macro("fi")
+	p.macro("RE")
+}
+
+func (t table) writeRoff(p *roff) {
+	for _, r := range t.rows {
+		p.macro("TP")
+		p.macro("B", strings.Join(append([]string{r.term}, r.spellings...), ", "))
+		p.fill(r.meaning)
+		for i, v := range r.values {
+			if v != "" {
+				p.macro("br")
+				p.fill(t.columns[i] + ": " + v)
+			}
 		}
 	}
+	p.apart = true
 }
 
-// term writes an item of a definition list.
-func (p *roff) term(term, meaning string) {
-	p.macro("TP")
-	p.macro("B", term)
-	p.apart = false
-	p.fill(meaning)
+// paragraph begins a paragraph. A heading has already begun the first one of its section.
+func (p *roff) paragraph() {
+	if p.apart {
+		p.macro("PP")
+	}
 	p.apart = true
 }
 
 // fill writes running text, and starts each sentence on a new source line.
 func (p *roff) fill(s string) {
-	if p.apart {
-		p.macro("PP")
-		p.apart = false
-	}
 	column := 0
 	end := func() {
 		if column > 0 {
