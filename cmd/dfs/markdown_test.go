@@ -24,7 +24,7 @@ func TestInlineMarkdown(t *testing.T) {
 		"<name>._COPYING_…, a=b and %y.":     "´<name>._COPYING_…´, ´a=b´ and ´%y´.",
 		"user::, and https://example.org/a.": "´user::´, and ´https://example.org/a´.",
 		"see dfs.toml(5), or (mount(8))":     "see [Configuration reference](configuration.md), or (mount(8))",
-		"(docs/admin/backup.md)":             "([docs/admin/backup.md](../admin/backup.md))",
+		"(docs/reference/commands.md)":       "([docs/reference/commands.md](../reference/commands.md))",
 		`*a* [b](c) < d > &amp; ~e~ $f$ \ ´`: `\*a\* \[b\](c) \< d \> \&amp; \~e\~ \$f\$ \\ \´`,
 		"'dfs ls ´pwd´'":                     "´´ dfs ls ´pwd´ ´´",
 	} {
