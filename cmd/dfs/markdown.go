@@ -146,7 +146,7 @@ var (
 // inlineMarkdown converts plain text to a single line of Markdown.
 func inlineMarkdown(text string) string { return strings.Join(markdownWords(text), " ") }
 
-// markdownWords splits plain text into words and converts each. Quoted commands and literal words
+// markdownWords splits plain text into words and converts each. Quoted and literal words
 // become code spans, references to other pages become links, and the rest is escaped.
 func markdownWords(text string) []string {
 	words := proseWord.FindAllString(text, -1)
@@ -154,7 +154,7 @@ func markdownWords(text string) []string {
 		before, core, after := cutPunctuation(word)
 		page := slices.IndexFunc(manPages(), func(p manPage) bool { return p.reference() == core })
 		switch {
-		case strings.HasPrefix(core, "'dfs") && strings.HasSuffix(core, "'"):
+		case len(core) > 2 && core[0] == '\'' && strings.HasSuffix(core, "'"):
 			core = codeSpan(strings.Trim(core, "'"))
 		case page >= 0:
 			core = fmt.Sprintf("[%s](%s)", manPages()[page].title, manPages()[page].file)
@@ -165,7 +165,7 @@ func markdownWords(text string) []string {
 		default:
 			core = escapeMarkdown(core)
 		}
-		words[i] = before + core + after
+		words[i] = escapeMarkdown(before) + core + escapeMarkdown(after)
 	}
 	return words
 }
@@ -173,10 +173,14 @@ func markdownWords(text string) []string {
 // cutPunctuation separates a word from the punctuation of the sentence around it.
 func cutPunctuation(word string) (before, core, after string) {
 	core = strings.TrimLeft(word, "(")
+	if strings.HasPrefix(core, "[") && !strings.Contains(core, "]") {
+		core = core[1:]
+	}
 	before = word[:len(word)-len(core)]
 	for core != "" {
 		last := core[len(core)-1]
-		closesOuter := last == ')' && strings.Count(core, ")") > strings.Count(core, "(")
+		closesOuter := last == ')' && strings.Count(core, ")") > strings.Count(core, "(") ||
+			last == ']' && !strings.Contains(core, "[")
 		if !closesOuter && (!strings.ContainsRune(".,;:", rune(last)) || strings.HasSuffix(core, "::")) {
 			break
 		}

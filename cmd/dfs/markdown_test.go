@@ -19,6 +19,7 @@ func TestInlineMarkdown(t *testing.T) {
 		"plain words, the user's own":        "plain words, the user's own",
 		"run 'dfs admin fsck /'.":            "run ´dfs admin fsck /´.",
 		"('dfs admin token'), then":          "(´dfs admin token´), then",
+		"'lead' [A_B, or /etc]":              `´lead´ \[´A_B´, or ´/etc´\]`,
 		"with -f, (--root) or -":             "with ´-f´, (´--root´) or -",
 		"in /etc/fstab; see tls_dir.":        "in ´/etc/fstab´; see ´tls_dir´.",
 		"<name>._COPYING_…, a=b and %y.":     "´<name>._COPYING_…´, ´a=b´ and ´%y´.",
