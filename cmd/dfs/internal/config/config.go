@@ -77,7 +77,7 @@ func (l *Layered) LoadEnv(lookup func(string) (string, bool)) error {
 
 // AddFlags declares a flag for every key, and --config.
 func (l *Layered) AddFlags(flags *pflag.FlagSet) {
-	flags.String("config", "", "TOML file to read ("+l.Variable("config")+")")
+	flags.String("config", "", "TOML configuration file ("+l.Variable("config")+")")
 	for _, s := range l.Settings() {
 		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.Variable(s.Name)))
 	}
@@ -93,7 +93,7 @@ func (l *Layered) Load(flags *pflag.FlagSet, lookup func(string) (string, bool))
 	}
 	switch {
 	case given && path == "":
-		return cli.UsageIfFlag(from, fmt.Errorf("%s is empty: want a TOML file", from))
+		return cli.UsageIfFlag(from, fmt.Errorf("%s is empty: expected a TOML file", from))
 	case given:
 		if err := l.LoadFile(path); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (l *Layered) Check() error {
 		if s.Value.Kind() == reflect.Slice {
 			shown = TOMLText(s)
 		}
-		return cli.UsageIfFlag(l.Origin[s.Name], fmt.Errorf("%s is %s (from %s): want %s", s.Name, shown, l.Origin[s.Name], want))
+		return cli.UsageIfFlag(l.Origin[s.Name], fmt.Errorf("%s is %s (from %s): expected %s", s.Name, shown, l.Origin[s.Name], want))
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
 		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
-			return "a path that begins with /: only shells know what ~ is"
+			return "an absolute path, because dfs does not expand ~"
 		}
 	}
 	return ""

@@ -13,14 +13,14 @@ import (
 func runSetfacl(ctx context.Context, sh *shell.Shell, args []string) (err error) {
 	given := slices.DeleteFunc([]string{"b", "k", "m", "x", "set"}, func(name string) bool { return !sh.Opts.On(name) })
 	if len(given) != 1 {
-		return cli.Usagef("say what to do with one of -b, -k, -m, -x and --set")
+		return cli.Usagef("specify exactly one of -b, -k, -m, -x and --set")
 	}
 	change := aclspec.Change{How: aclspec.How(given[0])}
 	if change.How.TakesEntries() {
 		change.Entries, err = aclspec.Parse(sh.Env.Names, sh.Opts[given[0]], change.How)
 	}
 	if name, ok := errors.AsType[aclspec.UnknownName](err); ok {
-		return cli.Failuref(string(name), "no such user or group on this machine; give the number instead")
+		return cli.Failuref(string(name), "no such user or group on this machine; use the numeric id instead")
 	}
 	if err != nil {
 		return cli.Usagef("%v", err)
