@@ -106,6 +106,6 @@ func (l *accessLog) run(ctx context.Context) {
 	}
 	l.file.Lost(l.dropped.Swap(0))
 	if err := l.file.Close(); err != nil {
-		l.log.Warn("closing the access log has failed", "error", err)
+		l.log.Warn("cannot close the access log", "error", err)
 	}
 }

@@ -32,7 +32,7 @@ func unauthorized(format string, args ...any) *refusal {
 func refusalOf(err error) *refusal {
 	switch {
 	case frontend.IsUnavailable(err):
-		return &refusal{http.StatusServiceUnavailable, "the cluster's masters do not answer; try again in a moment"}
+		return &refusal{http.StatusServiceUnavailable, "the cluster's masters are not responding; try again in a moment"}
 	case errors.Is(err, client.ErrNoAccess):
 		return unauthorized("%v", err)
 	case errors.Is(err, client.ErrTooBig):
@@ -94,20 +94,20 @@ func (g *Gateway) authenticateBrowser(r *http.Request) (*frontend.Principal, *cr
 	case g.trusts(r):
 		return g.trustedPrincipal(g.cfg.Self), nil, nil
 	default:
-		refused.why = "Your sign-in has ended."
+		refused.why = "Your sign-in has expired or was revoked."
 	}
 	return nil, nil, refused
 }
 
 func proxyInBrowser() *refusal {
-	return unauthorized("this key is for a program that asks for many users; 'dfs web' signs you in as yourself")
+	return unauthorized("a proxy key cannot sign in to the web UI; run 'dfs web' to sign in as yourself")
 }
 
 // authenticateProgram identifies the user of a WebHDFS request.
 func (g *Gateway) authenticateProgram(r *http.Request) (*frontend.Principal, *credential, *refusal) {
 	params, err := frontend.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf("The parameters cannot be read: %v", err)}
+		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf("Cannot parse the query parameters: %v", err)}
 	}
 	if name := params.Get("user.name"); strings.ContainsFunc(name, notInUserName) {
 		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf(`Invalid value for webhdfs parameter "user.name": %.100q is not a user name`, name)}
@@ -125,7 +125,7 @@ func (g *Gateway) authenticateProgram(r *http.Request) (*frontend.Principal, *cr
 		v, refused := g.namedPrincipal(claimedUser(params))
 		return v, nil, refused
 	default:
-		return nil, nil, unauthorized("this takes a key ('dfs key new'), as user and password, or a token of one ('dfs key token'), as delegation; user.name proves nothing here")
+		return nil, nil, unauthorized("authentication required: send a key ('dfs key new') as the HTTP Basic user and password, or a token ('dfs key token') in the delegation parameter; user.name alone is not accepted")
 	}
 	cred, refused := g.credentialOf(r, proof, kind)
 	if refused != nil {
@@ -161,7 +161,7 @@ func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string
 	v := g.credentials.principalOf(cred, cred.key)
 	if doas != "" {
 		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
-			return nil, impersonationRefusal(g.cfg.Names.User(v.User.UID), doas, "that takes a key that an administrator has made with --uids")
+			return nil, impersonationRefusal(g.cfg.Names.User(v.User.UID), doas, "this requires a proxy key, which an administrator creates with 'dfs key new --uids'")
 		}
 	}
 	v.Tokens = tokens{g, proof, cred.key}
@@ -173,15 +173,15 @@ func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string
 func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*frontend.Principal, *refusal) {
 	name := claimedUser(params)
 	if name == "" || len(params["doas"]) > 1 || len(params["user.name"]) > 1 {
-		return nil, unauthorized("this key asks for many users: name one of them, once, by doas or user.name")
+		return nil, unauthorized("a request with a proxy key must name exactly one user, in doas or user.name")
 	}
 	uid, known := g.cfg.Names.Account(name) // does not take a numeric login for a UID
 	k, ok := cred.key.For(uid)
 	switch id := cmp.Or(k.Of, k.ID); {
 	case !known:
-		return nil, impersonationRefusal(id, name, "the gateway's machine has no such user")
+		return nil, impersonationRefusal(id, name, "the user does not exist on the gateway's machine")
 	case !ok:
-		return nil, impersonationRefusal(id, name, fmt.Sprintf("the key is for the users %d-%d", k.FirstUID, k.LastUID))
+		return nil, impersonationRefusal(id, name, fmt.Sprintf("the key is limited to uids %d-%d", k.FirstUID, k.LastUID))
 	case g.cfg.Cluster.CountsAs(client.Caller{UID: uid}).UID != uid:
 		return nil, impersonationRefusal(id, name, "this gateway does not serve that user")
 	}
@@ -200,7 +200,7 @@ func (g *Gateway) namedPrincipal(name string) (*frontend.Principal, *refusal) {
 	if name != "" {
 		var ok bool
 		if who.UID, ok = g.cfg.Names.UID(name); !ok {
-			return nil, unauthorized("user.name %.100q is no user of the gateway's machine: give one that is, or a number", name)
+			return nil, unauthorized("user.name %.100q does not exist on the gateway's machine: use an existing user name or a numeric uid", name)
 		}
 		if groups := g.cfg.Names.GroupsOf(who.UID); len(groups) > 0 {
 			who.GID, who.Groups = groups[0], groups[1:]
@@ -217,7 +217,7 @@ func (g *Gateway) credentialOf(r *http.Request, proof client.Proof, kind client.
 	if refused == nil {
 		if key = cred.key; key.Kind != kind {
 			g.credentials.release(cred)
-			cred, refused = nil, unauthorized("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
+			cred, refused = nil, unauthorized("wrong kind of credential: send a key as user and password, send a token as delegation or Bearer, and open a link from 'dfs web' in a browser")
 		}
 	}
 	g.recordProof(r, proof, key, refused)

@@ -33,7 +33,7 @@ const (
 )
 
 // errKeyEnded is the cause with which the requests of a revoked or expired key are cancelled.
-var errKeyEnded = fmt.Errorf("the key was removed, or has ended: %w", client.ErrNoAccess)
+var errKeyEnded = fmt.Errorf("the key has expired or was revoked: %w", client.ErrNoAccess)
 
 // keyService is the part of client.Gateway that credentialCache uses.
 type keyService interface {
@@ -134,7 +134,7 @@ func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (cl
 	key, why, err := cache.master.Check(ctx, proof)
 	switch {
 	case errors.Is(err, client.ErrNoAccess): // the gateway itself is refused; hide the details from the peer
-		return key, &refusal{http.StatusServiceUnavailable, "the cluster does not let this gateway in: its log says why"}
+		return key, &refusal{http.StatusServiceUnavailable, "the cluster denies this gateway access; see the gateway's log for the reason"}
 	case err != nil:
 		return key, refusalOf(err)
 	case why != "":
@@ -276,11 +276,11 @@ func (cache *credentialCache) confirmLoop(ctx context.Context, address string, l
 		switch {
 		case ctx.Err() != nil:
 		case errors.Is(err, client.ErrNoAccess) && !failing:
-			log.Error("the cluster does not let this gateway in: it takes a login with a new token that has --gateway, and the limits of before", "error", err)
+			log.Error("the cluster denies this gateway access; run 'dfs login' with a new token that has --gateway and the same limits as before", "error", err)
 		case err != nil && !failing:
-			log.Warn("no master confirms keys: requests will be refused, and transfers pause", "error", err)
+			log.Warn("cannot validate keys with a master; requests will be refused and transfers paused", "error", err)
 		case err == nil && failing:
-			log.Info("a master confirms keys again")
+			log.Info("key validation has resumed")
 		}
 		failing = err != nil
 	}

@@ -45,7 +45,7 @@ func (f *failedSignIns) warn(now time.Time) {
 	}
 	f.mu.Unlock()
 	if due {
-		f.log.Warn("sign-ins have failed", "count", count, "last_from", last.from, "last_key", last.key, "last_reason", last.why)
+		f.log.Warn("authentication failed", "count", count, "last_from", last.from, "last_key", last.key, "last_reason", last.why)
 	}
 }
 

@@ -98,12 +98,12 @@ func New(cfg Config) (*Gateway, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: want host:port", cfg.Listen)
 	case isLoopback(host):
 	case g.insecure:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q, and the cluster has no certificates: its gateway listens on loopback only", cfg.Listen)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q, but the gateway of a cluster without certificates can listen on loopback only", cfg.Listen)
 	case cfg.HTTPS == nil:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: without HTTPS a gateway listens on loopback only, for a proxy on its machine", cfg.Listen)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: without HTTPS a gateway can listen on loopback only, behind a reverse proxy on the same machine", cfg.Listen)
 	}
 	if !g.insecure && cfg.HTTPS == nil && cfg.URL == "" {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "without HTTPS the gateway is for a proxy: set url to the address at which people reach that")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "without HTTPS the gateway must run behind a reverse proxy: set url to the proxy's public address")
 	}
 	if cfg.URL != "" {
 		if g.public, err = parseURL(cfg.URL); err != nil {
@@ -136,7 +136,7 @@ func parseURL(text string) (*url.URL, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want an address such as https://dfs.example.org or https://example.org:8443/dfs", text)
 	}
 	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want https, or secrets would cross the network for all to read", text)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want https, because http would send secrets unencrypted", text)
 	}
 	u.Host, u.Path = strings.ToLower(u.Host), strings.TrimRight(u.Path, "/")
 	return u, nil
@@ -153,7 +153,7 @@ func isLoopback(host string) bool {
 func (g *Gateway) Start(ctx context.Context) (err error) {
 	var lc net.ListenConfig
 	if g.listener, err = lc.Listen(ctx, "tcp", g.cfg.Listen); err != nil {
-		return fmt.Errorf("%w; the setting listen chooses another address", err)
+		return fmt.Errorf("%w; set listen to another address", err)
 	}
 	l := g.listener
 	if h := g.cfg.HTTPS; h != nil {

@@ -145,7 +145,7 @@ func TestMastersAway(t *testing.T) {
 	for _, key := range []client.Proof{used, unused} {
 		go func() { answers <- r.ask("GET", "/webhdfs/v1/?op=LISTSTATUS", password(key)) }()
 	}
-	if a := r.want(http.StatusServiceUnavailable, "POST", "/out", cookie(signed)); !strings.Contains(a.text, "no master could be told") ||
+	if a := r.want(http.StatusServiceUnavailable, "POST", "/out", cookie(signed)); !strings.Contains(a.text, "no master could be reached") ||
 		a.Cookies()[0].MaxAge >= 0 {
 		t.Errorf("signing out: %v %s", a.Cookies(), a.text)
 	}

@@ -58,16 +58,16 @@ type certificates struct {
 func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
 	c := &certificates{certFile: h.CertFile, keyFile: h.KeyFile, name: names[0], log: log}
 	if (h.CertFile == "") != (h.KeyFile == "") {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a certificate for HTTPS takes both cert and key")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "set both cert and key for HTTPS, or neither")
 	}
 	if h.CertFile != "" {
 		return c, c.loadLocked()
 	}
 	c.certFile, c.keyFile = OwnCertificate(h.Dir), filepath.Join(h.Dir, "gateway.key")
-	log.Info("shows a certificate that it has signed itself: browsers warn of it, and programs are given a copy of the file; cert and key name one of your own", "file", c.certFile)
+	log.Info("using a self-signed HTTPS certificate; give clients a copy of the file, or set cert and key to use your own", "file", c.certFile)
 	if kept, err := tls.LoadX509KeyPair(c.certFile, c.keyFile); err != nil || !fits(kept.Leaf, names) {
 		if err := c.selfSign(names, selfSignedLife); err != nil {
-			return nil, fmt.Errorf("a certificate for HTTPS: %w", err)
+			return nil, fmt.Errorf("creating a self-signed HTTPS certificate: %w", err)
 		}
 	}
 	return c, c.loadLocked()
@@ -88,22 +88,22 @@ func (c *certificates) loadLocked() error {
 	}
 	c.read = read
 	if err := errors.Join(certErr, keyErr); err != nil {
-		return fmt.Errorf("the certificate for HTTPS: %w", err)
+		return fmt.Errorf("reading the HTTPS certificate: %w", err)
 	}
 	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return dfserr.Errorf(dfserr.ErrInvalid, "%s has a passphrase, which nobody is there to type: 'openssl pkey' writes the key without", c.keyFile)
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s is protected by a passphrase, which the gateway does not support; remove it with 'openssl pkey'", c.keyFile)
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return fmt.Errorf("the certificate for HTTPS, %s with %s: %w", c.certFile, c.keyFile, err)
+		return fmt.Errorf("loading the HTTPS certificate %s with the key %s: %w", c.certFile, c.keyFile, err)
 	}
 	switch now, ends := time.Now(), pair.Leaf.NotAfter; {
 	case now.After(ends) && c.good != nil && now.Before(c.good.Leaf.NotAfter):
-		return dfserr.Errorf(dfserr.ErrInvalid, "the certificate in %s has ended on %s", c.certFile, ends.Format(time.DateOnly))
+		return dfserr.Errorf(dfserr.ErrInvalid, "the certificate in %s expired on %s", c.certFile, ends.Format(time.DateOnly))
 	case now.After(ends):
-		c.log.Warn("the certificate for HTTPS has ended: clients refuse it", "file", c.certFile, "on", ends)
+		c.log.Warn("HTTPS certificate has expired; clients will reject it", "file", c.certFile, "on", ends)
 	case pair.Leaf.VerifyHostname(c.name) != nil:
-		c.log.Warn("the certificate for HTTPS is not for the name that people are told: url sets that", "name", c.name, "for", pair.Leaf.DNSNames)
+		c.log.Warn("HTTPS certificate does not cover the gateway's host name; set url to a name that it covers", "name", c.name, "for", pair.Leaf.DNSNames)
 	}
 	c.good = &pair
 	return nil
@@ -118,9 +118,9 @@ func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		c.reloadedAt = time.Now()
 		before := c.good
 		if err := c.loadLocked(); err != nil {
-			c.log.Warn("goes on with the certificate of before", "error", err)
+			c.log.Warn("cannot reload the HTTPS certificate; keeping the previous one", "error", err)
 		} else if c.good != before {
-			c.log.Info("has read a new certificate for HTTPS", "until", c.good.Leaf.NotAfter)
+			c.log.Info("reloaded the HTTPS certificate", "until", c.good.Leaf.NotAfter)
 		}
 	}
 	return c.good, nil

@@ -88,7 +88,7 @@ func testRevokedKeyError(r *rig) {
 	r.must(err)
 	r.confirm()
 	for range 2 {
-		if a := <-answers; a.StatusCode != http.StatusForbidden || !strings.Contains(a.text, "was removed or has ended") {
+		if a := <-answers; a.StatusCode != http.StatusForbidden || !strings.Contains(a.text, "has expired or was revoked") {
 			r.Errorf("%s: %d %.2000s", a.Request.URL.Path, a.StatusCode, a.text)
 		}
 	}

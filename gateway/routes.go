@@ -101,7 +101,7 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 	}
 	w.op = cmp.Or(w.op, "unknown")
 	if g.isCrossSite(r, row.audience) {
-		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
+		d.Refuse(w, r, http.StatusForbidden, "cross-site request refused: other websites cannot access dfs")
 		return
 	}
 	if row.audience != program { // For WebHDFS, the supported headers depend on the operation.
@@ -200,7 +200,7 @@ func (g *Gateway) isCrossSite(r *http.Request, to audience) bool {
 // serveHealth tells a load balancer whether the gateway can serve requests.
 func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if !g.Serving() {
-		http.Error(w, "no master answers this gateway, or lets it in", http.StatusServiceUnavailable)
+		http.Error(w, "no master is responding, or the cluster denies this gateway access", http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ok")

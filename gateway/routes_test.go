@@ -191,7 +191,7 @@ func testSignIn(r *rig) {
 		r.Errorf("cookie: %v", c)
 	}
 	r.want(http.StatusOK, "GET", "/", cookie(c))
-	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was used") {
+	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was already used") {
 		r.Errorf("a link a second time: %s", a.text)
 	}
 	bobs, err := machine.As(client.Caller{UID: bob, GID: bob}).MakeCode(r.Context())

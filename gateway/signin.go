@@ -49,7 +49,7 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	base := g.baseOf(r)
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if err := r.ParseForm(); err != nil {
-		g.pages.SignIn(w, r, base, http.StatusBadRequest, "The form has not arrived whole.")
+		g.pages.SignIn(w, r, base, http.StatusBadRequest, "The form is incomplete. Try again.")
 		return
 	}
 	proof, link := client.KeyProof(r.PostForm.Get("key"), r.PostForm.Get("secret")), r.PostForm.Get("code")
@@ -71,7 +71,7 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	}
 	if refused != nil {
 		if link != "" && refused.status == http.StatusUnauthorized && !strings.Contains(refused.why, "gateway") {
-			refused.why = "this link was used, or is older than a minute; 'dfs web' makes another"
+			refused.why = "this link was already used or is more than a minute old; run 'dfs web' to get a new one"
 		}
 		g.pages.SignIn(w, r, base, refused.status, strings.ToUpper(refused.why[:1])+refused.why[1:]+".")
 		return
@@ -127,7 +127,7 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 		}
 		if frontend.IsUnavailable(err) || refused != nil && refused.status == http.StatusServiceUnavailable {
 			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,
-				"This browser has forgotten its sign-in, but no master could be told. A copy of it counts for up to 12 hours: 'dfs key list --tokens' shows it, and 'dfs key remove' ends it.")
+				"This browser is signed out, but no master could be reached to revoke the sign-in. A copy of its cookie stays valid for up to 12 hours. Find it with 'dfs key list --tokens', and revoke it with 'dfs key remove'.")
 			return
 		}
 	}

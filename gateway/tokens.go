@@ -56,7 +56,7 @@ func (t tokens) New(ctx context.Context) (string, time.Time, error) {
 func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
 	key, why, err := t.g.cfg.Cluster.Gateway().Check(ctx, client.TokenProof(token))
 	if err == nil && (why != "" || key.Kind != client.KindToken || key.UID != t.key.UID) {
-		err = fmt.Errorf("%s: %w", cmp.Or(why, "this is no token of yours"), client.ErrPermission)
+		err = fmt.Errorf("%s: %w", cmp.Or(why, "the token does not belong to this user"), client.ErrPermission)
 	}
 	return key.Ends, err
 }

@@ -82,7 +82,7 @@ func TestAccessLogAndMetrics(t *testing.T) {
 	if want := (UserUsage{"bob", key.ID, Usage{3, int64(len(`new{"boolean":true}`)), 3}}); !slices.Contains(m.Users, want) || m.FailedSignIns != 3 {
 		t.Errorf("%d failed sign-ins, and the usage %v, want %v among it", m.FailedSignIns, m.Users, want)
 	}
-	if !strings.Contains(said.String(), "[WARN]  sign-ins have failed: count=1 last_from=127.0.0.1:") {
+	if !strings.Contains(said.String(), "[WARN]  authentication failed: count=1 last_from=127.0.0.1:") {
 		t.Errorf("no warning in: %s", &said)
 	}
 }

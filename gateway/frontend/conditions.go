@@ -109,7 +109,7 @@ func (c Conditions) evaluate(v *Validators) (current bool, _ error) {
 	case c.match != nil && !v.matches(c.match...):
 		return false, fmt.Errorf("%w: If-Match does not match the file", ErrPrecondition)
 	case c.match == nil && c.unmodifiedSince != nil && v.modifiedSince(*c.unmodifiedSince):
-		return false, fmt.Errorf("%w: the file has changed after the date in If-Unmodified-Since", ErrPrecondition)
+		return false, fmt.Errorf("%w: the file was modified after the date in If-Unmodified-Since", ErrPrecondition)
 	case c.noneMatch != nil:
 		return v.matches(c.noneMatch...), nil
 	}

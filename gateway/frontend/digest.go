@@ -56,7 +56,7 @@ func (h *Headers) parseDigests(name, value string) error {
 		h.digests = append(h.digests, digest{name, algorithm, want})
 	}
 	if len(h.digests) == before {
-		return errors.New("names none of the algorithms md5, sha, sha-256 and sha-512")
+		return errors.New("must use one of the algorithms md5, sha, sha-256 or sha-512")
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first b
 	case n == len(p):
 		return nil
 	case err == io.EOF:
-		return fmt.Errorf("%s has become shorter while it was read: %w", f.Name(), io.ErrUnexpectedEOF)
+		return fmt.Errorf("%s was truncated while it was being read: %w", f.Name(), io.ErrUnexpectedEOF)
 	}
 	return err
 }

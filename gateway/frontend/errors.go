@@ -13,7 +13,7 @@ var (
 	// ErrHeader is a header that is malformed, or that the operation does not support.
 	ErrHeader = errors.New("invalid header")
 	// ErrEncoding is a body with a Content-Encoding.
-	ErrEncoding = errors.New("the gateway does not decode a Content-Encoding: send the file's own bytes")
+	ErrEncoding = errors.New("Content-Encoding is not supported: send the file without encoding it")
 	// ErrDigest is a body that does not match a digest in the request's headers.
 	ErrDigest = errors.New("the body does not match its digest")
 	// ErrPrecondition is a conditional request whose condition is false.

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrBody is a request body that is shorter than announced, or has stalled.
-var ErrBody = errors.New("the request's body has not arrived whole")
+var ErrBody = errors.New("the request body is incomplete")
 
 // Receive writes a request's body, or a part of it, to a file: at the file's position, or at its
 // end if it was opened with O_APPEND. It does not sync or close the file, and leaves its position

@@ -65,11 +65,11 @@ func timeToCopy(r *client.ClusterReport, bytes int64) (d time.Duration, unknown 
 	d, copying := r.TimeToCopy(bytes)
 	switch {
 	case bytes == 0:
-		return 0, "nothing can be copied now"
+		return 0, "no replica can be copied at present"
 	case health.Takers(r) < dfs.DefaultReplication:
-		return 0, "too few chunkservers take data to say when it ends"
+		return 0, "no estimate, because too few chunkservers accept writes"
 	case !copying:
-		return 0, "nothing is being copied now"
+		return 0, "no copy is in progress"
 	}
 	return d, ""
 }
@@ -88,17 +88,17 @@ func jobs(r *client.ClusterReport) (all []job) {
 			left += ", " + wording.Size(m.Repair) + " to copy"
 		}
 		all = append(all, job{
-			"repair", "Making missing replicas anew", left, ends(m.Repair),
-			health.Step{Text: "To see which files lack some:", Command: "dfs admin fsck /"},
+			"repair", "Repairing under-replicated chunks", left, ends(m.Repair),
+			health.Step{Text: "List the affected files:", Command: "dfs admin fsck /"},
 		})
 	}
 	for _, s := range r.Servers {
 		if !s.Draining {
 			continue
 		}
-		j := job{"drain-" + s.Server.String(), "Draining " + text(s.Addr), "its chunks are being counted", "the end is not known yet", drainStep(r, s)}
+		j := job{"drain-" + s.Server.String(), "Draining " + text(s.Addr), "counting its chunks", "no estimate yet", drainStep(r, s)}
 		if drained(r, s) {
-			j.Left, j.Ends = "nothing is left", "done"
+			j.Left, j.Ends = "no chunks left", "done"
 		} else if s.ChunksLeft >= 0 {
 			j.Left, j.Ends = count(s.ChunksLeft, "chunk")+", "+wording.Size(s.BytesLeft)+" to copy", ends(m.Repair+m.Drain)
 		}
@@ -106,10 +106,10 @@ func jobs(r *client.ClusterReport) (all []job) {
 	}
 	if b := r.Rebalance; b != nil && b.Running {
 		all = append(all, job{
-			"rebalance", "Evening out the chunkservers",
+			"rebalance", "Rebalancing",
 			count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + wording.Size(m.Rebalance) + " to copy",
 			ends(m.Repair + m.Drain + m.Rebalance),
-			health.Step{Text: "To move no more:", Command: "dfs admin rebalance --cancel"},
+			health.Step{Text: "Stop rebalancing:", Command: "dfs admin rebalance --cancel"},
 		})
 	}
 	return all

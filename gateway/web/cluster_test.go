@@ -21,28 +21,28 @@ const ok = http.StatusOK
 
 func TestHealthyCluster(t *testing.T) {
 	v := browseAs(t, monitored(busyCluster(100)), nil, 1000)
-	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks short, 70 % full",
-		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas",
+	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK The cluster is healthy", "100 of 100 chunkservers, 0 chunks short, 70 % full",
+		"Healthy masters 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas",
 		"Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")
 	v.get("/?last=hour").is(ok, "60 minutes ago")
 	v.get("/servers").is(ok, "10.0.0.1:7400 leads node1", "10.0.0.2:7400 follows", "10.0.0.107:7410 live").lacks("rebalance")
-	v.get("/activity").is(ok, "Nothing: no repair", "train-07 5,100/s 1.2 GiB/s 0 B/s", "no space 0.4/s 1,312")
+	v.get("/activity").is(ok, "No repair, drain or rebalance", "train-07 5,100/s 1.2 GiB/s 0 B/s", "no space 0.4/s 1,312")
 	v.Key, v.Path, v.ReadOnly = "", "/a", true
-	v.get("/").is(ok, "ann · below /a, reading only").lacks("Sign out")
+	v.get("/").is(ok, "ann · limited to /a, read-only").lacks("Sign out")
 }
 
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
 	v := browseAs(t, monitored(m), nil, 1000)
 	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more",
-		"All data can be read", "Complete again in about 6 minutes",
+		"All data is readable", "Repair will finish in about 6 minutes",
 		"systemctl restart dfs-chunkserver", "dfs admin forget 10.0.0.12:7410",
-		"10.0.0.12:7410 dead, silent for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
+		"10.0.0.12:7410 dead, no heartbeat for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
 	servers := page.links("/servers/")
-	v.get(servers[0]).is(ok, "Chunkserver 10.0.0.12:7410 dead", "dfs admin forget 10.0.0.12:7410", "not known")
-	v.get(servers[2]).is(ok, "/var/lib/dfs/chunks works 70 % 3 TiB 2 ms", "dfs admin drain --cancel 10.0.0.11:7410", "142,310", "ends in 20 days", "468 MiB/s")
-	masters := v.get("/servers").is(ok, "The fullest is 88 % full, the emptiest 70 %", "dfs admin rebalance --plan").links("/master/")
+	v.get(servers[0]).is(ok, "Chunkserver 10.0.0.12:7410 dead", "dfs admin forget 10.0.0.12:7410", "unknown")
+	v.get(servers[2]).is(ok, "/var/lib/dfs/chunks healthy 70 % 3 TiB 2 ms", "dfs admin drain --cancel 10.0.0.11:7410", "142,310", "expires in 20 days", "468 MiB/s")
+	masters := v.get("/servers").is(ok, "Disk usage ranges from 70 % to 88 %", "dfs admin rebalance --plan").links("/master/")
 	v.get(masters[0]).is(ok, "Master 10.0.0.1:7400 leads", "dfs admin masters lead", "8,120/s")
 	v.get(masters[1]).is(ok, "follows", "dfs admin masters lead "+m.masters[1].ID)
 	v.get("/servers/99").is(http.StatusNotFound)
@@ -52,8 +52,8 @@ func TestTrouble(t *testing.T) {
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
 	v.d.monitor.poll(t.Context())
-	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read",
-		"Complete again", "<i>", "\u202e")
+	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data is readable",
+		"Repair will finish", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
@@ -65,16 +65,16 @@ func TestNoFalseReassurance(t *testing.T) {
 	v := browseAs(t, monitored(m), nil, 1000)
 	get := func(target string) answer { v.d.monitor.poll(t.Context()); return v.get(target) }
 	m.report.RepairsScanned = false
-	get("/").is(ok, "Replicas are being counted").lacks("All data can be read")
+	get("/").is(ok, "Replicas are being counted").lacks("All data is readable")
 	failed := busyCluster(5)
 	failed.report.RepairsScanned, failed.report.Servers[0].FailedDisks = false, 1
 	browseAs(t, monitored(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
 
 	m.report.RepairsScanned, m.report.Moves, m.report.Servers[3].ChunksLeft = true, client.Moves{}, -1
-	get("/activity").is(ok, "1,204 chunks: nothing can be copied now", "Draining").lacks("done in")
+	get("/activity").is(ok, "1,204 chunks: no replica can be copied at present", "Draining").lacks("done in")
 	m.report.Moves.Repair, m.report.Servers[0].ReadOnly = gib, true
-	get("/activity").is(ok, "1 GiB to copy: too few chunkservers").lacks("done in")
-	get("/").is(ok).lacks("Complete again")
+	get("/activity").is(ok, "1 GiB to copy: no estimate, because too few chunkservers").lacks("done in")
+	get("/").is(ok).lacks("Repair will finish")
 
 	m.masters[1].Addr, m.masters[1].Silent = "127.0.0.1:7401", -1
 	get("/servers/master/"+m.masters[1].ID).is(ok, "dfs local status").lacks("journalctl")
@@ -83,7 +83,7 @@ func TestNoFalseReassurance(t *testing.T) {
 // TestEarlierRelease covers a master that reports no metrics, and a cluster without chunkservers.
 func TestEarlierRelease(t *testing.T) {
 	v := browseAs(t, monitored(&fakeMaster{}), nil, 1000)
-	v.get("/").is(ok, "Critical", "Data not known", "No chunkserver has joined yet")
+	v.get("/").is(ok, "Critical", "Throughput unknown", "No chunkserver has joined yet")
 	v.get("/activity").is(ok)
 }
 
@@ -102,9 +102,9 @@ func TestMonitor(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go v.d.Run(ctx)
-		v.get("/").is(ok, "Unknown No master answers", "no report since it started", "systemctl status dfs-master")
-		v.get("/activity").is(ok, "No master answers")
-		v.get("/servers/1").is(http.StatusServiceUnavailable, "No master answers")
+		v.get("/").is(ok, "Unknown No master is responding", "no cluster report since it started", "systemctl status dfs-master")
+		v.get("/activity").is(ok, "No master is responding")
+		v.get("/servers/1").is(http.StatusServiceUnavailable, "No master is responding")
 
 		silence(false)
 		time.Sleep(2*time.Hour - pollLate)
@@ -120,8 +120,8 @@ func TestMonitor(t *testing.T) {
 		silence(true)
 		time.Sleep(9 * time.Second) // the poll is still outstanding
 		before := time.Now()
-		v.get("/").is(ok, "Unknown No master answers", "9 seconds old", "10.0.0.8:7410").lacks("All data can be read")
-		v.get("/servers").is(ok, "No master answers", "9 seconds old")
+		v.get("/").is(ok, "Unknown No master is responding", "9 seconds old", "10.0.0.8:7410").lacks("All data is readable")
+		v.get("/servers").is(ok, "No master is responding", "9 seconds old")
 		if waited := time.Since(before); waited > 0 {
 			t.Errorf("pages have waited for %v", waited)
 		}
@@ -167,7 +167,7 @@ func TestSignIn(t *testing.T) {
 			t.Errorf("%s %s does not lead on to %s", r.Method, r.URL, next)
 		}
 	}
-	refuse(posted, http.StatusServiceUnavailable).is(http.StatusServiceUnavailable, "The cluster does not answer", "dfs admin health")
+	refuse(posted, http.StatusServiceUnavailable).is(http.StatusServiceUnavailable, "The cluster is unavailable", "dfs admin health")
 }
 
 func TestAssets(t *testing.T) {

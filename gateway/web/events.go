@@ -77,7 +77,7 @@ type node struct {
 
 func newEventLog(now time.Time) *eventLog {
 	l := &eventLog{now: now, cluster: conditions{}, masters: map[string]*node{}, servers: map[string]*node{}}
-	l.add(notice, "This gateway started. It knows no earlier events")
+	l.add(notice, "This gateway started. Earlier events are not available")
 	return l
 }
 
@@ -94,7 +94,7 @@ func (l *eventLog) track(c conditions, name string, holds bool, s severity, bega
 	}
 	switch c[name] = holds; {
 	case holds && began != "" && !l.reported:
-		l.add(s, began+" (already in the gateway's first report)")
+		l.add(s, began+" (began before the gateway's first report)")
 	case holds && began != "":
 		l.add(s, began)
 	case !holds && ended != "" && s == notice:
@@ -124,10 +124,10 @@ func (l *eventLog) recordReport(now time.Time, r *client.ClusterReport, masters 
 	l.now = now
 	l.recordMasters(masters)
 	l.recordLeader(r, masters)
-	l.track(l.cluster, "safe mode", r.SafeMode, warning, "The leader is in safe mode, and waits for chunkservers", "The leader left safe mode")
-	l.track(l.cluster, "read-only", r.Refuses != "", failure, "The leader refuses changes: "+r.Refuses, "The leader accepts changes again")
+	l.track(l.cluster, "safe mode", r.SafeMode, warning, "The leader is in safe mode, waiting for chunk reports", "The leader left safe mode")
+	l.track(l.cluster, "read-only", r.Refuses != "", failure, "The leader is refusing writes: "+r.Refuses, "The leader accepts writes again")
 	if b := r.Backup; b != nil { // a new leader does not know of its predecessor's failure, so the end is no event
-		l.track(l.cluster, "backup", b.Failure != "", warning, "A backup of the metadata failed: "+b.Failure, "")
+		l.track(l.cluster, "backup", b.Failure != "", warning, "A metadata backup failed: "+b.Failure, "")
 	}
 	l.recordChunkservers(r)
 	l.recordRebalance(r.Rebalance)
@@ -166,7 +166,7 @@ func (l *eventLog) recordMasters(masters []client.MasterInfo) {
 		n := l.masters[m.ID]
 		l.trackMaster(n, health.MasterAway(m), "the leader")
 		l.track(n.conditions, "full", m.Full, warning, n.name+" is running out of disk space", n.name+" has enough disk space again")
-		l.track(n.conditions, "differs", m.Differs, failure, n.name+" has different metadata than another master",
+		l.track(n.conditions, "differs", m.Differs, failure, n.name+" has metadata that differs from another master's",
 			n.name+" has the same metadata as the others again")
 	}
 }
@@ -182,7 +182,7 @@ func (l *eventLog) recordLeader(r *client.ClusterReport, masters []client.Master
 	}
 	switch {
 	case l.noLeader:
-		l.add(recovery, "The cluster answers again. The leader is "+addr)
+		l.add(recovery, "The cluster is responding again. The leader is "+addr)
 	case !l.reported:
 	case id != l.leader:
 		l.add(notice, "The leader changed to "+addr)
@@ -223,7 +223,7 @@ func reconnecting(s client.ServerReport) bool {
 // recordDisks is for live chunkservers only: a new leader knows no disks of the others.
 func (l *eventLog) recordDisks(n *node, s client.ServerReport, disks []client.DiskReport) {
 	for _, d := range disks {
-		l.track(n.conditions, "disk "+d.Dir, d.Failed, failure, n.name+": disk "+d.Dir+" failed", n.name+": disk "+d.Dir+" works again")
+		l.track(n.conditions, "disk "+d.Dir, d.Failed, failure, n.name+": disk "+d.Dir+" failed", n.name+": disk "+d.Dir+" is healthy again")
 	}
 	if !s.ReadOnly || health.OutOfSpace(s) { // the failure of its last disk frees no space
 		l.track(n.conditions, "full", s.ReadOnly, warning, n.name+" is full", n.name+" has free space again")
@@ -247,10 +247,10 @@ func (l *eventLog) recordRebalance(b *client.RebalanceReport) {
 	if b != nil {
 		now = *b
 	}
-	changed := l.track(l.cluster, "rebalance", now.Running, notice, "Rebalancing began", "Rebalancing ended")
+	changed := l.track(l.cluster, "rebalance", now.Running, notice, "Rebalancing started", "Rebalancing ended")
 	if !changed && !now.Running && now.Moved > 0 && now.Moved != l.rebalance.Moved && l.reported {
 		changed = true
-		l.add(notice, "Rebalancing moved "+count(now.Moved, "replica")+", and ended")
+		l.add(notice, "Rebalancing moved "+count(now.Moved, "replica")+" and ended")
 	}
 	if l.rebalance = now; changed || now.Running {
 		l.copiesExplainedAt = l.now
@@ -268,10 +268,10 @@ func (l *eventLog) recordChunks(r *client.ClusterReport) {
 			l.track(l.cluster, name, n > 0, s, "The cluster has "+count(n, name+" chunk"), ended)
 		}
 	}
-	trackCount("unreadable", r.Missing+r.Waiting, failure, "No chunk is unreadable any more")
-	trackCount("corrupt", r.Corrupt, warning, "No chunk has a corrupt replica any more")
+	trackCount("unreadable", r.Missing+r.Waiting, failure, "All chunks are readable again")
+	trackCount("corrupt", r.Corrupt, warning, "No corrupt replicas remain")
 
-	ended := "No chunk is under-replicated any more"
+	ended := "No under-replicated chunks remain"
 	if l.repairing {
 		ended = "" // recordRepair reports it
 	}
@@ -284,13 +284,13 @@ func (l *eventLog) recordRepair(r *client.ClusterReport) {
 	switch {
 	case l.repairing && r.UnderReplicated == 0:
 		l.repairing = false
-		l.add(recovery, "Repair ended: no chunk is under-replicated")
+		l.add(recovery, "Repair finished: no under-replicated chunks remain")
 	case l.repairing:
 	case r.UnderReplicated > 0 && (copied || r.RepairsRunning > 0):
 		l.repairing = true
-		l.add(notice, "Repair began")
+		l.add(notice, "Repair started")
 	case copied && r.RepairsRunning == 0: // the rate covers ten seconds, so it misses no copy
-		l.add(recovery, "A short repair began and ended")
+		l.add(recovery, "A short repair started and finished")
 	default:
 		return
 	}

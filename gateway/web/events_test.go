@@ -31,13 +31,13 @@ func TestEvents(t *testing.T) {
 	}{
 		{
 			"first report", func() { m.masters[2].Full = true },
-			[]string{"Master 10.0.0.3:7400 is running out of disk space (already in the gateway's first report)"},
+			[]string{"Master 10.0.0.3:7400 is running out of disk space (began before the gateway's first report)"},
 		},
 		{"just gone", func() { now, a.State, r.UnderReplicated = now.Add(time.Hour), "away", 29 }, nil},
 		{"silent", func() { a.State, a.LastHeartbeat, r.UnderReplicated = "away", 4*time.Second, 29 }, []string{
 			"Chunkserver 10.0.0.8:7410 is unreachable", "The cluster has 29 under-replicated chunks",
 		}},
-		{"dead", func() { a.State, r.RepairsRunning, r.Load.Copied = "dead", 4, mib }, []string{"Chunkserver 10.0.0.8:7410 is dead", "Repair began"}},
+		{"dead", func() { a.State, r.RepairsRunning, r.Load.Copied = "dead", 4, mib }, []string{"Chunkserver 10.0.0.8:7410 is dead", "Repair started"}},
 		{"disk", func() { disks[b.Server][0].Failed = true }, []string{"Chunkserver 10.0.0.9:7410: disk /var/lib/dfs/chunks failed"}},
 		{"a new leader knows nothing yet", func() {
 			lead(1)
@@ -50,13 +50,13 @@ func TestEvents(t *testing.T) {
 			r.RepairsCounted, r.UnderReplicated, r.Waiting = true, 40, 7
 		}, nil},
 		{"dead for the new leader too", func() { a.State, r.RepairsScanned, r.Waiting = "dead", true, 0 }, nil},
-		{"repaired", func() { r.UnderReplicated = 0 }, []string{"Repair ended: no chunk is under-replicated"}},
+		{"repaired", func() { r.UnderReplicated = 0 }, []string{"Repair finished: no under-replicated chunks remain"}},
 		{"the copy rate lags", func() {}, nil},
 		{"back", func() { a.State, disks[b.Server][0].Failed, m.masters[0].Silent, r.Load.Copied = "live", false, 0, 0 }, []string{
-			"Master 10.0.0.1:7400 is back", "Chunkserver 10.0.0.8:7410 is back", "Chunkserver 10.0.0.9:7410: disk /var/lib/dfs/chunks works again",
+			"Master 10.0.0.1:7400 is back", "Chunkserver 10.0.0.8:7410 is back", "Chunkserver 10.0.0.9:7410: disk /var/lib/dfs/chunks is healthy again",
 		}},
 		{"quiet", func() { now = now.Add(time.Hour) }, nil},
-		{"a repair between two reports", func() { r.Load.Copied = mib }, []string{"A short repair began and ended"}},
+		{"a repair between two reports", func() { r.Load.Copied = mib }, []string{"A short repair started and finished"}},
 		{
 			"a drain is no repair", func() { now, b.Draining, b.ChunksLeft = now.Add(time.Hour), true, 5 },
 			[]string{"Chunkserver 10.0.0.9:7410 is being drained"},
@@ -64,7 +64,7 @@ func TestEvents(t *testing.T) {
 		{"drained", func() { now, b.ChunksLeft = now.Add(time.Hour), 0 }, []string{"Chunkserver 10.0.0.9:7410 is drained"}},
 		{
 			"a rebalance between two reports", func() { now, r.Rebalance = now.Add(time.Hour), &client.RebalanceReport{Moved: 2} },
-			[]string{"Rebalancing moved 2 replicas, and ended"},
+			[]string{"Rebalancing moved 2 replicas and ended"},
 		},
 		{"unreadable, while the counts keep changing", func() { r.Missing, r.RepairsScanned = 1, false }, []string{"The cluster has 1 unreadable chunk"}},
 		{"replaced", func() { b.Server, b.Addr, b.Draining = 9, "new:7410", false }, []string{
@@ -111,7 +111,7 @@ func TestEventsOfCluster(t *testing.T) {
 		after(70*time.Second, c.KillLeader(s.ctx))
 		after(20*time.Second, c.StartChunkserver(s.ctx, 0))
 		after(10*time.Second, c.KillLeader(s.ctx))
-		page := s.ann.get("/events").is(ok, "No quorum", "unreachable from the gateway", "No chunk is under-replicated",
+		page := s.ann.get("/events").is(ok, "No quorum", "unreachable from the gateway", "No under-replicated chunks remain",
 			"is back", "eader", "is dead", "This gateway started")
 		for words, want := range map[string]int{"Chunkserver ": 3, "Master ": 2, "1 under-replicated chunk": 1} {
 			if n := strings.Count(page.words(), words); n != want {
@@ -141,10 +141,10 @@ func TestMastersDown(t *testing.T) {
 		v.get("/servers").is(ok, "No quorum", "9 seconds old", "10.0.0.1:7400 unreachable").lacks("leads", "follows")
 		v.get("/servers/master/"+m.masters[0].ID).is(ok, "10.0.0.1:7400 unreachable", "journalctl").lacks("masters lead")
 		for want, probed := range map[string]map[string]bool{
-			"No master answers (10.0.0.1:7400, 10.0.0.2:7400, 10.0.0.3:7400)": nil,
-			"No leader: the gateway cannot reach 1 of 3":                      {"10.0.0.1:7400": false, "10.0.0.2:7400": false},
-			"No leader: all masters are running":                              {"10.0.0.1:7400": false, "10.0.0.2:7400": false, "10.0.0.3:7400": false},
-			"The leader is running, but sends no report":                      {"10.0.0.1:7400": true},
+			"No master is responding (10.0.0.1:7400, 10.0.0.2:7400, 10.0.0.3:7400)": nil,
+			"No leader: the gateway cannot reach 1 of 3":                            {"10.0.0.1:7400": false, "10.0.0.2:7400": false},
+			"No leader: all masters are running":                                    {"10.0.0.1:7400": false, "10.0.0.2:7400": false, "10.0.0.3:7400": false},
+			"The leader is running, but sends no report":                            {"10.0.0.1:7400": true},
 		} {
 			set(true, probed)
 			time.Sleep(12 * time.Second)
@@ -152,7 +152,7 @@ func TestMastersDown(t *testing.T) {
 		}
 		set(false, nil)
 		time.Sleep(12 * time.Second)
-		v.get("/").is(ok, "3 of 3 chunkservers", "Recent events", "The cluster answers again. The leader is 10.0.0.1:7400").lacks("sees them now")
+		v.get("/").is(ok, "3 of 3 chunkservers", "Recent events", "The cluster is responding again. The leader is 10.0.0.1:7400").lacks("as probed by the gateway")
 	})
 }
 

@@ -53,12 +53,12 @@ func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unr
 		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{
-		fs.ModeSymlink: "a symbolic link", fs.ModeNamedPipe: "a named pipe", fs.ModeSocket: "a socket",
-		fs.ModeDevice: "a block device", fs.ModeDevice | fs.ModeCharDevice: "a character device",
+		fs.ModeSymlink: "symbolic link", fs.ModeNamedPipe: "named pipe", fs.ModeSocket: "socket",
+		fs.ModeDevice: "block device", fs.ModeDevice | fs.ModeCharDevice: "character device",
 	}[info.Type()]
 	if info.Mode().IsRegular() {
 		if err := q.locate(ctx, p, &page); errors.Is(err, client.ErrPermission) {
-			page.Download, page.Unread = "", "You do not have the permission to read this file."
+			page.Download, page.Unread = "", "You do not have permission to read this file."
 		} else if err != nil {
 			_, page.Unread = q.explain(err)
 		}
@@ -127,7 +127,7 @@ func (q *request) chunkRow(k client.ChunkInfo, s *snapshot) chunkRow {
 	}
 	switch {
 	case good == 0:
-		row.Lack = &tag{"bad", "no good replica"}
+		row.Lack = &tag{"bad", "no valid replica"}
 	case good < k.Replication:
 		row.Lack = &tag{"warn", fmt.Sprintf("%d of %d replicas", good, k.Replication)}
 	}

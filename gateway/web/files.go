@@ -76,7 +76,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p),
 		Alert: alert, Command: "dfs ls " + quote.Operand(p),
 		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"),
-		TimeHeader: v.header(self, "Changed", "-time"),
+		TimeHeader: v.header(self, "Modified", "-time"),
 	}
 	if !q.ReadOnly {
 		page.Upload, page.Mkdir = q.link("/upload", p), q.link("/mkdir", p)
@@ -94,7 +94,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 			page.Next = v.link(self, found.next)
 		}
 	case errors.Is(err, client.ErrPermission): // still show the page: its permissions explain why, and uploads may work
-		page.Unlisted = "You do not have the permission to list this directory."
+		page.Unlisted = "You do not have permission to list this directory."
 		if alert == "" && page.Done == "" {
 			status = http.StatusForbidden
 		}

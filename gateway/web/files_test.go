@@ -167,21 +167,21 @@ func pagesOfNames(s site) {
 			b = client.Batch{}
 		}
 	}
-	first := s.ann.get("/files"+s.dir).is(ok, "000&", "199&", "Next names").lacks("200&amp;", "First names")
-	s.ann.get(first.links("?after=")[0]).is(ok, "200&", "399&", "First names").lacks("199&amp;", "Next names")
+	first := s.ann.get("/files"+s.dir).is(ok, "000&", "199&", "Next page").lacks("200&amp;", "First page")
+	s.ann.get(first.links("?after=")[0]).is(ok, "200&", "399&", "First page").lacks("199&amp;", "Next page")
 	for _, from := range []string{"390", "390%26%FF"} {
 		if n := len(s.ann.get("/files"+s.dir+"?from="+from).is(ok, "390&").links("/download/")); n != 10 {
 			s.Errorf("%d names from %s on", n, from)
 		}
 	}
-	s.ann.get("/files"+s.dir+"?from=z/%00"+strings.Repeat("z", 300)).is(ok, "No name comes after that")
+	s.ann.get("/files"+s.dir+"?from=z/%00"+strings.Repeat("z", 300)).is(ok, "There are no more entries")
 }
 
 func permissionsApply(s site) {
 	ann, p := s.ann.FS, s.dir+"/f"
 	s.must(ann.WriteFile(s.ctx, p, random(5000), 0o640))
-	s.ann.get("/files"+p).is(ok, "ann (owner) read, write group staff read others nothing", "Where it is")
-	s.bob.get("/files"+p).is(ok, "You do not have the permission to read").lacks("/download/", "Where it is")
+	s.ann.get("/files"+p).is(ok, "ann (owner) read, write group staff read others no access", "Chunk locations")
+	s.bob.get("/files"+p).is(ok, "You do not have permission to read").lacks("/download/", "Chunk locations")
 	s.bob.get("/download" + p).is(http.StatusForbidden)
 	s.must(ann.SetACL(s.ctx, p, []client.ACLEntry{
 		{Tag: client.ACLOwner, Perm: 6},
@@ -190,7 +190,7 @@ func permissionsApply(s site) {
 		{Tag: client.ACLMask, Perm: 4},
 		{Tag: client.ACLOther},
 	}))
-	s.bob.get("/files"+p).is(ok, "Download", "bob read (the mask takes away: write) group staff nothing", "Where it is")
+	s.bob.get("/files"+p).is(ok, "Download", "bob read (removed by the ACL mask: write) group staff no access", "Chunk locations")
 	s.bob.get("/files"+s.dir).is(ok, "ann:staff rw-r-----+")
 	s.bob.send(s.dir, attached("g", nil)).is(http.StatusForbidden, "“g” was not stored")
 	s.bob.mkdir(s.dir, "g").is(http.StatusForbidden)
@@ -198,11 +198,11 @@ func permissionsApply(s site) {
 
 	s.must(ann.Symlink(s.ctx, "nowhere", s.dir+"/link"))
 	s.must(ann.Mknod(s.ctx, s.dir+"/pipe", os.ModeNamedPipe|0o644, 0))
-	s.bob.get("/files"+s.dir+"/link").is(ok, "The link cannot be followed", "a symbolic link to nowhere")
-	s.bob.get("/files"+s.dir+"/pipe").is(ok, "a named pipe").lacks("/download/")
+	s.bob.get("/files"+s.dir+"/link").is(ok, "The link cannot be followed", "symbolic link to nowhere")
+	s.bob.get("/files"+s.dir+"/pipe").is(ok, "named pipe").lacks("/download/")
 	s.bob.get("/files" + s.dir + "/none").is(http.StatusNotFound)
 	s.must(ann.Chmod(s.ctx, s.dir, 0o700))
-	s.bob.get("/files"+s.dir).is(http.StatusForbidden, "permission to list", "others nothing").lacks("pipe")
+	s.bob.get("/files"+s.dir).is(http.StatusForbidden, "permission to list", "others no access").lacks("pipe")
 	s.bob.get("/files" + p).is(http.StatusForbidden)
 }
 
@@ -211,7 +211,7 @@ func limitsOfKey(s site) {
 	for _, above := range []string{"/files", "/files/"} {
 		s.ann.then(s.ann.get(above)).is(ok, s.dir, "This directory is empty").lacks("/upload/", "/mkdir/", `/files/"`)
 	}
-	s.ann.get("/files"+s.dir+"2").is(http.StatusForbidden, "You get at "+s.dir)
+	s.ann.get("/files"+s.dir+"2").is(http.StatusForbidden, "Your access is limited to "+s.dir)
 	s.ann.send(s.dir, attached("f", nil)).is(http.StatusForbidden)
 	s.ann.mkdir(s.dir, "d").is(http.StatusForbidden)
 	s.has(nil)
@@ -255,7 +255,7 @@ func pagesOfChunks(s site) {
 		s.must(err)
 	}
 	s.must(f.Close())
-	page := s.ann.get("/files"+s.dir+"/f").is(ok, "chunks 0 to 19 of 41").lacks("too few", "Previous")
+	page := s.ann.get("/files"+s.dir+"/f").is(ok, "chunks 0 to 19 of 41").lacks("under-replicated", "Previous")
 	if n := len(page.links("/servers/")); n != 6 {
 		s.Errorf("two chunks have %d replicas: %s", n, page.words())
 	}
@@ -269,7 +269,7 @@ func uploads(s site) {
 	large := random(mib + 1)
 	s.ann.then(s.ann.send(s.dir, attached("a", large), attached(`b%22\`, nil))).is(ok, "Stored 2 files", "a 1 MiB", "ann:staff rw-r--r--")
 	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict,
-		"Stored 1 file. “a” was not stored. The name is taken")
+		"Stored 1 file. “a” was not stored. The name already exists")
 	s.has(large, "a", `b"\`, "c")
 	s.must(s.root.Chmod(s.ctx, s.dir+"/a", 0o600))
 	s.ann.then(s.ann.send(s.dir, field("replace", "yes"), attached("a", []byte("new")))).is(ok, "a 3 B", "rw-------")
@@ -281,7 +281,7 @@ func uploads(s site) {
 	check := field("check", "yes")
 	s.ann.send(s.dir, check, attached("d", nil), attached("e", nil)).is(http.StatusNoContent)
 	s.ann.send(s.dir, check, field("replace", "yes"), attached("a", nil)).is(http.StatusNoContent)
-	s.ann.send(s.dir, check, attached("d", nil), attached("a", nil)).is(http.StatusConflict, "Nothing was stored, because of “a”. The name is taken")
+	s.ann.send(s.dir, check, attached("d", nil), attached("a", nil)).is(http.StatusConflict, "Nothing was stored, because of “a”. The name already exists")
 	s.bob.send(s.dir, check, attached("d", nil)).is(http.StatusForbidden)
 	s.has([]byte("new"), "a", `b"\`, "c")
 }
@@ -303,11 +303,11 @@ func replaces(s site) {
 		acl  []client.ACLEntry
 		want string
 	}{
-		{crew, acl(6, 0), "ann (owner) read group crew read, write others nothing"},
-		{crew, acl(4, 4, client.ACLEntry{Tag: client.ACLUser, ID: bob}), "ann (owner) read bob nothing group crew read others read"},
+		{crew, acl(6, 0), "ann (owner) read group crew read, write others no access"},
+		{crew, acl(4, 4, client.ACLEntry{Tag: client.ACLUser, ID: bob}), "ann (owner) read bob no access group crew read others read"},
 		{strangers, acl(6, 4), "ann (owner) read group staff read others read"},
-		{strangers, acl(0, 4), "ann (owner) read group staff nothing others nothing"},
-		{strangers, acl(4, 4, client.ACLEntry{Tag: client.ACLGroup, ID: crew}), "group staff nothing group crew nothing others nothing"},
+		{strangers, acl(0, 4), "ann (owner) read group staff no access others no access"},
+		{strangers, acl(4, 4, client.ACLEntry{Tag: client.ACLGroup, ID: crew}), "group staff no access group crew no access others no access"},
 	} {
 		s.must(errors.Join(s.root.Chown(s.ctx, p, 0, c.gid), s.root.SetACL(s.ctx, p, c.acl)))
 		s.ann.send(s.dir, field("replace", "yes"), attached("f", content)).is(http.StatusSeeOther)
@@ -337,7 +337,7 @@ func abortedUploads(s site) {
 		if err := s.root.WriteFile(s.ctx, s.dir+"/a", []byte("first"), 0o644); err != nil {
 			s.Error(err)
 		}
-	}), strings.NewReader(rest)).is(http.StatusConflict, "The name is taken")
+	}), strings.NewReader(rest)).is(http.StatusConflict, "The name already exists")
 	s.ann.upload(s.dir, strings.NewReader(field("replace", "yes")+half)).is(http.StatusBadRequest)
 	s.has([]byte("first"), "a")
 
@@ -352,18 +352,18 @@ func abortedUploads(s site) {
 
 func newDirectories(s site) {
 	for _, name := range []string{"", "..", "a/b", strings.Repeat("x", 256), strings.Repeat("x", 5000)} {
-		s.ann.mkdir(s.dir, name).is(http.StatusBadRequest, "The directory was not made")
+		s.ann.mkdir(s.dir, name).is(http.StatusBadRequest, "The directory was not created")
 	}
 	s.has(nil)
-	s.ann.then(s.ann.mkdir(s.dir, "a")).is(ok, "ann (owner) list, change, enter group staff list, enter")
+	s.ann.then(s.ann.mkdir(s.dir, "a")).is(ok, "ann (owner) list, modify, enter group staff list, enter")
 	s.must(s.root.SetDefaultACL(s.ctx, s.dir, []client.ACLEntry{{Tag: client.ACLOwner, Perm: 7}, {Tag: client.ACLOwnerGroup, Perm: 7}, {Tag: client.ACLOther}}))
-	s.ann.then(s.ann.mkdir(s.dir, "b")).is(ok, "group staff list, change, enter others nothing What is made in it gets its owner")
+	s.ann.then(s.ann.mkdir(s.dir, "b")).is(ok, "group staff list, modify, enter others no access Default ACL for new entries owner")
 }
 
 func usage(s site) {
 	counted := func(v *browser) answer {
 		for {
-			if a := v.get("/usage" + s.dir).is(ok); !strings.Contains(a.words(), "Count on") {
+			if a := v.get("/usage" + s.dir).is(ok); !strings.Contains(a.words(), "Continue the scan") {
 				return a
 			}
 		}
@@ -379,12 +379,12 @@ func usage(s site) {
 		b.WriteFile(fmt.Sprint(s.dir, "/small", i), random(1024), 0o644)
 	}
 	s.must(ann.Commit(s.ctx, &b))
-	counted(s.ann).is(ok, "120 KiB on disks 90 KiB in 52 files", "private/ 75 % 90 KiB 30 KiB 1 open 25 % 30 KiB", "All others 0 B 2 KiB 2")
-	counted(s.bob).is(ok, "30 KiB on disks 60 KiB in 51 files", "1 directory that you may not list")
+	counted(s.ann).is(ok, "120 KiB of raw space 90 KiB in 52 files", "private/ 75 % 90 KiB 30 KiB 1 open 25 % 30 KiB", "All others 0 B 2 KiB 2")
+	counted(s.bob).is(ok, "30 KiB of raw space 60 KiB in 51 files", "1 directory that you do not have permission to list")
 	s.must(ann.Remove(s.ctx, s.dir+"/open"))
-	counted(s.ann).is(ok, "120 KiB on disks")
+	counted(s.ann).is(ok, "120 KiB of raw space")
 	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
-	counted(s.ann).is(ok, "90 KiB on disks")
+	counted(s.ann).is(ok, "90 KiB of raw space")
 	s.bob.get("/usage" + s.dir + "/private").is(http.StatusForbidden)
 	kept := len(s.ann.d.usage.all)
 	s.bob.get("/usage" + s.dir + "/missing").is(http.StatusNotFound)
@@ -455,7 +455,7 @@ func TestServersAway(t *testing.T) {
 
 		s.must(c.KillMaster(s.ctx))
 		for _, target := range []string{"/files/d", "/files/d/a", "/download/d/a", "/usage/d"} {
-			get(target).is(http.StatusServiceUnavailable, "No master answers")
+			get(target).is(http.StatusServiceUnavailable, "The masters or the required chunkservers are not responding")
 		}
 		quickly(func() answer { return s.ann.send(s.dir, attached("b", nil)) }).is(http.StatusServiceUnavailable)
 		s.must(c.StartMaster(s.ctx))
@@ -470,10 +470,10 @@ func TestServersAway(t *testing.T) {
 		s.has(content, "a", "b")
 
 		s.must(c.KillChunkserver(s.ctx, 0))
-		get("/files/d/a").is(ok, "1 of them with too few replicas", "2 of 3 replicas")
+		get("/files/d/a").is(ok, "1 under-replicated", "2 of 3 replicas")
 		s.must(errors.Join(c.PauseChunkserver(s.ctx, 1), c.KillChunkserver(s.ctx, 2)))
 		get("/files/d").is(ok, "a")
-		get("/files/d/a").is(ok, "unreachable", "no good replica")
+		get("/files/d/a").is(ok, "unreachable", "no valid replica")
 	})
 }
 
@@ -486,6 +486,6 @@ func TestNoQuorum(t *testing.T) {
 		s.must(c.KillLeader(s.ctx))
 		s.must(root.Mkdir(s.ctx, "/d/e", 0o755)) // another one leads
 		s.must(c.KillLeader(s.ctx))
-		s.ann.get("/files/d").is(http.StatusServiceUnavailable, "No master answers")
+		s.ann.get("/files/d").is(http.StatusServiceUnavailable, "The masters or the required chunkservers are not responding")
 	})
 }

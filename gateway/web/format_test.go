@@ -46,7 +46,7 @@ func TestGraph(t *testing.T) {
 		l.Area != "M0 100 0 100 60 50V100zM360 100 360 0V100zM660 100 660 50 720 100V100z" {
 		t.Errorf("the line is %s, the area %s", l.Path, l.Area)
 	}
-	if c.Top != "2 KiB/s" || c.Words != "Since 1 minute ago, arriving: between 0 B/s and 2 KiB/s" {
+	if c.Top != "2 KiB/s" || c.Words != "Since 1 minute ago, received: between 0 B/s and 2 KiB/s" {
 		t.Errorf("up to %s: %s", c.Top, c.Words)
 	}
 }

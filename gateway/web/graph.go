@@ -91,19 +91,19 @@ type charts struct {
 func (q *request) charts(all ...chart) charts { return charts{all, q.wantsHour()} }
 
 func (p series) data() chart {
-	return p.chart("Data", inBytes, p.now[bytesRead]+p.now[bytesWritten], named{"read", bytesRead}, named{"written", bytesWritten})
+	return p.chart("Throughput", inBytes, p.now[bytesRead]+p.now[bytesWritten], named{"read", bytesRead}, named{"written", bytesWritten})
 }
 
 func (p series) calls() chart {
-	return p.chart("Calls to the master", inCalls, p.now[lookups]+p.now[changes], named{"looks", lookups}, named{"changes", changes})
+	return p.chart("Metadata operations", inCalls, p.now[lookups]+p.now[changes], named{"metadata reads", lookups}, named{"metadata writes", changes})
 }
 
 func (p series) smallWrite() chart {
-	return p.chart("Time of a small write", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
+	return p.chart("Write latency", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
 }
 
 func (p series) copies() chart {
-	return p.chart("Copies between chunkservers", inBytes, p.now[bytesCopied], named{"arriving", bytesCopied})
+	return p.chart("Replica copy traffic", inBytes, p.now[bytesCopied], named{"received", bytesCopied})
 }
 
 func (p series) chart(title string, u unit, figure float32, of ...named) chart {
@@ -115,9 +115,9 @@ func (p series) chart(title string, u unit, figure float32, of ...named) chart {
 	}
 	c := chart{Title: title, Figure: now(figure), Since: span(p.to.Sub(p.from)) + " ago"}
 	if !p.current {
-		c.Idle = "not known"
+		c.Idle = "unknown"
 	} else if c.Figure == none {
-		c.Idle = "none lately"
+		c.Idle = "no data"
 	}
 	top, words := u.least, make([]string, len(of))
 	for i, m := range of {
@@ -127,7 +127,7 @@ func (p series) chart(title string, u unit, figure float32, of ...named) chart {
 				least, most = min(least, v), max(most, v)
 			}
 		}
-		if words[i] = m.name + ": nothing"; most > 0 {
+		if words[i] = m.name + ": no activity"; most > 0 {
 			top, words[i] = max(top, most), fmt.Sprintf("%s: between %s and %s", m.name, u.format(least), u.format(most))
 		}
 	}

@@ -114,7 +114,7 @@ type view struct {
 func parseView(query url.Values) (view, error) {
 	v := view{Order: cmp.Or(sortOrder(query.Get("sort")), byName), Filter: query.Get("filter"), after: sortKey{name: query.Get("after")}}
 	if !slices.ContainsFunc(orderChoices(), func(c orderChoice) bool { return c.Order == v.Order }) {
-		return v, badRequest("The parameter sort must be name, size or time, with a minus sign in front for descending order.")
+		return v, badRequest("The sort parameter must be name, size or time, with a leading minus sign for descending order.")
 	}
 	if v.Order == byName {
 		v.From = query.Get("from")
@@ -123,7 +123,7 @@ func parseView(query url.Values) (view, error) {
 	if v.after.name != "" && v.Order.Column() != "name" {
 		var err error
 		if v.after.value, err = strconv.ParseInt(query.Get("key"), 10, 64); err != nil {
-			return v, badRequest("The address of this page is incomplete. Begin at the first page.")
+			return v, badRequest("The URL of this page is incomplete. Go back to the first page.")
 		}
 	}
 	return v, nil

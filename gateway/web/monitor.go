@@ -114,7 +114,7 @@ func newMonitor(cluster reporter, log hclog.Logger) *monitor {
 	return w
 }
 
-const noAnswer = "no master answers"
+const noAnswer = "no master is responding"
 
 func (w *monitor) run(ctx context.Context) {
 	tick := time.NewTicker(pollEvery)
@@ -162,7 +162,7 @@ func (w *monitor) poll(ctx context.Context) {
 				probes := w.probeMasters(ctx)
 				w.publishOutage(probes, diagnose(probes))
 			default:
-				w.publishOutage(nil, health.Unanswered("the master gives no report: "+err.Error(), w.cluster.Masters()))
+				w.publishOutage(nil, health.Unanswered("cannot get a cluster report: "+err.Error(), w.cluster.Masters()))
 			}
 			return
 		}
@@ -183,7 +183,7 @@ func (w *monitor) publishReport(report *client.ClusterReport, masters []client.M
 func (w *monitor) publishOutage(probes []probe, verdict health.Verdict) {
 	s, why := *w.last.Load(), verdict.Problems[0].What
 	if !s.Stale() {
-		w.log.Warn("the gateway gets no cluster report", "reason", why)
+		w.log.Warn("cannot get a cluster report", "reason", why)
 	}
 	w.events.recordProbes(time.Now(), probes, why)
 	s.Verdict, s.Probes, s.Events = verdict, probes, w.events.events

@@ -61,7 +61,7 @@ func gaugeOf(usedBytes, freeBytes int64) gauge {
 
 func (q *request) overview(string) {
 	s := q.d.monitor.latest(q.r.Context())
-	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s), Events: s.Events[:min(len(s.Events), overviewEvents)]}
+	page := overview{Word: "OK", Sentence: "The cluster is healthy", More: consequences(s), Events: s.Events[:min(len(s.Events), overviewEvents)]}
 	if v := s.Verdict; v.Status != health.OK {
 		page.Word, page.Sentence = wording.Capital(strings.ToLower(v.Status.String())), summary(v.Problems)
 	}
@@ -101,20 +101,20 @@ func consequences(s *snapshot) string {
 	r, v := s.Report, s.Verdict
 	switch {
 	case r == nil:
-		return "This gateway has had no report since it started."
+		return "This gateway has received no cluster report since it started."
 	case s.Stale():
-		return "What this page shows is " + span(s.Age()) + " old."
+		return "The data on this page is " + span(s.Age()) + " old."
 	}
 	more := v.Summary() + "."
 	switch {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
 	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):
-		more = "All data can be read, and new data is taken. " + more
+		more = "All data is readable, and writes are accepted. " + more
 	default: // the counts may date from before the loss of a chunkserver or disk
 		more = "Replicas are being counted. " + more
 	}
 	if d, unknown := timeToCopy(r, r.Moves.Repair); unknown == "" && v.Short > 0 && v.Missing == 0 {
-		more += " Complete again in " + about(d) + "."
+		more += " Repair will finish in " + about(d) + "."
 	}
 	return more
 }
@@ -134,7 +134,7 @@ func (q *request) capacity(r *client.ClusterReport) capacity {
 	g, ok := r.Growth()
 	switch {
 	case !ok:
-		out.Growth = "Within two days the cluster tells how fast it fills up."
+		out.Growth = "A growth forecast will be available within two days."
 	case g.PerDay == 0:
 		out.Growth = "Raw usage has not grown in the last " + span(g.Over) + "."
 	case g.PerDay < 0:

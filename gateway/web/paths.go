@@ -19,9 +19,9 @@ func checkName(name string) error {
 	case name == "." || name == "..":
 		return badRequest("“%s” cannot be the name of a file or directory.", name)
 	case strings.ContainsAny(name, "/\x00"):
-		return badRequest("A name cannot have a slash or a zero byte in it.")
+		return badRequest("A name cannot contain a slash or a NUL byte.")
 	case len(name) > dfs.NameMax:
-		return badRequest("The name has %d bytes, and %d is the most.", len(name), dfs.NameMax)
+		return badRequest("The name is %d bytes long; the limit is %d.", len(name), dfs.NameMax)
 	}
 	return nil
 }
@@ -32,7 +32,7 @@ func pathOf(escaped string) (string, error) {
 	for segment := range strings.FieldsFuncSeq(escaped, func(r rune) bool { return r == '/' }) {
 		name, err := url.PathUnescape(segment)
 		if err != nil {
-			return "", badRequest("The address is not well-formed.")
+			return "", badRequest("The URL is malformed.")
 		}
 		if err := checkName(name); err != nil {
 			return "", err
@@ -54,7 +54,7 @@ func atPath(serve func(q *request, p string)) func(*request, string) {
 		case within(q.Path, p) && q.r.Method != http.MethodPost && strings.HasPrefix(q.r.URL.Path, "/files/"):
 			q.redirect(q.link("/files", q.Path))
 		default: // the master would refuse too, but with less explanation
-			q.refuse(http.StatusForbidden, "You get at "+text(q.Path)+" and what is below it only.")
+			q.refuse(http.StatusForbidden, "Your access is limited to "+text(q.Path)+".")
 		}
 	}
 }

@@ -19,10 +19,10 @@ type permissions struct {
 type grant struct{ Who, May string }
 
 func (q *request) permissions(a *client.Attr) permissions {
-	names, verbs := q.d.cfg.Names, [3]string{"read", "write", "run"}
-	r := permissions{Inherited: q.grants(a.DefaultACL.Entries(), "its owner", "its group", [3]string{"read", "write", "run or enter"})}
+	names, verbs := q.d.cfg.Names, [3]string{"read", "write", "execute"}
+	r := permissions{Inherited: q.grants(a.DefaultACL.Entries(), "owner", "owning group", [3]string{"read", "write", "execute"})}
 	if a.Mode.IsDir() {
-		verbs = [3]string{"list", "change", "enter"}
+		verbs = [3]string{"list", "modify", "enter"}
 	}
 	r.Grants = q.grants(a.ACLEntries(), names.User(a.UID)+" (owner)", "group "+names.Group(a.GID), verbs)
 	note := func(when bool, text string) {
@@ -30,10 +30,10 @@ func (q *request) permissions(a *client.Attr) permissions {
 			r.Notes = append(r.Notes, text)
 		}
 	}
-	note(a.Flags&client.Immutable != 0, "It is immutable: nobody can change it.")
-	note(a.Flags&client.AppendOnly != 0, "It can only be added to.")
-	note(a.Mode.IsDir() && a.Mode&fs.ModeSticky != 0, "Users cannot remove each other's names.")
-	note(a.Mode.IsDir() && a.Mode&fs.ModeSetgid != 0, "What is made in it gets its group.")
+	note(a.Flags&client.Immutable != 0, "Immutable: it cannot be modified, renamed or deleted.")
+	note(a.Flags&client.AppendOnly != 0, "Append-only: existing content cannot be modified or deleted.")
+	note(a.Mode.IsDir() && a.Mode&fs.ModeSticky != 0, "Sticky: users cannot delete or rename each other's entries.")
+	note(a.Mode.IsDir() && a.Mode&fs.ModeSetgid != 0, "Setgid: new entries inherit the directory's group.")
 	return r
 }
 
@@ -51,7 +51,7 @@ func (q *request) grants(entries []client.ACLEntry, owner, group string, verbs [
 			}
 		}
 		if len(may) == 0 {
-			return "nothing"
+			return "no access"
 		}
 		return strings.Join(may, ", ")
 	}
@@ -71,7 +71,7 @@ func (q *request) grants(entries []client.ACLEntry, owner, group string, verbs [
 		}
 		g := grant{who, words(perm)}
 		if perm != e.Perm {
-			g.May += " (the mask takes away: " + words(e.Perm&^perm) + ")"
+			g.May += " (removed by the ACL mask: " + words(e.Perm&^perm) + ")"
 		}
 		all = append(all, g)
 	}

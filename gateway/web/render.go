@@ -66,10 +66,10 @@ func (q *request) frame(section, title string, body any) frame {
 	f := q.d.frame(q.Base, title, body)
 	var limits []string
 	if q.Path != "/" {
-		limits = append(limits, "below "+text(q.Path))
+		limits = append(limits, "limited to "+text(q.Path))
 	}
 	if q.ReadOnly {
-		limits = append(limits, "reading only")
+		limits = append(limits, "read-only")
 	}
 	f.Section, f.Version = section, q.d.cfg.Version
 	f.Who = &userInfo{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
@@ -86,8 +86,8 @@ func (q *request) live(page string, s *snapshot, f frame) {
 func (d *FrontEnd) render(w http.ResponseWriter, status int, page string, f frame) {
 	var b bytes.Buffer
 	if err := d.pages[page].Execute(&b, f); err != nil {
-		d.cfg.Logger.Error("a page cannot be made", "page", page, "error", err)
-		http.Error(w, "This page cannot be made. The gateway's log says why.", http.StatusInternalServerError)
+		d.cfg.Logger.Error("cannot render a page", "page", page, "error", err)
+		http.Error(w, "The gateway cannot render this page. Its log has the reason.", http.StatusInternalServerError)
 		return
 	}
 	h := w.Header()
@@ -113,7 +113,7 @@ type refusal struct {
 func (d *FrontEnd) refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.Masters()),
+			{Text: "Check the cluster's health.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.Masters()),
 		}}
 	}
 	return refusal{Why: why}
@@ -134,13 +134,13 @@ func (q *request) fail(p string, err error) {
 func headline(status int) string {
 	switch status {
 	case http.StatusForbidden:
-		return "Not allowed"
+		return "Access denied"
 	case http.StatusNotFound:
 		return "Not found"
 	case http.StatusServiceUnavailable:
-		return "The cluster does not answer"
+		return "The cluster is unavailable"
 	}
-	return "That does not work"
+	return "The request failed"
 }
 
 // userError is an error with an HTTP status and a message for the user.
@@ -168,20 +168,20 @@ func (q *request) explain(err error) (status int, why string) {
 		status int
 		why    string
 	}{
-		{frontend.ErrBody, http.StatusBadRequest, "It has not arrived whole."},
+		{frontend.ErrBody, http.StatusBadRequest, "The gateway received only part of the data."},
 		{client.ErrNotExist, http.StatusNotFound, "There is no such file or directory."},
-		{client.ErrStaleInode, http.StatusNotFound, "It has just been removed."},
-		{client.ErrNotDir, http.StatusNotFound, "A name in this path is not that of a directory."},
-		{client.ErrLoop, http.StatusNotFound, "The symbolic links in this path go round in a circle."},
-		{client.ErrPermission, http.StatusForbidden, "You do not have the permission."},
-		{dfserr.ErrReadOnly, http.StatusForbidden, "You may only read."},
-		{client.ErrExist, http.StatusConflict, "The name is taken."},
-		{client.ErrIsDir, http.StatusConflict, "A directory has that name."},
-		{client.ErrNameTooLong, http.StatusBadRequest, "The name is too long: 255 bytes is the most, and 4,095 for a path."},
-		{client.ErrNoSpace, http.StatusInsufficientStorage, "The cluster has no room left."},
-		{client.ErrNoReplica, http.StatusServiceUnavailable, "No chunkserver that has the data answers."},
-		{client.ErrTooFewReplicas, http.StatusServiceUnavailable, "Too few chunkservers can take new data."},
-		{client.ErrSafeMode, http.StatusServiceUnavailable, "The master has started, and waits for chunkservers."},
+		{client.ErrStaleInode, http.StatusNotFound, "The file or directory has just been deleted."},
+		{client.ErrNotDir, http.StatusNotFound, "A component of this path is not a directory."},
+		{client.ErrLoop, http.StatusNotFound, "The symbolic links in this path form a loop."},
+		{client.ErrPermission, http.StatusForbidden, "Permission denied."},
+		{dfserr.ErrReadOnly, http.StatusForbidden, "You have read-only access."},
+		{client.ErrExist, http.StatusConflict, "The name already exists."},
+		{client.ErrIsDir, http.StatusConflict, "A directory with this name already exists."},
+		{client.ErrNameTooLong, http.StatusBadRequest, "The name is too long: the limit is 255 bytes for a name and 4,095 for a path."},
+		{client.ErrNoSpace, http.StatusInsufficientStorage, "The cluster has no free space left."},
+		{client.ErrNoReplica, http.StatusServiceUnavailable, "No chunkserver that stores this data is responding."},
+		{client.ErrTooFewReplicas, http.StatusServiceUnavailable, "Too few chunkservers accept writes."},
+		{client.ErrSafeMode, http.StatusServiceUnavailable, "The leader is in safe mode, waiting for chunk reports. Try again in a moment."},
 	} {
 		if errors.Is(err, known.err) {
 			return known.status, known.why
@@ -189,11 +189,11 @@ func (q *request) explain(err error) (status int, why string) {
 	}
 	switch {
 	case frontend.IsUnavailable(err):
-		return http.StatusServiceUnavailable, "No master answers, or no chunkserver that is needed."
+		return http.StatusServiceUnavailable, "The masters or the required chunkservers are not responding."
 	case errors.Is(err, client.ErrInvalid):
 		return http.StatusBadRequest, sentence(err.Error())
 	case q.r.Context().Err() == nil:
-		q.d.cfg.Logger.Warn("a request of a browser has failed", "error", text(err.Error()))
+		q.d.cfg.Logger.Warn("web request failed", "error", text(err.Error()))
 	}
 	return http.StatusInternalServerError, sentence(err.Error())
 }

@@ -36,7 +36,7 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 			row.Tags, row.urgency = append(row.Tags, tag{mood, what}), max(row.urgency, urgency)
 		}
 	}
-	note(s.State == "dead", 5, "bad", "dead, silent for "+span(s.LastHeartbeat))
+	note(s.State == "dead", 5, "bad", "dead, no heartbeat for "+span(s.LastHeartbeat))
 	note(s.State == "away", 4, "warn", "away for "+span(s.LastHeartbeat))
 	if row.Live {
 		note(s.FailedDisks > 0, 3, "bad", count(int64(s.FailedDisks), "failed disk"))
@@ -44,7 +44,7 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 		note(health.NearlyFull(s), 2, "warn", "nearly full")
 		note(health.Unrenewed(s, time.Now()), 2, "warn", "certificate not renewed")
 		note(len(health.SlowDisks(r, s.Server)) > 0, 2, "warn", "slow disk")
-		note(slices.ContainsFunc(r.Apart, func(p [2]client.ServerID) bool { return slices.Contains(p[:], s.Server) }), 2, "warn", "does not reach all")
+		note(slices.ContainsFunc(r.Apart, func(p [2]client.ServerID) bool { return slices.Contains(p[:], s.Server) }), 2, "warn", "cannot reach some peers")
 	}
 	note(s.Draining && drained(r, s), 1, "info", "drained")
 	note(s.Draining && s.ChunksLeft < 0, 1, "info", "draining")
@@ -87,10 +87,10 @@ func (q *request) masterRow(m client.MasterInfo, probes []probe) masterRow {
 		row.Tags[0] = probes[i].Tag()
 	}
 	if m.Full {
-		row.Tags = append(row.Tags, tag{"warn", "its disk is nearly full"})
+		row.Tags = append(row.Tags, tag{"warn", "disk nearly full"})
 	}
 	if m.Differs {
-		row.Tags = append(row.Tags, tag{"bad", "differs"})
+		row.Tags = append(row.Tags, tag{"bad", "metadata diverged"})
 	}
 	return row
 }
@@ -119,7 +119,7 @@ func (q *request) servers(string) {
 		}
 		if most-least >= rebalanceThreshold && (r.Rebalance == nil || !r.Rebalance.Running) {
 			page.Advice = []health.Step{{
-				Text:    "The fullest is " + number(most) + " % full, the emptiest " + number(least) + " %. See what evening that out would move.",
+				Text:    "Disk usage ranges from " + number(least) + " % to " + number(most) + " %. Preview rebalancing:",
 				Command: "dfs admin rebalance --plan",
 			}}
 		}
@@ -152,7 +152,7 @@ func (q *request) chunkserver(id string) {
 	r := s.Report
 	i := slices.IndexFunc(r.Servers, func(c client.ServerReport) bool { return c.Server.String() == id })
 	if i < 0 {
-		q.refuse(http.StatusNotFound, "The master knows no such chunkserver. It may have been forgotten.")
+		q.refuse(http.StatusNotFound, "The cluster has no such chunkserver. It may have been removed with 'dfs admin forget'.")
 		return
 	}
 	server, p := r.Servers[i], q.seriesOf(s, r.Servers[i].Server)
@@ -165,18 +165,18 @@ func (q *request) chunkserver(id string) {
 		Commands    []health.Step
 	}{serverRow: q.serverRow(r, server), Problems: health.OfServer(r, server, time.Now()), Charts: q.charts(p.data(), p.copies(), p.smallWrite())}
 	if ends := server.CertificateEnds; ends.After(time.Now()) {
-		page.Certificate = "ends in " + span(time.Until(ends))
+		page.Certificate = "expires in " + span(time.Until(ends))
 	} else if !ends.IsZero() {
-		page.Certificate = "ended " + ago(time.Since(ends))
+		page.Certificate = "expired " + ago(time.Since(ends))
 	}
 	slow := health.SlowDisks(r, server.Server)
 	for _, d := range r.Disks[server.Server] {
-		row := diskRow{d, tag{"ok", "works"}, gaugeOf(d.Used, d.Free)}
+		row := diskRow{d, tag{"ok", "healthy"}, gaugeOf(d.Used, d.Free)}
 		switch {
 		case d.Failed:
 			row.Tag = tag{"bad", "failed"}
 		case !page.Live:
-			row.Tag = tag{"plain", "not known"}
+			row.Tag = tag{"plain", "unknown"}
 		case slices.ContainsFunc(slow, func(s client.SlowDisk) bool { return s.Dir == d.Dir }):
 			row.Tag = tag{"warn", "slow"}
 		}
@@ -193,11 +193,11 @@ func drainStep(r *client.ClusterReport, s client.ServerReport) health.Step {
 	name := quote.Shell(health.Operand(r, s))
 	switch {
 	case !s.Draining:
-		return health.Step{Text: "If it is to go, see what moving its replicas away would come to.", Command: "dfs admin drain --plan " + name}
+		return health.Step{Text: "Preview decommissioning:", Command: "dfs admin drain --plan " + name}
 	case drained(r, s):
-		return health.Step{Text: "It is drained. Stop it, and have the master forget it when it counts as dead.", Command: "dfs admin forget " + name}
+		return health.Step{Text: "This chunkserver is drained. Stop it, wait until it is reported as dead, and then remove it:", Command: "dfs admin forget " + name}
 	}
-	return health.Step{Text: "To end the drain, and let it keep what it still has:", Command: "dfs admin drain --cancel " + name}
+	return health.Step{Text: "Cancel the drain, and keep the remaining replicas on this chunkserver:", Command: "dfs admin drain --cancel " + name}
 }
 
 func (q *request) master(id string) {
@@ -219,18 +219,18 @@ func (q *request) master(id string) {
 	}{masterRow: q.masterRow(m, s.Probes), Backup: backupAge(s.Report.Backup), Calls: q.seriesOf(s, 0).calls()}
 	switch _, well := health.MasterState(m); {
 	case s.Probes != nil:
-		page.Commands = []health.Step{health.MasterLog(m.Addr, "Read its log, on its machine.")}
+		page.Commands = []health.Step{health.MasterLog(m.Addr, "Check this master's log on its machine.")}
 	case m.Leads && len(s.Masters) > 1:
-		page.Commands = []health.Step{{Text: "Hand the lead to another one before you stop its machine.", Command: "dfs admin masters lead"}}
+		page.Commands = []health.Step{{Text: "Before you stop this machine, transfer leadership to another master:", Command: "dfs admin masters lead"}}
 	case m.Leads:
 		page.Commands = []health.Step{{
-			Text:    "It is the only one. With three any one may fail: type on two machines what this prints.",
+			Text:    "This is the only master. With three, the cluster survives the failure of any one. To add two, run this command and follow its instructions on two other machines:",
 			Command: "dfs admin token master --joins 2",
 		}}
 	case well:
-		page.Commands = []health.Step{{Text: "To have it lead:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
+		page.Commands = []health.Step{{Text: "Make this master the leader:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
 	default:
-		page.Commands = []health.Step{health.MasterLog(m.Addr, "See what its log says, on its machine.")}
+		page.Commands = []health.Step{health.MasterLog(m.Addr, "Check this master's log on its machine.")}
 	}
 	q.live("master", s, q.frame("servers", "Master "+text(m.Addr), page))
 }

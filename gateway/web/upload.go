@@ -24,7 +24,7 @@ const uploadFiles = 10_000
 // the error page and returns false.
 func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 	if q.ReadOnly {
-		q.refuse(http.StatusForbidden, "You may only read.")
+		q.refuse(http.StatusForbidden, "You have read-only access.")
 		return nil, false
 	}
 	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
@@ -44,7 +44,7 @@ func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
 	if frontend.KeyEnded(q.r.Context()) {
-		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
+		status, why = http.StatusForbidden, "Your sign-in or its key has expired or was revoked."
 	}
 	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // a listing would fail too
 		q.fail(p, userError{status, what + " " + why})
@@ -70,7 +70,7 @@ func (q *request) mkdir(p string) {
 	err := q.r.ParseForm()
 	name := q.r.PostForm.Get("name")
 	if err != nil {
-		err = badRequest("The form is too long, or not well-formed.")
+		err = badRequest("The form is too large or malformed.")
 	} else if err = checkName(name); err == nil {
 		ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 		defer cancel()
@@ -78,9 +78,9 @@ func (q *request) mkdir(p string) {
 	}
 	switch {
 	case outcomeUnknown(err):
-		q.changeFailed(p, dir, "The directory may not have been made.", err)
+		q.changeFailed(p, dir, "The directory may not have been created.", err)
 	case err != nil:
-		q.changeFailed(p, dir, "The directory was not made.", err)
+		q.changeFailed(p, dir, "The directory was not created.", err)
 	default:
 		q.redirect(q.link("/files", child(p, name)))
 	}
@@ -99,7 +99,7 @@ func (q *request) upload(p string) {
 	u := uploading{request: q, path: p, dir: dir, names: map[string]bool{}}
 	form, err := q.r.MultipartReader()
 	if err != nil {
-		err = badRequest("The request is no form with files.")
+		err = badRequest("The request is not a multipart form.")
 	} else if err = u.all(form); err == nil && u.checked {
 		q.w.WriteHeader(http.StatusNoContent)
 		return
@@ -119,7 +119,7 @@ func (q *request) upload(p string) {
 	case u.name != "":
 		what = "“" + text(u.name) + "” was not stored."
 	case u.stored > 0:
-		what = "The rest was not stored."
+		what = "The remaining files were not stored."
 	}
 	if u.stored > 0 {
 		what = "Stored " + count(u.stored, "file") + ". " + what
@@ -147,7 +147,7 @@ func (u *uploading) all(form *multipart.Reader) error {
 		if err == io.EOF { // not errors.Is: a wrapped EOF means a truncated form
 			return nil
 		} else if err != nil {
-			return badRequest("The form has not arrived whole, or is not well-formed.")
+			return badRequest("The form is incomplete or malformed.")
 		}
 		if sent, isFile := fileName(part); isFile {
 			if u.name == "" {
@@ -165,14 +165,14 @@ func (u *uploading) all(form *multipart.Reader) error {
 		value, err := io.ReadAll(io.LimitReader(part, fieldBytes+1))
 		switch {
 		case err != nil || len(value) > fieldBytes:
-			return badRequest("A field of the form is too long, or has not arrived whole.")
+			return badRequest("A form field is too long or incomplete.")
 		case part.FormName() == "replace":
 			u.replace = string(value) == "yes"
 		case part.FormName() == "check":
 			u.check = true
 		case part.FormName() == "name":
 			if u.name, err = url.PathUnescape(string(value)); err != nil {
-				return badRequest("The name is not well-formed.")
+				return badRequest("The name is malformed.")
 			}
 		}
 	}
@@ -194,7 +194,7 @@ func fileName(part *multipart.Part) (name string, isFile bool) {
 // explainExists replaces ErrExist with a message that tells the user what to do.
 func explainExists(err error) error {
 	if errors.Is(err, client.ErrExist) {
-		return userError{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+		return userError{http.StatusConflict, "The name already exists. Select “Replace existing files” to overwrite the file."}
 	}
 	return err
 }
@@ -208,7 +208,7 @@ func (u *uploading) store(content io.Reader) error {
 	case u.names[u.name]:
 		return userError{http.StatusConflict, "Two of the files have this name."}
 	case len(u.names) == uploadFiles:
-		return badRequest("One upload takes up to %s.", count(uploadFiles, "file"))
+		return badRequest("An upload can contain at most %s.", count(uploadFiles, "file"))
 	}
 	u.names[u.name] = true
 	d := frontend.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: frontend.DefaultModes(0o666), Replace: u.replace, KeepPermissions: true}
@@ -216,7 +216,7 @@ func (u *uploading) store(content io.Reader) error {
 	defer cancel()
 	switch old, err := d.Existing(ctx); {
 	case old != nil && !old.Mode().IsRegular(): // a link's page shows its target, not the link
-		return userError{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
+		return userError{http.StatusConflict, "An upload cannot replace a symbolic link or a special file."}
 	case err != nil || u.checked:
 		return explainExists(err)
 	}

@@ -253,7 +253,7 @@ func (q *request) usage(p string) {
 	case q.r.URL.Query().Has("anew"): // drop the parameter, or each refresh would restart the walk
 		q.redirect(page.Self)
 	default:
-		f := q.frame("files", "What takes up "+text(p), page)
+		f := q.frame("files", "Disk usage of "+text(p), page)
 		if !page.Done {
 			f.Refresh = 1
 		}

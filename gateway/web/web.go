@@ -131,7 +131,7 @@ func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *frontend.Pri
 		case !fits || !open && rest != "":
 		case v.Unconfirmed && !route.aboutCluster():
 			w.Header().Set("Retry-After", "5")
-			q.refuse(http.StatusServiceUnavailable, "Files are unavailable until the masters answer again. The overview shows which of them are down.")
+			q.refuse(http.StatusServiceUnavailable, "Files are unavailable until the masters respond again. The overview shows which of them are down.")
 			return
 		case route.Method == method:
 			route.serve(q, rest)
@@ -145,7 +145,7 @@ func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *frontend.Pri
 		return
 	}
 	w.Header().Set("Allow", strings.Join(slices.Compact(allowed), ", "))
-	q.refuse(http.StatusMethodNotAllowed, "This address takes "+allowed[0]+" only.")
+	q.refuse(http.StatusMethodNotAllowed, "This URL accepts only "+allowed[0]+" requests.")
 }
 
 type baseKey struct{}

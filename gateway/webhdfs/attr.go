@@ -31,7 +31,7 @@ func (q *request) setOwner(ctx context.Context) error {
 		}
 		n, ok := find(q.params.Get(param))
 		if !ok {
-			q.refuse(invalid(param, "the gateway's machine does not know %q; give the number instead", q.params.Get(param)))
+			q.refuse(invalid(param, "%q does not exist on the gateway's machine; use the numeric id instead", q.params.Get(param)))
 		}
 		return int(n)
 	}

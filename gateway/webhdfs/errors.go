@@ -83,7 +83,7 @@ func (q *request) explain(err error) *exception {
 	}
 	switch status := frontend.Status(err); {
 	case frontend.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.keyRejected():
-		return accessDenied.errorf("The key was removed or has ended, or the cluster no longer admits this gateway")
+		return accessDenied.errorf("The key has expired or was revoked, or the cluster denies this gateway access")
 	case status == http.StatusBadRequest:
 		return illegalArgument.errorf("%s: %v", q.path, err)
 	case status == http.StatusServiceUnavailable:
@@ -93,9 +93,9 @@ func (q *request) explain(err error) *exception {
 	case is(frontend.ErrBody):
 		return shortBody.errorf("%s: %v", q.path, cause)
 	case is(context.Canceled): // the client has disconnected
-		return refused.errorf("The request was ended: %v", context.Cause(q.r.Context()))
+		return refused.errorf("The request was canceled: %v", context.Cause(q.r.Context()))
 	case frontend.IsUnavailable(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
-		return retriable.errorf("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
+		return retriable.errorf("The cluster is unavailable: its masters or this file's chunkservers are not responding. Try again. (%v)", cause)
 	case is(client.ErrNotExist, client.ErrStaleInode):
 		return notFound.errorf("File does not exist: %s", path)
 	case is(client.ErrIsDir):
@@ -141,9 +141,9 @@ func (q *request) userName() string { return q.d.names.User(q.User.UID) }
 func (q *request) keyLimitHint(err error) string {
 	switch {
 	case errors.Is(err, client.ErrOutside) && q.confined():
-		return "; this key reaches " + q.Path + " alone"
+		return "; this key is limited to " + q.Path
 	case q.ReadOnly && q.r.Method != http.MethodGet:
-		return "; this key may only read"
+		return "; this key is read-only"
 	}
 	return ""
 }

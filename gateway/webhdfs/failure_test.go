@@ -33,8 +33,8 @@ func (g *rig) sendShortBody(t *testing.T, method, target, body string) answer {
 func testCreateStops(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, send("PUT ./old?op=CREATE", "old", 201))
 	for _, body := range []string{"small", noise(dfs.MiB+1, 2)} {
-		g.sendShortBody(t, "PUT", dir+"/new?op=CREATE", body).want(t, "a short body", 400, "not arrived whole")
-		g.sendShortBody(t, "PUT", dir+"/old?op=CREATE&overwrite=true", body).want(t, "a short body", 400, "not arrived whole")
+		g.sendShortBody(t, "PUT", dir+"/new?op=CREATE", body).want(t, "a short body", 400, "body is incomplete")
+		g.sendShortBody(t, "PUT", dir+"/old?op=CREATE&overwrite=true", body).want(t, "a short body", 400, "body is incomplete")
 	}
 	g.sendShortBody(t, "PUT", dir+"/old?op=CREATE", strings.Repeat("more than sockets hold", dfs.MiB)).want(t, "a body in vain", 403, "already exists")
 	u := g.begin(t, "PUT "+dir+"/old?op=CREATE&overwrite=true", "half", "X-Name", "cut")

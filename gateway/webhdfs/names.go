@@ -75,7 +75,7 @@ func checkEscapes(given string) error {
 		listed.WriteRune(c)
 	}
 	if encodeName(decodeName(given)) != listed.String() {
-		return invalidPath.errorf("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
+		return invalidPath.errorf("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not valid UTF-8, but these bytes form a valid character", given)
 	}
 	return nil
 }

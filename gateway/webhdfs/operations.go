@@ -99,7 +99,7 @@ func (q *request) operation(name string) operation {
 	case "PUT REMOVEACL":
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
 	case "POST CONCAT":
-		return q.notSupported("way to join files")
+		return q.notSupported("file concatenation")
 	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
 		return q.notSupported("quotas")
 	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":

@@ -37,7 +37,7 @@ type request struct {
 
 func (q *request) parse() (err error) {
 	if q.params, err = frontend.ParseQuery(q.r.URL.RawQuery); err != nil {
-		return illegalArgument.errorf("The parameters cannot be read: %v", err)
+		return illegalArgument.errorf("Cannot parse the query parameters: %v", err)
 	}
 	q.op = strings.ToUpper(q.params.Get("op"))
 	if strings.Contains(strings.ToUpper(q.r.URL.RawPath), "%2F") {
@@ -135,7 +135,7 @@ func (q *request) words(name string, known ...string) (list []string) {
 		case slices.Contains(known, word):
 			list = append(list, word)
 		case word != "":
-			q.refuse(invalid(name, "%s is none of %s", word, strings.Join(known, ", ")))
+			q.refuse(invalid(name, "%s is not one of %s", word, strings.Join(known, ", ")))
 		}
 	}
 	return list

@@ -91,7 +91,7 @@ func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo
 	case absent(err): // removed meanwhile
 		return &entry.Attr, nil
 	}
-	return nil, retriable.errorf("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
+	return nil, retriable.errorf("The length of %s is unknown: the file is being written, and its chunkservers are not responding. Try again.", path)
 }
 
 func (q *request) fileStatus(ctx context.Context) error {
@@ -127,7 +127,7 @@ func (q *request) checkAccess(ctx context.Context) error {
 	for i := range 3 {
 		switch {
 		case len(action) != 3 || action[i] != "rwx"[i] && action[i] != '-':
-			q.refuse(invalid("fsaction", "%q is not of the form rwx, with a dash for each that is not asked for", action))
+			q.refuse(invalid("fsaction", "%q is not of the form rwx, with a dash for each permission that is not requested", action))
 		case action[i] != '-':
 			want |= 4 >> i
 		}

@@ -17,7 +17,7 @@ const longTaskTimeout = 50 * time.Second
 // longContext returns the context for such an operation. instead is the advice for the user after a
 // timeout.
 func (q *request) longContext(ctx context.Context, instead string) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s has not ended within %v: %s", q.op, q.path, longTaskTimeout, instead))
+	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s timed out after %v: %s", q.op, q.path, longTaskTimeout, instead))
 }
 
 // summary holds the totals of a tree.
@@ -68,7 +68,7 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 	defer cancelQuick()
 	ctx, dog, stop := q.watch(quick)
 	defer stop()
-	ctx, cancel := q.longContext(ctx, "ask for its parts, or use dfs count")
+	ctx, cancel := q.longContext(ctx, "request its subdirectories separately, or use dfs count")
 	defer cancel()
 	err = q.FS.Walk(client.Below(ctx, q.path, top.Dir()), q.path, func(path string, entry fs.DirEntry, err error) error {
 		dog.feed()
@@ -127,7 +127,7 @@ func (w *walks) enter(ctx context.Context, uid uint32) (leave func(), _ error) {
 		}, nil
 	case <-ctx.Done():
 		w.count(uid, -1)
-		return nil, retriable.errorf("This gateway is counting %d other trees for the user. Try again.", maxWalksPerUser)
+		return nil, retriable.errorf("This gateway is already computing %d summaries for this user. Try again.", maxWalksPerUser)
 	}
 }
 

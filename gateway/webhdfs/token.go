@@ -78,7 +78,7 @@ func (q *request) newToken(ctx context.Context) error {
 	}
 	for _, name := range []string{"renewer", "kind", "service"} {
 		if len(q.params.Get(name)) > 1024 {
-			return invalid(name, "it has more than 1024 bytes")
+			return invalid(name, "it is longer than 1024 bytes")
 		}
 	}
 	token, ends, err := q.Tokens.New(ctx)
@@ -124,7 +124,7 @@ func (q *request) cancelToken(ctx context.Context) error {
 func (q *request) tokenParam() string {
 	token := Token(q.required("token"))
 	if q.Tokens == nil {
-		q.refuse(invalidToken.errorf("There are no tokens without a key of one user"))
+		q.refuse(invalidToken.errorf("Token operations require authentication with a single user's key"))
 	}
 	return token
 }

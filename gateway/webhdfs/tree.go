@@ -223,11 +223,11 @@ func (q *request) delete(quick context.Context) error {
 		if q.headers.Conditions.Any() {
 			return illegalArgument.errorf("A recursive DELETE takes several steps, and cannot be conditional")
 		}
-		ctx, cancel := q.longContext(q.r.Context(), "ask again")
+		ctx, cancel := q.longContext(q.r.Context(), "repeat the request")
 		defer cancel()
 		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {
 			e := q.explain(err)
-			return e.errorf("%s. A part of the tree may have been removed", e.message)
+			return e.errorf("%s. Part of the tree may have been deleted", e.message)
 		}
 	}
 	if err != nil && !absent(err) {

@@ -70,7 +70,7 @@ func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *frontend.Pri
 // logFailure logs an error that maps to no specific exception.
 func (q *request) logFailure(e *exception, err error) {
 	if e.kind == failed {
-		q.d.log.Warn("a WebHDFS request has failed", "op", q.op, "uid", q.User.UID, "error", err)
+		q.d.log.Warn("WebHDFS request failed", "op", q.op, "uid", q.User.UID, "error", err)
 	}
 }
 

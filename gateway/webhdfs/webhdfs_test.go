@@ -52,7 +52,7 @@ func testCreate(t *testing.T, g *rig, dir string) {
 		do("GET ./a/b/f?op=GETFILESTATUS", 200, `"permission":"640"`, `"owner":"ann"`, `"length":3`),
 		send("PUT ./a/b/f?op=CREATE&overwrite=True", "two", 201),
 		send("PUT ./a/b/f?op=CREATE&createflag=create,overwrite", "three", 201),
-		send("PUT ./a/b/f?op=CREATE&createflag=append", "no", 400, "APPEND is none of"),
+		send("PUT ./a/b/f?op=CREATE&createflag=append", "no", 400, "APPEND is not one of"),
 		send("PUT ./a/b/f?op=CREATE&overwrite=perhaps", "no", 400, "Boolean"),
 		send("PUT ./a/b/f?op=CREATE&replication=17", "no", 400, "replication = 17"),
 		send("PUT ./a/b/f/g?op=CREATE", "no", 403, "ParentNotDirectoryException"),
@@ -86,7 +86,7 @@ func testRead(t *testing.T, g *rig, dir string) {
 		do("GET ./f?op=OPEN&offset=11&data=true", 403, "out of the range"),
 		do("GET ./f?op=OPEN&length=-1", 400),
 		do("GET ./f?op=OPEN&offset=99999999999999999999", 400),
-		do("GET ./f?op=OPEN&offset=%zz", 400, "parameters cannot be read"),
+		do("GET ./f?op=OPEN&offset=%zz", 400, "Cannot parse the query parameters"),
 		do("HEAD ./f?op=OPEN", 200, "="),
 		do("GET ./empty?op=OPEN", 200, "="),
 		do("GET .?op=OPEN", 404, "not a file"),
@@ -190,7 +190,7 @@ func testParents(t *testing.T, g *rig, dir string) {
 		do("PUT ./a?op=SETPERMISSION&permission=550", 200),
 		do("PUT ./a/c/l?op=CREATESYMLINK&destination=f&createparent=true&user.name=root", 200),
 		do("GET ./a/c?op=GETFILESTATUS", 200, `"permission":"750"`),
-		do("DELETE ./a?op=DELETE&recursive=true", 403, "AccessControlException", "may have been removed"),
+		do("DELETE ./a?op=DELETE&recursive=true", 403, "AccessControlException", "may have been deleted"),
 	)
 }
 
@@ -204,7 +204,7 @@ func testAttributes(t *testing.T, g *rig, dir string) {
 		do("PUT ./f?op=SETREPLICATION&replication=0", 400),
 		do("PUT .?op=SETREPLICATION&replication=2", 200, no),
 		do("PUT ./f?op=SETPERMISSION&permission=4755", 400),
-		do("PUT ./f?op=SETOWNER&owner=stranger&user.name=root", 400, "does not know"),
+		do("PUT ./f?op=SETOWNER&owner=stranger&user.name=root", 400, "does not exist on the gateway's machine"),
 		do("PUT ./f?op=SETOWNER&owner=&group=&user.name=root", 400),
 		do("PUT ./f?op=SETOWNER&group=ops&user.name=root", 200),
 		do("GET ./f?op=GETFILESTATUS", 200, `"modificationTime":1234`, `"accessTime":5678`, `"replication":2`, `"owner":"ann"`, `"group":"ops"`),
@@ -286,7 +286,7 @@ func testPermissions(t *testing.T, g *rig, dir string) {
 	} {
 		g.play(t, dir, do(line+"&user.name=dave", 403, "AccessControlException", "user=dave"))
 	}
-	g.ask("PUT "+dir+"/f?op=REMOVEACL", "", "X-Key", "read-only").want(t, "what alters nothing", 403, "may only read")
+	g.ask("PUT "+dir+"/f?op=REMOVEACL", "", "X-Key", "read-only").want(t, "what alters nothing", 403, "is read-only")
 	g.play(t, dir, do("PUT ./f?op=REMOVEACL", 200), do("GET ./f?op=OPEN", 200, "=secret"))
 }
 

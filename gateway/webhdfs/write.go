@@ -162,13 +162,13 @@ func (q *request) append(quick context.Context) error {
 		e := q.explain(err)
 		if e.status >= http.StatusInternalServerError { // clients retry on 5xx, and would append the same bytes again
 			q.logFailure(e, err)
-			e = refused.errorf("%s: the APPEND has failed on its way (%v)", q.path, err)
+			e = refused.errorf("%s: the APPEND failed partway (%v)", q.path, err)
 		}
-		return e.errorf("%s. The file had %d bytes before, and may have a first part of the body behind them", e.message, before)
+		return e.errorf("%s. The file had %d bytes before, and part of the body may have been appended", e.message, before)
 	case info.Attr.Nlink == 0:
 		return notFound.errorf("File does not exist: %s was deleted or replaced during this APPEND", q.path)
 	case n > 0 && info.Size() != before+n:
-		return refused.errorf("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
+		return refused.errorf("Another program wrote to %s during this APPEND without locking it, so its data may be interleaved with the body. The file had %d bytes before", q.path, before)
 	}
 	q.closeFile()
 	return q.done(nil)

@@ -97,7 +97,7 @@ func TestVisit(t *testing.T) {
 	withoutQuorum(w, c)
 	c.dfs("local", "kill", c.Nodes[slices.IndexFunc(c.Nodes, func(n node) bool { return n.Role == "gateway" })].Name)
 	eval[bool](onCall, `refresh().then(() => true)`)
-	onCall.sees("#trouble", "The gateway does not answer")
+	onCall.sees("#trouble", "The gateway is not responding")
 	onCall.inspect("overview-frozen")
 	inlineScript(onCall)
 }
@@ -169,7 +169,7 @@ func upload(w *window, c *cluster, content []byte) {
 	w.sees("#outcome", "Stored 2 files")
 	send(bytes.Repeat(content, 8)) // the refusal comes before the browser sends them
 	w.do(chromedp.Click(css("#upload button")))
-	w.sees("#outcome", "Nothing was stored, because of “"+name+"”. The name is taken")
+	w.sees("#outcome", "Nothing was stored, because of “"+name+"”. The name already exists")
 	w.inspect("upload-refused")
 	if !bytes.Equal(c.dfs("cat", "/data/new/"+name), content) {
 		w.Error("the file is not the one that was uploaded first")
@@ -218,7 +218,7 @@ func withoutScript(w *window, c *cluster) {
 	must(w.T, json.Unmarshal(c.dfs("key", "new", "--read-only", "--path", "/data", "--json"), &key))
 	w.do(chromedp.SetValue(css("#key"), key.ID), chromedp.SetValue(css("#secret"), key.Secret))
 	w.press("#by-key button", http.StatusOK)
-	if text := eval[string](w, `document.body.innerText`); !strings.Contains(text, "below /data, reading only") || !strings.Contains(text, name) || strings.Contains(text, "Upload") || strings.Contains(text, "Copy") {
+	if text := eval[string](w, `document.body.innerText`); !strings.Contains(text, "limited to /data, read-only") || !strings.Contains(text, name) || strings.Contains(text, "Upload") || strings.Contains(text, "Copy") {
 		w.Errorf("a key that reads gets, without script:\n%s", text)
 	}
 }

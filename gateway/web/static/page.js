@@ -68,13 +68,13 @@ let fetchedAt = new Date();
 // freeze says why the page is not of now; "": it is.
 function freeze(mood, why) {
   document.documentElement.classList.toggle("frozen", mood === "bad");
-  notice(byId("trouble"), mood, why && `${why} This page is as of ${fetchedAt.toLocaleTimeString()}.`);
+  notice(byId("trouble"), mood, why && `${why} This page was last updated at ${fetchedAt.toLocaleTimeString()}.`);
 }
 
 async function refresh() {
   if (fetching) return;
   fetching = true;
-  let why = "The gateway does not answer.";
+  let why = "The gateway is not responding.";
   try {
     const answer = await fetch(location.href, { signal: AbortSignal.timeout(12_000) });
     const fresh = parse(await answer.text());
@@ -89,7 +89,7 @@ async function refresh() {
     freeze("", "");
   } catch {
     freeze("bad", why);
-    document.title = "No answer · dfs";
+    document.title = "No response · dfs";
     byId("icon").href = byId("icon").href.replace(/icon(-\w+)?\.svg/, "icon-bad.svg");
   } finally {
     fetching = false;
@@ -110,7 +110,7 @@ document.addEventListener("visibilitychange", () => {
 });
 byId("pause")?.addEventListener("click", ({ target }) => {
   paused = !paused;
-  target.textContent = paused ? "Go on refreshing" : "Pause refreshing";
+  target.textContent = paused ? "Resume refreshing" : "Pause refreshing";
   if (paused) {
     freeze("warn", "Refreshing is paused.");
     schedule();
@@ -131,7 +131,7 @@ document.addEventListener("click", async ({ target }) => {
     byId("said").textContent = "Copied.";
   } catch {
     getSelection().selectAllChildren(code);
-    byId("said").textContent = "Selected: copy it with the keyboard.";
+    byId("said").textContent = "The command is selected. Copy it with the keyboard.";
   }
   setTimeout(() => {
     button.classList.remove("done");
@@ -172,8 +172,8 @@ byId("upload")?.addEventListener("submit", async (event) => {
   bar.hidden = true;
   button.disabled = false;
   if (request.responseURL.includes("?stored=")) return location.assign(request.responseURL);
-  const why = request.status === 401 ? "You are signed in no more." : parse(request.responseText).getElementById("outcome")?.textContent;
-  notice(byId("outcome"), "bad", why || "The upload was cut off. Files that have arrived whole may be stored, the others are not.");
+  const why = request.status === 401 ? "Your sign-in has expired. Reload the page and sign in again." : parse(request.responseText).getElementById("outcome")?.textContent;
+  notice(byId("outcome"), "bad", why || "The upload was interrupted. Files that were sent completely may have been stored; the others were not.");
 });
 
 // Signing in by /in#CODE. The code leaves the address first, and so the browser's history.
