@@ -88,7 +88,7 @@ func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	b.create("write", path, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
 		r := c.GetCreate()
 		if r.Exclusive, r.Truncate, r.Data = false, true, data; len(data) > MaxSmallFile {
-			return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes, and a batch writes %d to a file at most: publish a larger one", len(data), MaxSmallFile)
+			return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes exceed a batch's limit of %d per file; use Publish for larger files", len(data), MaxSmallFile)
 		}
 		return nil
 	})
@@ -157,7 +157,7 @@ func (b *Batch) Publish(f *File, path string) {
 // ErrLocksLost if it is Lock.Held. The error of a failed change identifies that change.
 func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
-		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, MaxBatch)
+		return dfserr.Errorf(dfserr.ErrTooBig, "the batch has %d changes or conditions, the limit is %d", n, MaxBatch)
 	}
 	if err := c.requireLevel(ctx, "batches"); err != nil {
 		return err
@@ -203,7 +203,7 @@ func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.File
 
 // createUnnamed completes and sends the request for an unnamed file.
 func (c *Client) createUnnamed(ctx context.Context, who *dfsv1.Caller, shown string, r *dfsv1.CreateRequest) (*File, Attr, error) {
-	if err := c.requireLevel(ctx, "files without a name"); err != nil {
+	if err := c.requireLevel(ctx, "unnamed files"); err != nil {
 		return nil, Attr{}, err
 	}
 	f, a, err := c.files.CreateUnnamed(ctx, who, r)

@@ -65,7 +65,7 @@ func (w *BufferedWriter) detach() {
 	w.mu.Lock()
 	w.ended = true
 	if w.stream.Abandon() || w.n > 0 {
-		w.err = dfserr.Errorf(dfserr.ErrClosed, "before all was acknowledged")
+		w.err = dfserr.Errorf(dfserr.ErrClosed, "the file was closed before all data was acknowledged")
 	}
 	w.mu.Unlock()
 	w.f.mu.Lock()
@@ -210,7 +210,7 @@ func (w *BufferedWriter) freeLocked() ([]byte, error) {
 	}
 	if w.buf == nil {
 		if w.limit() == 0 {
-			return nil, dfserr.Errorf(dfserr.ErrFileTooLarge, "write beyond %d, the largest file", dfs.MaxFileLength)
+			return nil, dfserr.Errorf(dfserr.ErrFileTooLarge, "write beyond the maximum file size of %d bytes", dfs.MaxFileLength)
 		}
 		w.buf, w.n = w.f.c.dataPool.Buffers().Frame(), 0
 	}

@@ -38,10 +38,10 @@ func (p Pending) None() bool { return p.Changes == 0 && p.Files == 0 }
 func (p Pending) String() string {
 	var parts []string
 	if p.Changes > 0 {
-		parts = append(parts, count(p.Changes, "change")+" of names")
+		parts = append(parts, count(p.Changes, "metadata change"))
 	}
 	if p.Files > 0 {
-		parts = append(parts, "the bytes of "+count(p.Files, "file"))
+		parts = append(parts, "the data of "+count(p.Files, "file"))
 	}
 	if len(parts) == 0 {
 		return "nothing"
@@ -73,14 +73,14 @@ func (c *Client) Pending() Pending {
 // they have written, and must sync each File.
 func (c *Client) Flush(ctx context.Context) error {
 	if !c.cfg.CacheNames {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "flush without CacheNames")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "Flush requires Config.CacheNames")
 	}
 	if err := c.files.Flush(ctx); err != nil {
 		return err
 	}
 	for dir := range c.pending.Status().Lost {
 		err := c.pending.SyncDir(ctx, dir) // so that the loss is reported only once
-		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
+		return dfserr.Errorf(dfserr.ErrBehindLost, "write-back operations in directory %d failed: %v", dir, err)
 	}
 	return nil
 }
@@ -126,18 +126,18 @@ func (c *Client) reportAccesses() {
 func (c *Client) awaitAll(ctx context.Context) error {
 	log := c.cfg.Logger
 	notice := time.AfterFunc(closeNotice, func() {
-		log.Warn("closing waits until the cluster has everything that was done", "pending", c.Pending().String())
+		log.Warn("waiting for pending write-back before closing", "pending", c.Pending().String())
 	})
 	defer notice.Stop()
 	if err := c.pending.Await(ctx, masters.Flushed); err != nil {
 		p := c.Pending()
 		for _, inode := range c.pending.Written() {
-			log.Error("bytes that were written are given up: the client is closed and their chunkservers do not take them", "inode", inode)
+			log.Error("written data is lost: the client closed before the chunkservers acknowledged it", "inode", inode)
 		}
-		return dfserr.Errorf(dfserr.ErrBehindLost, "the client was closed and %s given up", p)
+		return dfserr.Errorf(dfserr.ErrBehindLost, "the client closed and discarded %s", p)
 	}
 	for dir, err := range c.pending.Status().Lost { // not yet reported by SyncDir
-		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
+		return dfserr.Errorf(dfserr.ErrBehindLost, "write-back operations in directory %d failed: %v", dir, err)
 	}
 	return nil
 }

@@ -81,15 +81,15 @@ func checkEntries(e *dfsv1.DirEntries) error {
 		len(e.GetAcl()), len(e.GetDefaultAcl()), len(e.GetFlags()),
 	} {
 		if length != 0 && length != n {
-			return dfserr.Errorf(dfserr.ErrInvalid, "a directory page has %d entries and a column of %d", n, length)
+			return dfserr.Errorf(dfserr.ErrInvalid, "malformed directory page: %d entries, but a column of %d values", n, length)
 		}
 	}
 	if names := sum(e.GetNameBytes()); len(e.GetNameBytes()) != n || names != uint64(len(e.GetNames())) {
-		return dfserr.Errorf(dfserr.ErrInvalid, "a directory page of %d entries has %d names of %d bytes in %d",
+		return dfserr.Errorf(dfserr.ErrInvalid, "malformed directory page: %d entries, and %d names that total %d bytes in a buffer of %d",
 			n, len(e.GetNameBytes()), names, len(e.GetNames()))
 	}
 	if targets := sum(e.GetSymlinkTargetBytes()); targets != uint64(len(e.GetSymlinkTargets())) {
-		return dfserr.Errorf(dfserr.ErrInvalid, "a directory page has link targets of %d bytes in %d", targets, len(e.GetSymlinkTargets()))
+		return dfserr.Errorf(dfserr.ErrInvalid, "malformed directory page: link targets total %d bytes in a buffer of %d", targets, len(e.GetSymlinkTargets()))
 	}
 	return nil
 }

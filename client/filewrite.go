@@ -115,7 +115,7 @@ func checkSpan(off, n int64) error {
 	case n < 0:
 		return dfserr.Errorf(dfserr.ErrInvalid, "length %d is negative", n)
 	case !dfs.CheckRange(off, n, dfs.MaxFileLength):
-		return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes at %d reach beyond %d, the largest file", n, off, dfs.MaxFileLength)
+		return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes at offset %d exceed the maximum file size of %d bytes", n, off, dfs.MaxFileLength)
 	}
 	return nil
 }

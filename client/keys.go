@@ -96,7 +96,7 @@ func (c *Client) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (Key, str
 // noKeys explains the ErrUnsupported of a master that predates keys.
 func noKeys(err error) error {
 	if errors.Is(err, dfserr.ErrUnsupported) {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "keys need a newer dfs on every master")
+		return dfserr.Errorf(dfserr.ErrUnsupported, "keys require a newer version of dfs on every master")
 	}
 	return err
 }
@@ -172,15 +172,15 @@ func TokenProof(token string) Proof {
 // malformed returns what is wrong with the format of a proof, or "".
 func (p Proof) malformed() string {
 	if _, ok := dfs.KeyUser(p.ID); !ok {
-		return "this is no key or token of dfs, which begin with DFS: 'dfs key new' makes one"
+		return "this is not a dfs key or token, which begin with DFS; create a key with 'dfs key new'"
 	}
 	for _, c := range []byte(p.Secret) {
 		if c >= 0x80 {
-			return "a secret has letters and digits only"
+			return "the secret must contain only letters and digits"
 		}
 	}
 	if len(p.Secret) != dfs.KeySecretLen {
-		return "the secret is not whole: it has 40 letters and digits"
+		return "the secret has the wrong length: it must be 40 letters and digits"
 	}
 	return ""
 }

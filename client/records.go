@@ -124,7 +124,7 @@ func (r *recordReader) next(ctx context.Context, off int64) (data []byte, at, af
 		n := int64(binary.LittleEndian.Uint32(h[4:]))
 		if binary.LittleEndian.Uint32(h) != recordMagic || binary.LittleEndian.Uint32(h[12:]) != dfs.CRC(h[:12]) ||
 			n == 0 || n > MaxRecord || off+recordHeader+n > chunkEnd {
-			return nil, off, 0, dfserr.Errorf(dfserr.ErrCorrupt, "no record at %d", off)
+			return nil, off, 0, dfserr.Errorf(dfserr.ErrCorrupt, "no record at offset %d", off)
 		}
 		crc := binary.LittleEndian.Uint32(h[8:])
 		b, err := r.window(ctx, off, int(recordHeader+n))
@@ -135,7 +135,7 @@ func (r *recordReader) next(ctx context.Context, off int64) (data []byte, at, af
 			return nil, off, 0, io.EOF
 		}
 		if dfs.CRC(b[recordHeader:]) != crc {
-			return nil, off, 0, dfserr.Errorf(dfserr.ErrCorrupt, "the record at %d has a wrong checksum", off)
+			return nil, off, 0, dfserr.Errorf(dfserr.ErrCorrupt, "checksum mismatch in the record at offset %d", off)
 		}
 		return b[recordHeader:], off, off + recordHeader + n, nil
 	}

@@ -82,7 +82,7 @@ func (tx *Tx) If(conditions ...Condition) { tx.given = append(tx.given, conditio
 // that the function has seen.
 func (tx *Tx) commit() error {
 	if tx.unchecked != "" {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "a transaction that goes on after the failed read of %q needs a newer dfs on every master", tx.unchecked)
+		return dfserr.Errorf(dfserr.ErrUnsupported, "continuing a transaction after the failed read of %q requires a newer version of dfs on every master", tx.unchecked)
 	}
 	tx.batch.conditions = slices.Concat(tx.reads, tx.given)
 	return tx.c.Commit(tx.ctx, &tx.batch)
@@ -131,7 +131,7 @@ func (tx *Tx) ReadFile(name string) ([]byte, error) {
 		return nil, pathErr("read", name, dfserr.ErrIsDir)
 	case !info.Attr.Inline || info.Size() > MaxSmallFile:
 		return nil, pathErr("read", name,
-			dfserr.Errorf(dfserr.ErrInvalid, "a transaction reads only files that have never had more than %d bytes", MaxSmallFile))
+			dfserr.Errorf(dfserr.ErrInvalid, "a transaction can read only files that have never been larger than %d bytes", MaxSmallFile))
 	}
 	p := make([]byte, info.Size())
 	files.CopyInline(p, 0, data, info.Size())
@@ -188,7 +188,7 @@ func (tx *Tx) byInode(r *dfsv1.Ref, read func(inode *dfsv1.Ref) error) reading {
 func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading) (*FileInfo, error) {
 	r, err := ref(tx.ctx, name, false)
 	if own := tx.concerned(name, entries); own != nil {
-		err = dfserr.Errorf(dfserr.ErrInvalid, "the transaction changes %q: read first", own.path)
+		err = dfserr.Errorf(dfserr.ErrInvalid, "the transaction has already changed %q; do all reads before changes", own.path)
 	}
 	if err != nil {
 		return nil, pathErr(op, name, err)

@@ -83,7 +83,7 @@ func (c *Client) entries(ctx context.Context, dir string) (all map[string]*FileI
 			all[i.name], after = i, []byte(i.name)
 		}
 		if len(all) > MaxWatched {
-			err = dfserr.Errorf(dfserr.ErrTooBig, "more than %d entries", MaxWatched)
+			err = dfserr.Errorf(dfserr.ErrTooBig, "cannot watch a directory with more than %d entries", MaxWatched)
 		}
 		if p.last {
 			break

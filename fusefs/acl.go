@@ -75,7 +75,7 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	}
 	if !s.acl {
 		if acl.Extended() {
-			s.aclHint.Do(func() { s.log.Warn("a program cannot set an ACL, because the mount has the option noacl") })
+			s.aclHint.Do(func() { s.log.Warn("refused to set an ACL because the mount has the noacl option") })
 		}
 		return dfserr.ErrUnsupported
 	}

@@ -131,7 +131,7 @@ func (c *connection) answerInit(opts *Options) error {
 	c.flags = more & ne.Uint32(in[wire.InHeaderSize+16:])
 	switch {
 	case minor < oldest:
-		return dfserr.Errorf(dfserr.ErrUnsupported, "the kernel speaks FUSE 7.%d, and 7.%d is needed", minor, oldest)
+		return dfserr.Errorf(dfserr.ErrUnsupported, "the kernel supports FUSE 7.%d, but dfs requires 7.%d", minor, oldest)
 	case opts.Mapped && c.flags&allowIDMap == 0:
 		return dfserr.Errorf(dfserr.ErrUnsupported, "idmap needs Linux 6.12 or newer")
 	}
@@ -171,7 +171,7 @@ func mountAsUser(dir string, opts Options) (c connection, err error) {
 		if words != "" {
 			err = dfserr.Errorf(dfserr.ErrPermission, "%s", words)
 		}
-		return c, fmt.Errorf("%w; an ordinary user needs Debian's package fuse3, a /dev/fuse that they may open, a directory of their own, and for -o allow_other the line user_allow_other in /etc/fuse.conf", err)
+		return c, fmt.Errorf("%w; to mount without root, you need the fuse3 package, access to /dev/fuse and a mount point that you own; -o allow_other also requires user_allow_other in /etc/fuse.conf", err)
 	}
 	for c.fd = range fuseDescriptors() {
 		if !before[c.fd] {

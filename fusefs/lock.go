@@ -251,12 +251,12 @@ func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	}
 	if errors.Is(err, guard.ErrUnavailable) { // Stale pages would be worse than the risk.
 		s.unguarded.Do(func() {
-			s.log.Warn("the mount invalidates cached pages itself; if it is killed meanwhile, programs hang until umount -f", "error", err)
+			s.log.Warn("invalidating cached pages without the guard process; if the mount is killed during an invalidation, programs hang until umount -f", "error", err)
 		})
 		err = s.conn.InvalidateNode(node, 0, 0)
 	}
 	if err != nil && !errors.Is(err, fuse.ErrNotCached) {
-		s.log.Debug("dropping cached pages", "inode", inode, "error", err)
+		s.log.Debug("cannot invalidate cached pages", "inode", inode, "error", err)
 	}
 }
 
@@ -313,7 +313,7 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 		defer over()
 		err := h.file.ReleaseLocks(context.WithoutCancel(ctx), client.ByteRange, uint64(owner))
 		if err != nil {
-			s.log.Warn("giving up locks of a file", "inode", h.inode, "error", err)
+			s.log.Warn("cannot release a file's locks", "inode", h.inode, "error", err)
 		}
 		done <- err
 	})
@@ -321,7 +321,7 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return dfserr.Errorf(ctx.Err(), "giving up locks of inode %d", h.inode)
+		return dfserr.Errorf(ctx.Err(), "releasing the locks of inode %d", h.inode)
 	}
 }
 
@@ -335,6 +335,6 @@ func (s *Server) releaseHandle(ctx context.Context, id fuse.HandleID, h *fileHan
 		errs = append(errs, h.file.ReleaseLocks(ctx, client.ByteRange, uint64(owner)))
 	}
 	if err := errors.Join(errs...); err != nil {
-		s.log.Warn("giving up locks of a file", "inode", h.inode, "error", err)
+		s.log.Warn("cannot release a file's locks", "inode", h.inode, "error", err)
 	}
 }

@@ -45,9 +45,9 @@ func (m *Mount) Metrics() []Metric { return m.server.metrics() }
 func (m *Mount) Health() error {
 	switch {
 	case !m.server.hasBegun():
-		return errors.New("this mount has not reached its cluster yet")
+		return errors.New("this mount has not connected to its cluster yet")
 	case m.server.backend.Away():
-		return errors.New("no master answers this mount")
+		return errors.New("no master is responding to this mount")
 	}
 	return nil
 }
@@ -68,16 +68,16 @@ func (s *Server) metrics() []Metric {
 			continue
 		}
 		counts = append(counts, Metric{
-			Name: "dfs_fuse_ops_total", Help: "Requests of the kernel that were answered.",
+			Name: "dfs_fuse_ops_total", Help: "FUSE requests completed.",
 			Kind: Counter, Op: name, Value: float64(n),
 		})
 		failures = append(failures, Metric{
-			Name: "dfs_fuse_op_errors_total", Help: "Requests that were answered with an error.",
+			Name: "dfs_fuse_op_errors_total", Help: "FUSE requests that returned an error.",
 			Kind: Counter, Op: name, Value: float64(op.failed.Load()),
 		})
-		seconds = append(seconds, Metric{Name: "dfs_fuse_op_seconds_total", Help: "Time until the answers, together.", Kind: Counter, Op: name, Value: sum})
+		seconds = append(seconds, Metric{Name: "dfs_fuse_op_seconds_total", Help: "Total time spent serving FUSE requests.", Kind: Counter, Op: name, Value: sum})
 		latencies = append(latencies, Metric{
-			Name: "dfs_fuse_op_duration_seconds", Help: "Latency of requests.",
+			Name: "dfs_fuse_op_duration_seconds", Help: "Latency of FUSE requests.",
 			Kind: Histogram, Op: name, Value: sum, Count: uint64(n), Buckets: t.UpTo(),
 		})
 	}
@@ -98,16 +98,16 @@ func (s *Server) metrics() []Metric {
 	}
 	add("read_bytes_total", Counter, "Bytes read from files.", float64(s.stats.readBytes.Load()))
 	add("written_bytes_total", Counter, "Bytes written to files.", float64(s.stats.writtenBytes.Load()))
-	add("requests_in_flight", Gauge, "Requests being answered.", float64(inFlight))
+	add("requests_in_flight", Gauge, "FUSE requests in progress.", float64(inFlight))
 	add("open_files", Gauge, "Open files.", float64(files))
 	add("open_directories", Gauge, "Open directories.", float64(dirs))
-	add("uptime_seconds", Gauge, "Time since mounting.", uptime.Seconds())
+	add("uptime_seconds", Gauge, "Time since the file system was mounted.", uptime.Seconds())
 	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.attrs.Count()))
-	add("max_inodes", Gauge, "The number of cached inodes above which the mount has some evicted.", float64(s.evictor.Limit))
+	add("max_inodes", Gauge, "Number of cached inodes above which the mount starts evicting them.", float64(s.evictor.Limit))
 	add("pending_bytes", Gauge, "Written bytes that the chunkservers have not acknowledged yet.", float64(pending.Bytes))
-	add("pending_changes", Gauge, "Changes of names and small files that the masters have not committed yet.", float64(pending.Changes))
-	add("master_silence_seconds", Gauge, "Time for which the mount has been waiting for an answer from a master.", contact.Silence.Seconds())
-	add("sessions_lost_total", Counter, "Sessions that expired at the masters, together with their locks.", float64(contact.LostSessions))
+	add("pending_changes", Gauge, "Write-back changes to directories and small files that the masters have not committed yet.", float64(pending.Changes))
+	add("master_silence_seconds", Gauge, "How long the mount has been waiting for a reply from a master.", contact.Silence.Seconds())
+	add("sessions_lost_total", Counter, "Sessions that expired at the masters and lost their locks.", float64(contact.LostSessions))
 	return all
 }
 
@@ -117,7 +117,7 @@ func processMetrics() []Metric {
 	runtime.ReadMemStats(&m)
 	all := []Metric{
 		{Name: "go_goroutines", Help: "Goroutines of the mount's process.", Kind: Gauge, Value: float64(runtime.NumGoroutine())},
-		{Name: "go_memstats_heap_inuse_bytes", Help: "Heap in use.", Kind: Gauge, Value: float64(m.HeapInuse)},
+		{Name: "go_memstats_heap_inuse_bytes", Help: "Heap bytes in use.", Kind: Gauge, Value: float64(m.HeapInuse)},
 	}
 	if fds, err := os.ReadDir("/proc/self/fd"); err == nil {
 		all = append(all, Metric{Name: "process_open_fds", Help: "Open file descriptors of the mount's process.", Kind: Gauge, Value: float64(len(fds))})

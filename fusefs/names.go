@@ -48,7 +48,7 @@ func (s *Server) invalidateIfAborted(ctx context.Context, locations ...kcache.Lo
 func (s *Server) notifyName(p kcache.Location) error {
 	err := s.notifier.Forget(p.Parent, p.Name)
 	if err != nil && !errors.Is(err, dfserr.ErrClosed) {
-		s.log.Warn("the kernel cannot be made to forget names, and is given none to keep from now on: paths take longer", "error", err)
+		s.log.Warn("cannot invalidate the kernel's dentries; dentry caching is disabled and path lookups will be slower", "error", err)
 	}
 	return err
 }

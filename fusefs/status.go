@@ -31,7 +31,7 @@ func Status(dir string) ([]byte, error) {
 	buf := make([]byte, maxStatus)
 	n, err := unix.Lgetxattr(dir, statusName, buf)
 	if err != nil {
-		return nil, fmt.Errorf("asking the mount on %s: %w", dir, err)
+		return nil, fmt.Errorf("querying the mount on %s: %w", dir, err)
 	}
 	return buf[:n], nil
 }

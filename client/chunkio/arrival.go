@@ -23,7 +23,7 @@ const (
 )
 
 // errOverdue reports that a reply has stopped making progress.
-var errOverdue = dfserr.Errorf(context.DeadlineExceeded, "nothing comes")
+var errOverdue = dfserr.Errorf(context.DeadlineExceeded, "the reply has stalled")
 
 // arrival tracks the progress of one read's reply. It is not safe for concurrent use.
 type arrival struct {

@@ -228,7 +228,7 @@ func (x *IO) report(l Location, f Failure) {
 		ctx, cancel := context.WithTimeout(x.ctx, x.cfg.OpTimeout)
 		defer cancel()
 		if err := x.src.Report(ctx, l, f); err != nil {
-			x.log.Warn("a bad replica could not be reported", "chunk", l.Chunk, "server", f.Server, "error", err)
+			x.log.Warn("cannot report a bad replica", "chunk", l.Chunk, "server", f.Server, "error", err)
 		}
 	})
 	if !started {

@@ -127,7 +127,7 @@ func (x *IO) ReadLocal(ctx context.Context, l Location, dataVersion uint64, off 
 		return info, true
 	case !errors.Is(err, errNotLocal):
 		x.local.fallbacks.Add(1)
-		x.log.Debug("read goes through the network", "chunk", l.Chunk, "error", err)
+		x.log.Debug("local read failed; reading over the network", "chunk", l.Chunk, "error", err)
 	}
 	return info, false
 }
@@ -253,7 +253,7 @@ func (x *IO) plan(ctx context.Context, l *Location, r Replica, s *server, off, n
 	p := planOf(reply, off)
 	s.socket.learn(reply)
 	if !p.valid(n) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: the plan for %d bytes at %d makes no sense", l.Chunk, n, off)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: invalid read plan for %d bytes at offset %d", l.Chunk, n, off)
 	}
 	return p, nil
 }
@@ -394,5 +394,5 @@ func (x *extentReader) readFull(b []byte, off int64) error {
 }
 
 func (x *extentReader) mismatch(off int64) error {
-	return dfserr.Errorf(dfserr.ErrCorrupt, "%s: the piece at %d of the chunk, %d of the log, fails its checksum", x.f.Name(), off, x.pos+off-x.start)
+	return dfserr.Errorf(dfserr.ErrCorrupt, "%s: checksum mismatch at chunk offset %d, log offset %d", x.f.Name(), off, x.pos+off-x.start)
 }

@@ -122,7 +122,7 @@ func (t *logs) evictLocked() {
 func (t *logs) closeLocked(key logKey, o *openLog) {
 	t.removeLocked(key, o)
 	if err := o.f.Close(); err != nil {
-		t.x.log.Debug("closing a log", "chunk", key.chunk, "error", err)
+		t.x.log.Debug("cannot close a replica log", "chunk", key.chunk, "error", err)
 	}
 }
 

@@ -339,7 +339,7 @@ func (st *stream) watch() {
 		case <-st.ctx.Done():
 			return
 		}
-		late := dfserr.Errorf(dfserr.ErrUnavailable, "no acknowledgement from %s for %v", st.to.addr, limit)
+		late := dfserr.Errorf(dfserr.ErrUnavailable, "no acknowledgment from %s for %v", st.to.addr, limit)
 		now := time.Now()
 		if n := st.x.pool.Traffic(st.to.addr, st.to.server).Sent; n >= sent+rpc.Moved {
 			sent, sentAt = n, now
@@ -364,7 +364,7 @@ func (st *stream) watch() {
 		st.mu.Unlock()
 		switch {
 		case waiting != nil && !dead && look.replaced(st.ctx, waiting.Location(), st.to.server):
-			st.cancel(dfserr.Errorf(dfserr.ErrUnavailable, "%s has given no sign of life for %v", st.to.addr, dfs.SilentAfter))
+			st.cancel(dfserr.Errorf(dfserr.ErrUnavailable, "%s has not responded for %v", st.to.addr, dfs.SilentAfter))
 			return
 		case dead:
 			st.cancel(nil)

@@ -458,7 +458,7 @@ func (w *Writer) recover() {
 // back until its time ran out is ErrUnavailable, since ErrBusy would tell programs to try again.
 func finalRefusal(err error) error {
 	if errors.Is(err, dfserr.ErrBusy) {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "gave up a write that was held back (%v)", err)
+		return dfserr.Errorf(dfserr.ErrUnavailable, "a blocked write timed out (%v)", err)
 	}
 	return err
 }

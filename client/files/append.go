@@ -38,7 +38,7 @@ func (f *File) AppendWhole(ctx context.Context, p []byte) (off int64, err error)
 }
 
 // errInInode reports that the file is inline, so there is no chunk to append to.
-var errInInode = errors.New("file is in its inode")
+var errInInode = errors.New("the file is inline")
 
 // appendSome appends all of p if whole is set, and otherwise as much as fits into the last chunk.
 // It returns the offset and the byte count. Errors are sticky on the handle.
@@ -61,7 +61,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 			if ctx.Err() != nil {
 				return 0, 0, ctx.Err()
 			}
-			return 0, 0, dfserr.Errorf(dfserr.ErrBusy, "append: the file's end moves all the time")
+			return 0, 0, dfserr.Errorf(dfserr.ErrBusy, "append: other clients keep changing the file's length")
 		}
 		off, done, err := f.appendInline(octx, p)
 		if err != nil {
@@ -235,7 +235,7 @@ func (f *File) roll(ctx context.Context, full int64) error {
 		return nil
 	}
 	if (full+1)*f.chunkSize >= dfs.MaxFileLength {
-		return dfserr.Errorf(dfserr.ErrFileTooLarge, "append beyond %d, the largest file", dfs.MaxFileLength)
+		return dfserr.Errorf(dfserr.ErrFileTooLarge, "append beyond the maximum file size of %d bytes", dfs.MaxFileLength)
 	}
 	asked := f.t.Boot.Now()
 	reply, err := f.addChunk(ctx, full+1)

@@ -141,5 +141,5 @@ func (f *File) follow(ctx context.Context, fr *frame, data []byte) error {
 			return err
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunk %d of the file is cut off again and again", fr.index)
+	return dfserr.Errorf(dfserr.ErrBusy, "chunk %d of the file keeps being truncated", fr.index)
 }

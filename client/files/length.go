@@ -145,7 +145,7 @@ func (f *File) recordAgain(at time.Time, closed bool) {
 	defer cancel()
 	err := f.commitLength(ctx, lastCommit{modified: true, at: at})
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
-		f.t.Logger.Warn("the length of a file was not recorded; the master learns it from the chunkservers", "inode", f.id, "error", err)
+		f.t.Logger.Warn("cannot commit a file's length; the master will get it from the chunkservers", "inode", f.id, "error", err)
 	}
 	if closed {
 		f.t.Masters.Handles.Release(ctx, f.id, f.handle, true)

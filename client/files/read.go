@@ -73,7 +73,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 		}
 		return n, err
 	}
-	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file changes its form all the time")
+	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file's layout keeps changing during the operation")
 }
 
 // readOnce reads p, or the part of it before the end of the file. again asks for a restart, because

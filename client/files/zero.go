@@ -49,7 +49,7 @@ func (f *File) zero(ctx context.Context, off, n int64) error {
 			return err
 		}
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "the file changes its form all the time")
+	return dfserr.Errorf(dfserr.ErrBusy, "the file's layout keeps changing during the operation")
 }
 
 // zeroChunks clears from off to end in the chunks that exist there.

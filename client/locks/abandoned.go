@@ -95,6 +95,6 @@ func (h Handle) Fence(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, h.t.callTimeout) // the release continues; without a leader, other clients wait too
 	defer cancel()
 	if err := h.Release(ctx, noopLock()); err != nil {
-		h.t.log.Warn("a change of a file that was given up may still take effect", "inode", h.inode, "error", err)
+		h.t.log.Warn("an abandoned change to a file may still take effect", "inode", h.inode, "error", err)
 	}
 }

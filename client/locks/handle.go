@@ -146,7 +146,7 @@ func (h Handle) submit(ctx context.Context, r *dfsv1.LockRequest) outcome {
 		o := h.change(t.tasks.Life, r)
 		if !decided.CompareAndSwap(false, true) && o.err == nil && !r.GetUnlock() && before == 0 {
 			if o := h.change(t.tasks.Life, &dfsv1.LockRequest{Lock: r.GetLock(), Unlock: true}); o.err != nil {
-				t.log.Warn("a lock that nobody waits for any more was not given back", "inode", h.inode, "error", o.err)
+				t.log.Warn("cannot release a lock that was granted after its request was canceled", "inode", h.inode, "error", o.err)
 			}
 		}
 		done <- o
@@ -270,7 +270,7 @@ func (h Handle) leave(p waitEntry) {
 		defer cancel()
 		r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Wait: p.wait, Leave: true}
 		if _, err := masters.Ask(ctx, t.masters, masters.Committed, dfsv1.MasterClient.AwaitLock, r); err != nil {
-			t.log.Debug("the master was not told that nobody waits for a lock any more", "error", err)
+			t.log.Debug("cannot cancel a lock wait at the master", "error", err)
 		}
 	})
 }

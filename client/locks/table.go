@@ -144,7 +144,7 @@ func (t *Table) unanswered(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return t.masters.GaveUp(context.DeadlineExceeded, dfserr.Errorf(dfserr.ErrUnavailable, "a change of locks has had no answer"))
+	return t.masters.GaveUp(context.DeadlineExceeded, dfserr.Errorf(dfserr.ErrUnavailable, "a lock request got no reply"))
 }
 
 // count returns an owner's number of locks as of the last reply, and whether a request is in

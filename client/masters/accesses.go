@@ -70,7 +70,7 @@ func (q *Accesses) work() {
 			return
 		}
 		if err := q.report(q.m.ctx); err != nil {
-			q.m.cfg.Logger.Debug("the master was not told of access times", "error", err)
+			q.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 		}
 		q.mu.Lock()
 		q.running = len(q.times) > 0
@@ -157,6 +157,6 @@ func (q *Accesses) Stop(ctx context.Context) {
 		return
 	}
 	if err := q.report(ctx); err != nil {
-		q.m.cfg.Logger.Debug("the master was not told of access times", "error", err)
+		q.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 	}
 }

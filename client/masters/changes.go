@@ -77,7 +77,7 @@ func (r Ready) Change(ctx context.Context, change Change) error {
 		}
 		r.m.Lose(s)
 		if doubt {
-			return dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost while the outcome of the operation was not known; it may have happened")
+			return dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost during the operation, which may or may not have taken effect")
 		}
 	}
 }

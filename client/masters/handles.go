@@ -255,7 +255,7 @@ func (h *Handles) toReport(stream, number uint64) (list []*dfsv1.OpenedHandle, e
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.stream != stream {
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the keep-alive stream has been given up")
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the keep-alive stream was abandoned")
 	}
 	for handle, u := range h.unreported {
 		if u.number == 0 {
@@ -315,7 +315,7 @@ func (h *Handles) work() {
 		h.queue = h.queue[1:]
 		h.mu.Unlock()
 		if err := h.sendClose(h.m.ctx, r); err != nil {
-			h.m.cfg.Logger.Debug("the master was not told of a close", "inode", r.GetInode(), "error", err)
+			h.m.cfg.Logger.Debug("cannot report a closed file to the master", "inode", r.GetInode(), "error", err)
 		}
 	}
 }

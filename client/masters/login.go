@@ -84,12 +84,12 @@ func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	for {
 		err := member.Refresh(ctx, l.m.cfg.Network)
 		if l.held() != held && l.accepted(ctx) {
-			log.Info("this machine has logged in anew; going on with the new certificate", "member", member.Holder.Identity().String())
+			log.Info("this machine has logged in again; using the new certificate", "member", member.Holder.Identity().String())
 			l.waitForNext = true
 			return true
 		}
 		if !l.waitForNext || time.Now().After(until) || pause.Wait(ctx) != nil {
-			log.Debug("there is no other certificate", "error", err)
+			log.Debug("no new certificate is available", "error", err)
 			l.waitForNext = l.waitForNext && ctx.Err() != nil
 			return false
 		}

@@ -78,7 +78,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 		return nil, err
 	}
 	if want := m.cfg.ClusterID; want != 0 && dfs.ClusterID(reply.GetClusterId()) != want {
-		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "the masters are of cluster %s, not %s", dfs.ClusterID(reply.GetClusterId()), want)
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "the masters belong to cluster %s, not %s", dfs.ClusterID(reply.GetClusterId()), want)
 	}
 	m.near.Store(nearOf(reply))
 	if m.cfg.Rack != "" && reply.GetNearRack() == "" {
@@ -112,7 +112,7 @@ func (m *Conn) Lose(s *Session) {
 	if m.Session() != s {
 		return
 	}
-	m.cfg.Logger.Warn("the master no longer knows this client's session; the next operation opens a new one", "session", s.ID)
+	m.cfg.Logger.Warn("session expired at the master; the next operation opens a new one", "session", s.ID)
 	m.session.Store(nil)
 	m.holder.Lost()
 	m.Handles.lost()
@@ -143,7 +143,7 @@ func (m *Conn) End(ctx context.Context) {
 		return err
 	})
 	if err != nil {
-		m.cfg.Logger.Debug("the session was not closed at the master; it lapses by itself", "session", s.ID, "error", err)
+		m.cfg.Logger.Debug("cannot close the session at the master; it will expire", "session", s.ID, "error", err)
 	}
 }
 

@@ -63,7 +63,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 			m.reopen()
 			return
 		}
-		m.cfg.Logger.Debug("keepalive stream broke", "error", err)
+		m.cfg.Logger.Debug("keep-alive stream failed", "error", err)
 		if p.Wait(ctx) != nil {
 			return
 		}
@@ -78,7 +78,7 @@ func (m *Conn) reopen() {
 	ctx, cancel := m.opContext(m.ctx)
 	defer cancel()
 	if _, err := m.OpenSession(ctx); err != nil {
-		m.cfg.Logger.Warn("no new session could be opened; the next operation tries again", "error", err)
+		m.cfg.Logger.Warn("cannot open a new session; the next operation will retry", "error", err)
 	}
 }
 
@@ -243,7 +243,7 @@ func (k *stream) send(ctx context.Context) error {
 			return err
 		}
 		if k.overdue(every) {
-			return dfserr.Errorf(dfserr.ErrUnavailable, "the master does not answer keep-alive messages")
+			return dfserr.Errorf(dfserr.ErrUnavailable, "the master is not responding to keep-alive messages")
 		}
 	}
 }
@@ -393,12 +393,12 @@ func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 	switch {
 	case k.m.Stream() != k.id:
 	case !k.heard && r.GetNumber() != 1:
-		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has not answered the first message")
+		return dfserr.Errorf(dfserr.ErrUnavailable, "the master did not reply to the first keep-alive message")
 	case !k.heard:
 		k.heard = true
 		k.m.cache.Resumed(sentAt, k.inUse, r.GetRefused())
 	case !k.m.cache.Trusted(sentAt):
-		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has answered too late")
+		return dfserr.Errorf(dfserr.ErrUnavailable, "the master's keep-alive reply arrived too late")
 	}
 	return nil
 }
@@ -408,7 +408,7 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	if err := k.m.holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
 		return // the leader asks again on the next stream
 	} else if err != nil {
-		k.m.cfg.Logger.Warn("locks on a file may seem to be held that nobody has any more", "inode", q.GetInode(), "error", err)
+		k.m.cfg.Logger.Warn("cannot confirm the release of locks; the file may still appear locked", "inode", q.GetInode(), "error", err)
 	}
 	k.mu.Lock()
 	k.unlocked = append(k.unlocked, q.GetNumber())

@@ -106,7 +106,7 @@ func (l *Log) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
 		select {
 		case <-wake:
 		case <-ctx.Done():
-			return l.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier changes have not reached one yet"))
+			return l.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier write-back changes have not reached a master yet"))
 		}
 	}
 	return nil
@@ -219,7 +219,7 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 	}
 	m := l.cfg.Masters
 	notice := time.AfterFunc(changesNotice, func() {
-		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again",
+		l.cfg.Logger.Warn("no master has accepted the pending metadata changes yet; retrying",
 			"changes", l.uncommitted.Load(), "error", m.LastFailure())
 	})
 	defer notice.Stop()
@@ -284,7 +284,7 @@ func (l *Log) lose(ch *change, err error) {
 		return
 	}
 	if !awaited {
-		l.cfg.Logger.Warn("a change of names came to nothing that had been made under a right on the directory", "change", ch.msg.String(), "error", err)
+		l.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", ch.msg.String(), "error", err)
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)

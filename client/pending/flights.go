@@ -109,7 +109,7 @@ func (fl *Flight) MaySend() (wake <-chan struct{}, err error) {
 	case l.confirmedLocked(r):
 		return nil, nil
 	}
-	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the right to write it behind is in doubt", fl.f.inode)
+	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", fl.f.inode)
 }
 
 // Finish ends a flight with its result.

@@ -403,7 +403,7 @@ func TestDamagedReplicas(t *testing.T) {
 	if got := r.ok("cat", "/whole"); got != whole {
 		t.Errorf("%d bytes were printed", len(got))
 	}
-	named := fmt.Sprintf("`/f': Bytes %d to %d of the file are damaged in every replica", at, at+dfs.BlockSize)
+	named := fmt.Sprintf("`/f': Bytes %d to %d of the file are corrupt in every replica", at, at+dfs.BlockSize)
 	code, out, errOut := r.run("cat", "/f", "/g", "/none")
 	if code != cli.ExitFailed || out != data[:at]+"good" {
 		t.Errorf("cat: exit %d, %d bytes", code, len(out))

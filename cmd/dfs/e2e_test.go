@@ -231,7 +231,7 @@ func TestLocalCluster(t *testing.T) {
 	}
 
 	w.localDirectories(dir)
-	if code, _, errOut := w.dfs("ls", "--masters", first["chunkserver1"].Address, "/"); code != 1 || !strings.Contains(errOut, "is no master") {
+	if code, _, errOut := w.dfs("ls", "--masters", first["chunkserver1"].Address, "/"); code != 1 || !strings.Contains(errOut, "is not a master") {
 		t.Errorf("ls from a chunkserver: exit %d %s", code, errOut)
 	}
 

@@ -62,7 +62,7 @@ func TestMountMetricsAndFirstACL(t *testing.T) {
 			}
 		}
 	}
-	get("/healthz", http.StatusServiceUnavailable, "has not reached its cluster")
+	get("/healthz", http.StatusServiceUnavailable, "has not connected to its cluster")
 	get("/metrics", http.StatusOK, "\ndfs_fuse_serving 0\n")
 
 	master := w.command(context.Background(), "master", "--dir", filepath.Join(w.dir, "master"), "--listen", masters)

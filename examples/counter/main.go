@@ -74,7 +74,7 @@ func (k *counter) value(ctx context.Context) (sum int64, err error) {
 }
 
 func main() {
-	masters := flag.String("masters", "127.0.0.1:7400", "addresses of the masters, separated by commas")
+	masters := flag.String("masters", "127.0.0.1:7400", "comma-separated addresses of the masters")
 	flag.Parse()
 	n, err := strconv.ParseInt(flag.Arg(1), 10, 64)
 	if flag.NArg() != 2 || err != nil {

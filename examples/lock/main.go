@@ -48,7 +48,7 @@ func draw(ctx context.Context, c *client.Client, path, who string, think func(co
 }
 
 func main() {
-	masters := flag.String("masters", "127.0.0.1:7400", "addresses of the masters, separated by commas")
+	masters := flag.String("masters", "127.0.0.1:7400", "comma-separated addresses of the masters")
 	if flag.Parse(); flag.NArg() != 2 {
 		log.Fatal("usage: lock [-masters ADDRESSES] FILE NAME")
 	}

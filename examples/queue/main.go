@@ -88,7 +88,7 @@ func (q *queue) take(ctx context.Context, most int, consume func(b *client.Batch
 }
 
 func main() {
-	masters := flag.String("masters", "127.0.0.1:7400", "addresses of the masters, separated by commas")
+	masters := flag.String("masters", "127.0.0.1:7400", "comma-separated addresses of the masters")
 	if flag.Parse(); flag.NArg() != 1 && flag.NArg() != 2 {
 		log.Fatal("usage: queue [-masters ADDRESSES] DIR [MESSAGE]")
 	}

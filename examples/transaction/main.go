@@ -22,7 +22,7 @@ import (
 // opening is the balance of a new account.
 const opening = 100
 
-var errTooPoor = errors.New("the account does not have so much")
+var errTooPoor = errors.New("insufficient funds")
 
 func balance(tx *client.Tx, account string) (int, error) {
 	text, err := tx.ReadFile(account)
@@ -69,7 +69,7 @@ func balances(ctx context.Context, c *client.Client, bank string) (all map[strin
 }
 
 func main() {
-	masters := flag.String("masters", "127.0.0.1:7400", "addresses of the masters, separated by commas")
+	masters := flag.String("masters", "127.0.0.1:7400", "comma-separated addresses of the masters")
 	flag.Parse()
 	amount, err := strconv.Atoi(flag.Arg(3))
 	if flag.NArg() != 4 || err != nil {

@@ -38,7 +38,7 @@ const (
 )
 
 // ErrUnavailable means that the guard cannot be started, or keeps exiting.
-var ErrUnavailable = errors.New(Name + " does not run")
+var ErrUnavailable = errors.New(Name + " is not running")
 
 // Notifier is the mount's side of the guard. It starts the guard on first use, and
 // replaces one that has died. Its methods are safe for concurrent use, and do not wait for one
@@ -128,7 +128,7 @@ func (n *Notifier) run(kind byte, body []byte) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: it keeps ending", ErrUnavailable)
+	return fmt.Errorf("%w: it keeps exiting", ErrUnavailable)
 }
 
 // connect returns the connection to a guard, and starts one if none runs.

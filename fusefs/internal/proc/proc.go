@@ -47,11 +47,11 @@ func (p Processes) WhyInvisible() string {
 	_, first := p.status(1, "Groups:")
 	switch {
 	case p.hidden:
-		return "/proc is not that of this pid namespace"
+		return "/proc belongs to another pid namespace"
 	case err != nil || namespace != hostNamespace:
-		return "it is in a pid namespace of its own, as in a container without the host's (hostPID: true in Kubernetes, --pid=host in Docker)"
+		return "the mount runs in its own pid namespace; in a container, use the host's (hostPID: true in Kubernetes, --pid=host in Docker)"
 	case !first:
-		return "/proc hides those of other users (hidepid)"
+		return "/proc hides other users' processes (hidepid)"
 	}
 	return ""
 }
