@@ -111,12 +111,12 @@ func testRouteAccess(r *rig) {
 	})
 
 	// The unauthenticated routes are documented, and reveal nothing about the cluster.
-	manual, err := os.ReadFile("../docs/gateway.md")
+	manual, err := os.ReadFile("../docs/admin/gateway.md")
 	r.must(err)
 	var open []string
 	for _, row := range r.g.allRoutes() {
 		if !strings.Contains(string(manual), "`"+row.pattern+"`") {
-			r.Errorf("%s is not in the table of docs/gateway.md", row.pattern)
+			r.Errorf("%s is not in the table of docs/admin/gateway.md", row.pattern)
 		}
 		if row.audience == unauthenticated {
 			open = append(open, row.method+" "+row.pattern)

@@ -17,7 +17,7 @@ import (
 
 // difference is a known deviation from the responses of HDFS.
 type difference struct {
-	listed string // begins its row in docs/webhdfs.md, which gives the reason
+	listed string // begins its row in docs/guide/webhdfs.md, which gives the reason
 	// seen matches the whole of "FILE#EXCHANGE FIELD: THEIRS → OURS".
 	seen string
 }
@@ -179,7 +179,7 @@ func TestRecordedExchanges(t *testing.T) {
 			}
 		}
 	}
-	docs, err := os.ReadFile("../../docs/webhdfs.md")
+	docs, err := os.ReadFile("../../docs/guide/webhdfs.md")
 	must(t, err)
 	for _, d := range differences() {
 		before := len(seen)
