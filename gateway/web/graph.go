@@ -95,7 +95,7 @@ func (p series) data() chart {
 }
 
 func (p series) calls() chart {
-	return p.chart("Metadata operations", inCalls, p.now[lookups]+p.now[changes], named{"metadata reads", lookups}, named{"metadata writes", changes})
+	return p.chart("Metadata operations", inCalls, p.now[lookups]+p.now[changes], named{"reads", lookups}, named{"writes", changes})
 }
 
 func (p series) smallWrite() chart {
