@@ -111,12 +111,12 @@ func testRouteAccess(r *rig) {
 	})
 
 	// The unauthenticated routes are documented, and reveal nothing about the cluster.
-	manual, err := os.ReadFile("../docs/gateway.md")
+	manual, err := os.ReadFile("../docs/admin/gateway.md")
 	r.must(err)
 	var open []string
 	for _, row := range r.g.allRoutes() {
 		if !strings.Contains(string(manual), "`"+row.pattern+"`") {
-			r.Errorf("%s is not in the table of docs/gateway.md", row.pattern)
+			r.Errorf("%s is not in the table of docs/admin/gateway.md", row.pattern)
 		}
 		if row.audience == unauthenticated {
 			open = append(open, row.method+" "+row.pattern)
@@ -191,7 +191,7 @@ func testSignIn(r *rig) {
 		r.Errorf("cookie: %v", c)
 	}
 	r.want(http.StatusOK, "GET", "/", cookie(c))
-	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was used") {
+	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was already used") {
 		r.Errorf("a link a second time: %s", a.text)
 	}
 	bobs, err := machine.As(client.Caller{UID: bob, GID: bob}).MakeCode(r.Context())
