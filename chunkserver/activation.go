@@ -153,7 +153,7 @@ func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error
 
 // maxAdoptedSeq is the longest log that a primary without a replica copies from a peer. The first
 // mutations create the replicas one by one, and the previous primary may have died during them
-// (docs/adr/0007-activation.md). A longer log means that this server has lost its replica, so
+// (docs/design/write-path.md). A longer log means that this server has lost its replica, so
 // another server must become primary.
 const maxAdoptedSeq = 64
 

@@ -10,7 +10,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A batched frame carries several small mutations, of any chunks (docs/adr/0046-together.md). The
+// A batched frame carries several small mutations, of any chunks (docs/design/write-path.md). The
 // server processes them in order, as if each had its own frame, and batches the resulting sends.
 
 // maxBatchBytes bounds the payload of a batched frame.

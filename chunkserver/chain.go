@@ -7,7 +7,7 @@ import (
 	"dfs/internal/planted"
 )
 
-// A mutation reaches the secondaries in one of two ways (docs/adr/0017-ways-of-frames.md). In a
+// A mutation reaches the secondaries in one of two ways (docs/design/write-path.md). In a
 // chain each server forwards it to the next, which saves the primary's bandwidth. With fan-out the
 // primary sends it to all secondaries at once, which costs one round trip instead of one per
 // replica. The primary switches only when every replica has acknowledged all it was sent, so no

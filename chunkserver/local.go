@@ -12,7 +12,7 @@ import (
 )
 
 // This file implements local reads: a client on the same host gets a read plan instead of the
-// bytes, and reads the log itself (docs/adr/0021-short-circuit-reads.md).
+// bytes, and reads the log itself (docs/design/read-path.md).
 
 // passLogs starts passing log descriptors to local clients, if Config.LocalSocket is set.
 func (s *Server) passLogs() {

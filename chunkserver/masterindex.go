@@ -9,7 +9,7 @@ import (
 )
 
 // A chunkserver tracks the highest Raft index that a master has sent it
-// (docs/adr/0037-backup-and-restore.md). That index only grows, even across a restore. A master
+// (docs/design/metadata.md). That index only grows, even across a restore. A master
 // with a lower index is an old copy, or one that a restore has replaced, and the server rejects it.
 
 const (

@@ -18,7 +18,7 @@ const fromClients = 2 * dfs.MaxReplication
 // memory bounds the frames that the server buffers, from before it reads one until it has appended
 // and forwarded it. Each class of frames has its own pool: one for clients, and one for each number
 // of hops that a forwarded frame has left. A frame thus waits only for frames whose progress
-// depends on fewer hops, which rules out deadlock (docs/adr/0017-ways-of-frames.md).
+// depends on fewer hops, which rules out deadlock (docs/design/write-path.md).
 type memory struct {
 	mu    sync.Mutex // guards all pools and windows
 	pools [fromClients + 1]pool

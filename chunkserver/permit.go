@@ -12,7 +12,7 @@ import (
 )
 
 // This file checks the permits and sealed configurations that a master has signed and that clients
-// and peers present (docs/adr/0040-users-and-permits.md).
+// and peers present (docs/design/security.md).
 
 // authorizeClient returns an error if the calling client may not read, or write, a chunk. Only a
 // client that is limited to certain users needs a permit.

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// This file handles process capabilities (docs/adr/0050-capabilities.md). The kernel may allow a
+// This file handles process capabilities (docs/design/security.md). The kernel may allow a
 // request because of them, while the master, which knows only the user and groups, refuses it. Only
 // then does the mount read the process's capabilities and retry. The process is blocked on the
 // request meanwhile, so neither its PID nor its capabilities can change.

@@ -13,7 +13,7 @@ import (
 // finds the directory under another parent, because another mount has moved it, the kernel has to
 // move that dentry. It fails with ESTALE if any rename between two directories is under way
 // (__d_unalias in fs/dcache.c). The mount avoids that in two ways
-// (docs/adr/0052-names-in-the-kernel.md):
+// (docs/design/mount.md):
 //
 //   - A thread that is itself in rename(2) gets a stand-in: a new node id for the same inode, of
 //     which the kernel has no dentry. The next LOOKUP by another call replaces it.

@@ -24,7 +24,8 @@ const (
 	Histogram MetricKind = "histogram"
 )
 
-// Metric is one series of a mount, as docs/monitoring.md lists them. None names a file or a user.
+// Metric is one series of a mount, as docs/reference/metrics.md lists them. None names a file or a
+// user.
 type Metric struct {
 	Name, Help string
 	Kind       MetricKind

@@ -202,7 +202,7 @@ func (w *stressWorker) step() error {
 }
 
 // tokenName is a token's name while the worker holds it. With one name for all workers, the kernel
-// could take two mounts' renames of a file for one (docs/semantics.md).
+// could take two mounts' renames of a file for one (docs/guide/consistency.md).
 func (w *stressWorker) tokenName(token int) string {
 	return w.path(fmt.Sprintf("d0/token-%d-of-%d", token, w.id))
 }

@@ -1,6 +1,6 @@
 // Package gateway serves a cluster over HTTP through two front ends: pages for browsers
 // (gateway/web) and WebHDFS (gateway/webhdfs). A gateway is a client of the cluster, like a mount.
-// It holds no essential state, so several can run behind one name (docs/adr/0054-gateway.md).
+// It holds no essential state, so several can run behind one name (docs/design/gateway.md).
 //
 // This package authenticates each request and checks its origin; routes.go has the table. It does
 // not authorize access to files: a front end calls the cluster as the user, with the key that the

@@ -43,7 +43,7 @@ type Config struct {
 	// Insecure also accepts unencrypted connections, which may call every method.
 	Insecure bool
 
-	// AuditLog is a file that gets a line for each namespace call (docs/adr/0041-audit-log.md). The
+	// AuditLog is a file that gets a line for each namespace call (docs/design/security.md). The
 	// master does not start if it cannot open the file. [none]
 	AuditLog string
 

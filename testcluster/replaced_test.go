@@ -14,7 +14,7 @@ import (
 	"dfs/internal/vfs/vfstest"
 )
 
-// Disks that are replaced with empty ones, as docs/operations.md says.
+// Disks that are replaced with empty ones, as docs/troubleshooting/disk-failure.md says.
 
 // inParts writes a text in pieces, the first or the last one first.
 func inParts(f *client.File, text []byte, backwards bool) (err error) {

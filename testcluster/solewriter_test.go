@@ -16,7 +16,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// Sole writers: docs/adr/0016-sole-writer.md.
+// Sole writers: docs/design/caching.md.
 
 // openIn opens the file for reading and writing in one of the clients.
 func (w *cached) openIn(in client.Inodes) *client.File {

@@ -14,7 +14,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// Tests of write-back (docs/adr/0022-write-behind.md).
+// Tests of write-back (docs/design/delegations.md).
 
 // openDelegated has client a open the file, write some bytes, and obtain a write delegation.
 func (w *cached) openDelegated() *client.File {

@@ -6,7 +6,7 @@ import (
 )
 
 // TestRecallFlushesBatchedWrites: a small write that is delayed for batching is sent at once when
-// another client wants the file (docs/adr/0046-together.md).
+// another client wants the file (docs/design/write-path.md).
 func TestRecallFlushesBatchedWrites(t *testing.T) {
 	for name, writes := range map[string]int{"nothing kept back": 1, "one kept back": 2} {
 		t.Run(name, func(t *testing.T) {

@@ -29,5 +29,4 @@
 // A Store starts goroutines to compact logs, to close logs before it reaches that limit, and to
 // probe disks. They end when their work is done, and Close and Kill wait for them. The lock order
 // is documented on openLog and packs.
-// openLog.
 package store

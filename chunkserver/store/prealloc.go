@@ -11,7 +11,7 @@ import (
 // A log that is synced after every small append, like that of a database, gets preallocation: zeros
 // after its end, which later records overwrite. An fdatasync then writes only the records. If the
 // file grew with each record, the sync would also have to write its size and block map, one after
-// the other (docs/adr/0020-small-synced-writes.md). Recovery treats preallocation as an all-zero
+// the other (docs/design/storage.md). Recovery treats preallocation as an all-zero
 // torn tail.
 
 const (

@@ -15,7 +15,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Local reads (docs/adr/0021-short-circuit-reads.md): the chunkserver says where the bytes are in a
+// Local reads (docs/design/read-path.md): the chunkserver says where the bytes are in a
 // replica's log, and this process reads them directly. Correctness does not depend on this path.
 // Every failure is counted, and falls back to an ordinary read.
 

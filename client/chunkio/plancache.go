@@ -8,7 +8,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The cache of read plans (docs/adr/0042-kept-plans.md). A plan can be reused while the file's data
+// The cache of read plans (docs/design/read-path.md). A plan can be reused while the file's data
 // version stays the same, so small random reads need no RPC each.
 
 const (

@@ -73,7 +73,7 @@ func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 
 // OpenLeased opens a regular file for reading under its cache lease, without an RPC, if may accepts
 // the attributes. It returns nil if the caller must ask the leader
-// (docs/adr/0026-opens-under-a-lease.md).
+// (docs/design/caching.md).
 func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*File, metacache.Attr) {
 	leased := func() (metacache.Attr, bool) {
 		a, ok := t.Tree.Attr(id)

@@ -130,7 +130,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.finish(fr, m.Held)
 }
 
-// Small files that are written at once (docs/adr/0022-write-behind.md). The write returns while the
+// Small files that are written at once (docs/design/delegations.md). The write returns while the
 // file is still being created, together with its chunk, and the client sends the bytes afterwards.
 // Close waits until the replicas have them, as it does for any write-back.
 

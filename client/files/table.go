@@ -2,7 +2,7 @@
 // chunks, syncs them, and records lengths at the leader. It knows neither paths nor file positions,
 // and its errors are not wrapped in fs.PathError. The package is implementation and may change.
 //
-// All handles on an inode share one record (docs/adr/0028-one-record-per-inode.md). Package pending
+// All handles on an inode share one record (docs/design/delegations.md). Package pending
 // decides which changes may use write-back.
 //
 // # Concurrency
@@ -52,7 +52,7 @@ type Config struct {
 }
 
 const (
-	// MaxLocationTTL is well below the age that the leader allows for (rights.MaxLocationAge).
+	// MaxLocationTTL is well below the age that the leader allows for (coherence.MaxLocationAge).
 	MaxLocationTTL = 2 * time.Second
 	// ChunksPage is how many chunks one call locates.
 	ChunksPage = 256

@@ -1,5 +1,5 @@
 // Package locks is the client side of flock and fcntl locks, which the masters hold for the
-// client's session (docs/adr/0015-locks.md). It serializes each owner's requests, and waits in the
+// client's session (docs/design/locks.md). It serializes each owner's requests, and waits in the
 // leader's queues. It ensures that no change made under a lock takes effect once another client may
 // hold that lock. The package is implementation and may change.
 //

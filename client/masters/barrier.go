@@ -11,7 +11,7 @@ import (
 )
 
 // Barrier says how far the client's earlier write-back must have progressed before a call may
-// proceed (docs/caching.md).
+// proceed (docs/design/delegations.md).
 type Barrier uint8
 
 // The barriers.

@@ -14,7 +14,7 @@ import (
 // Handles tracks the client's open files as the leader counts them. The leader keeps an orphan for
 // as long as it has handles, and the client announces all handles to each new leader.
 //
-// A caching client opens files for reading without an RPC (docs/adr/0026-opens-under-a-lease.md).
+// A caching client opens files for reading without an RPC (docs/design/caching.md).
 // Most such handles are closed before the leader needs to know of them. The client reports the
 // others in the next keep-alive message, and any message that gives up a lease reports the handles
 // opened under it. The leader therefore knows of a handle before any change to which it matters. A

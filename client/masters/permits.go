@@ -12,7 +12,7 @@ import (
 
 // Permits holds the permits of a client that may act only for some users. The leader returns a
 // permit with every inode that it describes, and accepts an inode number only together with its
-// permit (docs/adr/0040-users-and-permits.md). Permits of inodes pinned by Keep stay until Drop.
+// permit (docs/design/security.md). Permits of inodes pinned by Keep stay until Drop.
 // The others age out in two generations. Cached attributes also carry their permits.
 type Permits struct {
 	m *Conn

@@ -192,7 +192,7 @@ type recall struct {
 }
 
 // names lists the directories whose names a kernel may cache beyond their leases, and those that it
-// has been made to forget (docs/adr/0052-names-in-the-kernel.md).
+// has been made to forget (docs/design/caching.md).
 type names struct{ kept, forgotten []dfs.InodeID }
 
 // moveTo moves both lists into a message.

@@ -6,7 +6,7 @@ import "dfs/internal/dfs"
 // bytes. It returns 0 if the client cannot be sure of that.
 //
 // Another session can change the file only after the lease is recalled, and none of its earlier
-// writes is still in flight when the lease is granted (docs/adr/0016-sole-writer.md). The client's
+// writes is still in flight when the lease is granted (docs/design/caching.md). The client's
 // own writes and truncations start a new data version. While one of them is in flight or in doubt
 // there is no data version, because some readers may see it and others not.
 func (t *Tree[A]) DataVersion(inode dfs.InodeID) uint64 {

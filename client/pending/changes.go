@@ -16,7 +16,7 @@ import (
 )
 
 // This file holds the queue of write-back changes made under directory delegations
-// (docs/adr/0027-names-behind.md). The client commits them in order, in batches. Another session
+// (docs/design/delegations.md). The client commits them in order, in batches. Another session
 // that asks about such a directory waits until they are committed.
 
 const (

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Write-back of chunk data (docs/adr/0022-write-behind.md): under a file delegation, a write
+// Write-back of chunk data (docs/design/delegations.md): under a file delegation, a write
 // returns once it is in flight. After a failure, the client resends it only under a configuration
 // that it learned before a moment at which the delegation was confirmed (see MaySend). When the
 // leader revokes the delegation of a silent client, it gives the chunks new versions, which fences

@@ -110,7 +110,7 @@ const freeSpaceTTL = 2 * time.Second
 
 // Move starts a move, and the caller must then call Chunk. It returns nil if the caller must add
 // the chunk synchronously. writeBack requests a delegation on the file. If p is not empty, it
-// counts as written at off from now on (docs/adr/0022-write-behind.md).
+// counts as written at off from now on (docs/design/delegations.md).
 func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	l := f.l
 	l.mu.Lock()

@@ -13,7 +13,7 @@ import (
 )
 
 // intents tracks the changes that the client has logged at the leader, which commits them if the
-// client does not (docs/adr/0044-intents.md).
+// client does not (docs/design/delegations.md).
 type intents struct {
 	logged        uint64           // changes up to this seq are logged, committed or void
 	sent          uint64           // changes up to this seq may be logged

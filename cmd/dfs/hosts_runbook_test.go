@@ -34,7 +34,7 @@ type runbook struct {
 	first firstMaster
 }
 
-// TestRunbook types the procedures of docs/operations.md.
+// TestRunbook types the procedures of docs/admin.
 func TestRunbook(t *testing.T) {
 	if *runbookFlag == "" {
 		t.Skip("make hosts runs it")

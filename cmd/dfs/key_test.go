@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestKeysAtALocalGateway runs the key commands of docs/gateway.md.
+// TestKeysAtALocalGateway runs the key commands of docs/admin/gateway.md.
 func TestKeysAtALocalGateway(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

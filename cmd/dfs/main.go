@@ -5,8 +5,8 @@
 // This package is only the command tree. cli.go normalizes the accepted spellings of a command line
 // (dfs ls, dfs -ls, dfs fs -ls, dfs dfs -ls) and builds the tree, and man.go generates the
 // reference pages from it, as documents that roff.go and markdown.go render. The commands are in
-// the packages below internal, which docs/architecture.md lists. Their tests are here, because they
-// run whole command lines and each test binary costs link time.
+// the packages below internal, which docs/design/packages.md lists. Their tests are here, because
+// they run whole command lines and each test binary costs link time.
 //
 // Goroutines: a verb joins the goroutines that it starts, except for one that is blocked reading a
 // stream (see cli.InterruptibleReader). The first interrupt cancels the context, and cleanup then

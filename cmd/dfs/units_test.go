@@ -24,10 +24,10 @@ func unit(t *testing.T, daemon, key string) string {
 	return string(found[1])
 }
 
-// firstMachine sets up a machine and its disks as docs/operations.md describes. It runs the units'
-// commands as their users, with only their paths writable. It succeeds when both chunk disks are in
-// use and backups can be written. $1 to $3 are the path, the user and the command of the master,
-// and $4 to $6 those of the chunkserver.
+// firstMachine sets up a machine and its disks as docs/getting-started/cluster.md describes. It
+// runs the units' commands as their users, with only their paths writable. It succeeds when both
+// chunk disks are in use and backups can be written. $1 to $3 are the path, the user and the
+// command of the master, and $4 to $6 those of the chunkserver.
 const firstMachine = `
 dfs=$0 master=$2 chunkserver=$5
 mount -t tmpfs none /var/lib

@@ -217,7 +217,7 @@ const (
 	WatchMax   = 10_000                 // entries in a watched directory
 )
 
-// LevelPrograms is the apply level (docs/adr/0035-apply-level.md) that added unnamed files,
+// LevelPrograms is the apply level (docs/design/metadata.md) that added unnamed files,
 // batches, guarded locks, ACLs and flags.
 const LevelPrograms = 9
 

@@ -3,7 +3,7 @@ package dfs
 import "time"
 
 // These timeouts bound how long a stopped chunkserver stalls its peers
-// (docs/adr/0012-giving-up-replicas.md).
+// (docs/design/repair.md).
 //
 // The master detects at once that a server on its own host was killed, because connections to it
 // are refused. Only silence reveals a server that is frozen, partitioned, or killed on another

@@ -1,6 +1,6 @@
 // Package fdpass passes descriptors of replica logs from a chunkserver to a client on the same
 // host, over a unix socket (SCM_RIGHTS). It carries no file data and does not decide what a client
-// may read: the chunkserver's read plan does (docs/adr/0021-short-circuit-reads.md).
+// may read: the chunkserver's read plan does (docs/design/read-path.md).
 //
 // # Protocol
 //

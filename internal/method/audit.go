@@ -14,7 +14,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The functions in the table's column audit (docs/adr/0041-audit-log.md).
+// The functions in the table's column audit (docs/design/security.md).
 
 type auditFunc = func(e *event.Event, req, reply any)
 

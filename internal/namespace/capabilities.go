@@ -7,7 +7,7 @@ import (
 
 // Capabilities are a process's privileges beyond its user and groups, as in capabilities(7). They
 // apply only to inodes of users that the process's machine may act for anyway
-// (docs/adr/0050-capabilities.md).
+// (docs/design/security.md).
 type Capabilities struct {
 	Set    uint64  // bit set, numbered as in linux/capability.h
 	Users  []Range // the capabilities apply to an inode if its owner is in Users

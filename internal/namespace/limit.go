@@ -7,7 +7,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A caller can be confined to one directory (Caller.Within; docs/adr/0040-users-and-permits.md).
+// A caller can be confined to one directory (Caller.Within; docs/design/security.md).
 // The path walk enforces this with two rules. A walk must start inside that directory or at one of
 // its ancestors, and in an ancestor it can look up only the next name on the path to the directory.
 // ".." and symbolic links need no extra rule, because they can only lead to such places.

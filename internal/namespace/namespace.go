@@ -35,7 +35,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Level is the latest apply level (docs/adr/0035-apply-level.md) that changed a rule of this
+// Level is the latest apply level (docs/design/metadata.md) that changed a rule of this
 // package for inodes without ACLs and flags. Other inodes do not matter, because clients that
 // predate ACLs and flags get no leases on them. A client uses write-back for directory operations
 // only if the master's Level is not higher than its own.

@@ -49,8 +49,8 @@ func TestText(t *testing.T) {
 	report(t, "the tree holds finished work:", leftovers)
 }
 
-// TestLinks follows every relative link in Markdown, and every mention of a file under docs/
-// anywhere.
+// TestLinks follows every relative link in Markdown to its file and anchor, and every mention of a
+// file under docs/ anywhere.
 func TestLinks(t *testing.T) {
 	r := load(t)
 	link := regexp.MustCompile(`\]\(([^)\s]+)\)`)
@@ -60,6 +60,7 @@ func TestLinks(t *testing.T) {
 		return err == nil
 	}
 	var found []finding
+	linked := map[string]bool{"docs/README.md": true} // by the manual's index
 	if !slices.Contains(r.files, "README.md") {
 		found = append(found, finding{"README.md", "missing"})
 	}
@@ -79,14 +80,60 @@ func TestLinks(t *testing.T) {
 				continue
 			}
 			for _, m := range link.FindAllStringSubmatch(line, -1) {
-				target, _, _ := strings.Cut(m[1], "#")
-				if target != "" && !strings.Contains(target, ":") && !exists(path.Join(path.Dir(name), target)) {
+				target, anchor, _ := strings.Cut(m[1], "#")
+				if strings.Contains(target, ":") {
+					continue
+				}
+				page := name
+				if target != "" {
+					page = path.Join(path.Dir(name), target)
+				}
+				linked[page] = linked[page] || name == "docs/README.md"
+				if !exists(page) || anchor != "" && !slices.Contains(anchors(string(r.read(t, page))), anchor) {
 					found = append(found, finding{where, m[1]})
 				}
 			}
 		}
 	}
 	report(t, "a reader who follows a link must find something:", found)
+
+	var unlisted []finding
+	for _, name := range r.files {
+		dir := path.Dir(name)
+		if strings.HasPrefix(name, "docs/") && strings.HasSuffix(name, ".md") && !linked[name] && dir != "docs/adr" && dir != "docs/format" {
+			unlisted = append(unlisted, finding{name, "not in docs/README.md"})
+		}
+	}
+	report(t, "the index must lead to every page of the manual:", unlisted)
+}
+
+// anchors returns the anchors of a Markdown page's headings, as GitHub derives them.
+func anchors(page string) (all []string) {
+	heading := regexp.MustCompile(`^#{1,6} +(.*)`)
+	dropped := regexp.MustCompile(`[^\pL\pN _-]`)
+	seen, inCode := map[string]int{}, false
+	for line := range strings.SplitSeq(page, "\n") {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			inCode = !inCode
+		}
+		m := heading.FindStringSubmatch(line)
+		if m == nil || inCode {
+			continue
+		}
+		anchor := strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")
+		if seen[anchor]++; seen[anchor] > 1 {
+			anchor = fmt.Sprint(anchor, "-", seen[anchor]-1)
+		}
+		all = append(all, anchor)
+	}
+	return all
+}
+
+func TestAnchors(t *testing.T) {
+	got := anchors("# Lost quorum: a master's disk\n```sh\n# a comment\n```\n## `dfs put -f`\n#no heading\n## Limits\n### Limits\n")
+	if want := []string{"lost-quorum-a-masters-disk", "dfs-put--f", "limits", "limits-1"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 // formatPages says where each package's on-disk format is described.

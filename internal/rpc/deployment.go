@@ -11,7 +11,7 @@ import (
 )
 
 // Clones of a cluster share its id and its certificates, and differ only in their deployment
-// (docs/adr/0055-deployments.md). A caller that knows its deployment therefore names it in the user
+// (docs/design/masters.md). A caller that knows its deployment therefore names it in the user
 // agent of every connection, and a server of another deployment refuses the calls.
 
 const deploymentToken = " dfs-deployment/"

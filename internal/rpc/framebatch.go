@@ -9,7 +9,7 @@ import (
 )
 
 // batchingKey is set in a stream's header metadata if the server accepts frames that batch several
-// mutations (docs/adr/0046-together.md).
+// mutations (docs/design/write-path.md).
 const batchingKey = "dfs-together"
 
 // OfferBatching tells a stream's client that it may send batched frames. The handler must call it

@@ -32,7 +32,7 @@
 // # Call streams
 //
 // CallConn sends unary calls as records on one shared stream, which takes half the CPU time of one
-// stream per call. RegisterCalls serves such streams (docs/adr/0014-call-stream.md). callwire.go
+// stream per call. RegisterCalls serves such streams (docs/design/architecture.md). callwire.go
 // describes the records.
 //
 // # Goroutines and locks

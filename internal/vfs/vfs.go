@@ -93,7 +93,7 @@ type File interface {
 	// durable, and Sync reports any error.
 	WriteOut(off, n int64)
 	// Sync makes data and length durable (fdatasync). After an error nothing about the file's
-	// durability may be assumed and Sync must not be retried (docs/durability.md).
+	// durability may be assumed and Sync must not be retried (docs/design/storage.md).
 	Sync() error
 	// Size returns the current length.
 	Size() (int64, error)

@@ -21,7 +21,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls become audit events here (docs/adr/0041-audit-log.md). The RPC server reports each answered
+// Calls become audit events here (docs/design/security.md). The RPC server reports each answered
 // or rejected call before it sends the reply (rpc.ServerOptions.Answered).
 
 // Call logs a call and its outcome. authority is nil in a cluster without certificates.

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/event"
 )
 
-// fields reads a line as docs/operations.md says that it can be read: by tabs, "=", quotes and
+// fields reads a line as docs/admin/audit-log.md says that it can be read: by tabs, "=", quotes and
 // URLs' %XX. A null without quotes is nothing.
 func fields(t testing.TB, line string) map[string]string {
 	t.Helper()

@@ -8,7 +8,7 @@ import (
 )
 
 // limitCapabilities restricts a process's capabilities to the ids for which its machine may act
-// anyway (docs/adr/0050-capabilities.md).
+// anyway (docs/design/security.md).
 func limitCapabilities(u auth.Users, who *dfsv1.Caller) {
 	c := who.GetCapabilities()
 	switch {

@@ -1,4 +1,4 @@
-// Package authz decides what a member may ask of the master (docs/adr/0040-users-and-permits.md):
+// Package authz decides what a member may ask of the master (docs/design/security.md):
 // for which sessions, users and inodes, and in which subtree. It is implementation and may change.
 //
 // Authorize checks a request before its handler runs, and AddPermits adds permits to the reply

@@ -15,7 +15,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Callers that are confined to a subtree (docs/adr/0040-users-and-permits.md). The path walk of
+// Callers that are confined to a subtree (docs/design/security.md). The path walk of
 // package namespace enforces the limit. This file sets the limit in a request, and enforces it for
 // requests that name an inode and walk no path.
 

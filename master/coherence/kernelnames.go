@@ -9,7 +9,7 @@ import (
 )
 
 // A session with a lease on a directory may let its kernel cache the directory's name
-// (docs/adr/0052-names-in-the-kernel.md). The cached name outlives the lease, so the session
+// (docs/design/caching.md). The cached name outlives the lease, so the session
 // reports its cached names when it gives up leases. A session whose trust period has lapsed has
 // none.
 

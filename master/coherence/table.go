@@ -3,11 +3,11 @@
 // implementation and may change.
 //
 //   - A cache lease lets a session serve an inode's attributes and, for a directory, its dentries
-//     from memory (docs/adr/0010-cache-leases.md). Many sessions may hold one on the same inode.
+//     from memory (docs/design/caching.md). Many sessions may hold one on the same inode.
 //     The leader recalls it after a change is applied. It ends at the latest when its holder can no
 //     longer trust its cache.
 //   - A delegation lets one session use write-back on a file or a directory
-//     (docs/adr/0022-write-behind.md, 0027-names-behind.md). It is also recorded in the replicated
+//     (docs/design/delegations.md). It is also recorded in the replicated
 //     state. Its holder flushes its pending changes before the leader answers another session. The
 //     leader fences a holder that does not respond.
 //

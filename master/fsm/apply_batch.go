@@ -13,7 +13,7 @@ import (
 )
 
 // A batch is atomic because it is one command, and a failed command leaves no changes
-// (docs/adr/0053-batches.md).
+// (docs/design/metadata.md).
 
 // batch checks the conditions, and then applies the changes in order.
 func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {

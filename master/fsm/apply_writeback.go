@@ -13,7 +13,7 @@ import (
 )
 
 // This file applies directory operations that a session has made with write-back
-// (docs/adr/0027-names-behind.md). A directory's inode records which session holds its delegation.
+// (docs/design/delegations.md). A directory's inode records which session holds its delegation.
 // Commands of other sessions that read the directory are refused (reader.recordHeld) until the
 // delegation is removed from the inode.
 
@@ -108,7 +108,7 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	res, applied := &dfsv1.Result{}, s.GetTold()
 	for i, c := range r.GetChanges() {
 		if n := c.GetNumber(); n != 0 {
-			if n <= applied { // already applied, from an intent or from the client's request (docs/adr/0044-intents.md)
+			if n <= applied { // already applied, from an intent or from the client's request (docs/design/delegations.md)
 				if err := o.reportOpenTail(c.GetCommit(), res); err != nil {
 					return nil, err
 				}

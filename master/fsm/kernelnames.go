@@ -11,7 +11,7 @@ import (
 )
 
 // Clients' kernels cache directory names, and must invalidate a name before it changes
-// (docs/adr/0052-names-in-the-kernel.md). Command.unnamed lists the directories for which the
+// (docs/design/caching.md). Command.unnamed lists the directories for which the
 // leader has done that. A command that would unlink another directory is refused, and its result
 // lists the directories. A dry run on a view saves the leader that commit.
 

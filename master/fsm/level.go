@@ -9,7 +9,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The apply levels (docs/adr/0035-apply-level.md). The level is part of the state and is raised by
+// The apply levels (docs/design/metadata.md). The level is part of the state and is raised by
 // a command, so that a command has the same effect whenever it is applied, by any version of this
 // software. rulesOf is the only place that defines what each level changes.
 const (

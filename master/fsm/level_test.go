@@ -25,7 +25,7 @@ import (
 )
 
 // movesState is the message of every test here that finds a difference.
-const movesState = "a log applied anew gives another state: let it depend on the level (docs/adr/0035-apply-level.md)"
+const movesState = "a log applied anew gives another state: let it depend on the level (docs/design/metadata.md)"
 
 func levelCmd(level uint32) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Level{Level: &dfsv1.LevelCommand{Level: level}}}

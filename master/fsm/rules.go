@@ -10,7 +10,7 @@ import (
 // This file holds the constants and functions on which the result of applying depends, in addition
 // to the limits of packages dfs, chunks and locks. A command in the log must have the same effect
 // whenever it is applied, so they may change only with a new apply level
-// (docs/adr/0035-apply-level.md). TestRules and TestLogs enforce that.
+// (docs/design/metadata.md). TestRules and TestLogs enforce that.
 
 // Limits on one command. kv limits a transaction to about 1.8 MiB. These limits, with
 // chunks.MaxPerCommand and the limits on requests, keep every command well below that.

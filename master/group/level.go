@@ -11,7 +11,7 @@ import (
 )
 
 // ensureLevel raises the apply level to the highest that all masters support
-// (docs/adr/0035-apply-level.md). A new leader does this before it changes anything else.
+// (docs/design/metadata.md). A new leader does this before it changes anything else.
 func (n *Node) ensureLevel(ctx context.Context) error {
 	v, err := n.FSM.View()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // A master that runs at another address than its record names has either moved, or is a clone of
-// one that may still run (docs/adr/0055-deployments.md). It takes no part in Raft until another
+// one that may still run (docs/design/masters.md). It takes no part in Raft until another
 // master has welcomed it:
 //
 //   - A leader welcomes it if the old address is silent (admit.go).

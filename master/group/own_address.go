@@ -18,7 +18,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A master checks here whether it runs at its recorded address (docs/adr/0055-deployments.md).
+// A master checks here whether it runs at its recorded address (docs/design/masters.md).
 
 // ownAddresses is what a master that listens on all interfaces has learned about its own addresses.
 type ownAddresses struct {

@@ -1,5 +1,5 @@
 // Package intents logs write-back changes that are not committed yet, so that the master can commit
-// them if the client dies (docs/adr/0044-intents.md). It treats their contents as opaque. It is
+// them if the client dies (docs/design/delegations.md). It treats their contents as opaque. It is
 // part of the master's implementation and may change.
 //
 // Intents are held in memory and in an append-only file, which is compacted when it has grown

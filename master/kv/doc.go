@@ -54,7 +54,7 @@
 // Applied has returned. SetDiscard raises the floor and Pin holds it. Badger drops older versions
 // late, and in its last level hardly ever. When history outweighs the live state, [DB.RenewLoop]
 // therefore starts a renewal: a full compaction that copies the state into a new generation
-// (docs/adr/0036-renewed-state.md). After it, only pinned indexes are readable below the floor.
+// (docs/design/metadata.md). After it, only pinned indexes are readable below the floor.
 // NumVersionsToKeep is 1 because Badger counts only versions at or below the discard timestamp:
 // compaction keeps all above it, and below it only those visible at the floor. Values never exceed
 // the value threshold (1 MiB), so all data is in the LSM tree and the value log needs no garbage

@@ -16,7 +16,7 @@ import (
 const lockQueryTimeout = 2 * time.Second
 
 // Queries asks sessions, on their keep-alive streams, whether they still hold their locks
-// (docs/adr/0030-locks-of-closed-files.md). The answer to a query does not cover what happens after
+// (docs/design/locks.md). The answer to a query does not cover what happens after
 // it was sent, so later callers need a new query. Callers that arrive before it is sent share it.
 // The number of queries is bounded by the calls that wait for an answer.
 type Queries struct {

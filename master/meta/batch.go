@@ -10,7 +10,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Batch applies changes atomically (docs/adr/0053-batches.md). Without changes it only checks the
+// Batch applies changes atomically (docs/design/metadata.md). Without changes it only checks the
 // conditions, and writes nothing.
 func (s *Service) Batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.BatchReply, error) {
 	if err := checkBatch(r); err != nil {

@@ -15,7 +15,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Write delegations (docs/adr/0022-write-behind.md). A session that is the only one to have a file
+// Write delegations (docs/design/delegations.md). A session that is the only one to have a file
 // open may get a delegation (BehindRight), which lets it return from writes before the replicas
 // have them. The leader must not give another session the file's chunks, its length, or anything
 // else that such writes change, until the delegation has ended in one of two ways:

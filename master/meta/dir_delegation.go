@@ -17,7 +17,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Directory delegations (docs/adr/0027-names-behind.md). A session that is the only user of a
+// Directory delegations (docs/design/delegations.md). A session that is the only user of a
 // directory may get a delegation on it. It then creates, renames, links and removes files there
 // locally, and sends the changes to the master later. The delegation is stored in the directory's
 // inode. The state machine rejects another session's read or change that runs into it. That call

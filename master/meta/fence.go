@@ -13,7 +13,7 @@ import (
 )
 
 // A write that a client sent under a lock may reach a chunkserver after another client has the
-// lock. The master therefore fences the file before it releases the lock (docs/adr/0015-locks.md).
+// lock. The master therefore fences the file before it releases the lock (docs/design/locks.md).
 
 // fenceLocked fences every file on which a session holds locks. The session's writes to them have
 // no effect afterwards, unless it asks the master again.

@@ -19,11 +19,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Intents (docs/adr/0044-intents.md). A session commits its write-back changes within milliseconds
-// (dir_delegation.go). Before a file's close returns, the session logs them here as intents, which
-// needs no Raft commit. The leader commits the intents itself before the session ends or loses a
-// directory delegation that they need. The state machine uses their numbers to apply each change
-// only once.
+// Intents (docs/design/delegations.md). A session commits its write-back changes within
+// milliseconds (dir_delegation.go). Before a file's close returns, the session logs them here as
+// intents, which needs no Raft commit. The leader commits the intents itself before the session
+// ends or loses a directory delegation that they need. The state machine uses their numbers to
+// apply each change only once.
 
 const (
 	// IntentsFile is in the data directory.

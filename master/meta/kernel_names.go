@@ -11,7 +11,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Kernels cache the names of directories (docs/adr/0052-names-in-the-kernel.md). The leader has
+// Kernels cache the names of directories (docs/design/caching.md). The leader has
 // them forget a name before it changes, not after. Forgetting takes the parent's lock, which a
 // program may hold while it waits for a reply, and before the change no reply is being held back.
 

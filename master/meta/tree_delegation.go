@@ -11,7 +11,7 @@ import (
 
 // A program that removes a tree needs a delegation on each directory, and would wait for one commit
 // for each. So the leader grants the directories that it is likely to visit next along with the
-// current one (docs/adr/0027-names-behind.md). This is a heuristic: any failure here only means
+// current one (docs/design/delegations.md). This is a heuristic: any failure here only means
 // fewer delegations.
 
 const (

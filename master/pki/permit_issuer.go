@@ -10,7 +10,7 @@ import (
 )
 
 // PermitIssuer issues the keys and seals with which a chunkserver verifies that what clients and
-// other chunkservers relay came from a master (docs/adr/0040-users-and-permits.md).
+// other chunkservers relay came from a master (docs/design/security.md).
 type PermitIssuer struct {
 	Authority *Authority
 	Now       func() time.Time // the cluster's clock

@@ -16,7 +16,7 @@ import (
 
 // The leader hands deleted chunks over to their chunkservers at once. A chunkserver counts those
 // replicas as free space, and keeps them for a while if it has space
-// (docs/adr/0033-deleted-chunks.md).
+// (docs/design/storage.md).
 
 const (
 	garbagePage  = 4096

@@ -11,7 +11,7 @@ import (
 )
 
 // This file decides whether a chunkserver that is reported as unreachable has stopped
-// (docs/adr/0012-giving-up-replicas.md).
+// (docs/design/repair.md).
 
 // livenessChecks holds the checks in progress, so that complaints about many chunks share one check
 // per server.

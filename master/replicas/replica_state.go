@@ -13,7 +13,7 @@ import (
 
 // defect is the set of known defects of a replica that its chunk's record lists. A replica without
 // defects is whole: it has every acknowledged write. Of two replicas, the one whose worst defect is
-// smaller is the better one (docs/adr/0049-worth.md).
+// smaller is the better one (docs/design/repair.md).
 type defect uint8
 
 const (

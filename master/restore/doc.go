@@ -1,5 +1,5 @@
 // Package restore takes the inventory for a restored master. It collects the replicas of all
-// chunkservers and compares them with a backup (docs/adr/0037-backup-and-restore.md). Package fsm
+// chunkservers and compares them with a backup (docs/design/metadata.md). Package fsm
 // builds the new state from the result. The package is implementation and may change.
 //
 // Prepare puts a backup into a data directory, and Finish, at the next start, makes the first Raft

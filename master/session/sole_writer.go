@@ -2,7 +2,7 @@ package session
 
 import "dfs/internal/dfs"
 
-// Sole writers (docs/adr/0016-sole-writer.md). While a file's tail is open, its length changes
+// Sole writers (docs/design/caching.md). While a file's tail is open, its length changes
 // without a command, so no client may cache it. The exception is the sole writer: the only session
 // that has had the file open for writing since the tail was last finalized. It tracks the length
 // itself.

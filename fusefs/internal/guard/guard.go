@@ -5,7 +5,7 @@
 // directory's lock, and invalidating pages waits for their reads and writes. These in turn wait for
 // the mount. A mount that was killed in such a wait could never exit, and neither could its
 // programs. So another process, the guard, makes every call that can wait for the mount
-// (docs/adr/0052-names-in-the-kernel.md). Run is that process, and Notifier is the mount's side.
+// (docs/design/mount.md). Run is that process, and Notifier is the mount's side.
 //
 // Goroutines: the guard has one per job. For each guard, a Notifier has one that reads its answers
 // and one that waits for its exit. Notifier.mu and guardConn.mu are never held together.

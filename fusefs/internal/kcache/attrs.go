@@ -32,7 +32,7 @@ const validityHorizon = 2 * (dfs.CacheWait - dfs.CacheTrust)
 // AttrTracker records which inodes the kernel has cached, and invalidates their attributes.
 // Attributes that were sent with validity must be invalidated before any program can learn of a
 // change: before the client confirms a recall to the master, and before the mount replies to a
-// change of its own (docs/adr/0019-short-kernel-validity.md).
+// change of its own (docs/design/caching.md).
 //
 // It sends FUSE_NOTIFY_INVAL_INODE for the attributes only, which takes no directory lock and also
 // voids replies in flight. The exception is an inode that the kernel has not instantiated yet,

@@ -18,7 +18,7 @@ type Location struct {
 }
 
 // NameTracker records which directory names the kernel may use without a LOOKUP, and invalidates
-// them (docs/adr/0052-names-in-the-kernel.md). Together with AttrTracker it implements
+// them (docs/design/caching.md). Together with AttrTracker it implements
 // client.NameHolder.
 type NameTracker struct {
 	notify   func(Location) error

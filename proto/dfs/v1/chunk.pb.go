@@ -97,7 +97,7 @@ type WriteHeader struct {
 	Sync      bool                   `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`                            // every replica is to put it on stable storage at once; unless that takes long, the ack waits for it
 	Permit    []byte                 `protobuf:"bytes,13,opt,name=permit,proto3" json:"permit,omitempty"`                         // as in ServerAddr
 	// Nothing else is set: the frame carries these mutations, all of kind WRITE, whose data follow one another in `data`. Only for a server that has said
-	// in the header of its answers that it takes them (docs/adr/0046-together.md).
+	// in the header of its answers that it takes them (docs/design/write-path.md).
 	Each          []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

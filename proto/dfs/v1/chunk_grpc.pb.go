@@ -50,7 +50,7 @@ type ChunkClient interface {
 	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadFrame], error)
 	// ReadPlan answers the same question as Read to a client on the same host: with where in the replica's log the bytes lie
-	// (docs/adr/0021-short-circuit-reads.md). UNSUPPORTED: this server hands out no descriptors.
+	// (docs/design/read-path.md). UNSUPPORTED: this server hands out no descriptors.
 	ReadPlan(ctx context.Context, in *ReadPlanRequest, opts ...grpc.CallOption) (*ReadPlanReply, error)
 	// Sync returns when everything acknowledged before the call is on stable storage on every replica.
 	// UNSYNCED_LOST: something that the caller names is not there any more.
@@ -253,7 +253,7 @@ type ChunkServer interface {
 	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadFrame]) error
 	// ReadPlan answers the same question as Read to a client on the same host: with where in the replica's log the bytes lie
-	// (docs/adr/0021-short-circuit-reads.md). UNSUPPORTED: this server hands out no descriptors.
+	// (docs/design/read-path.md). UNSUPPORTED: this server hands out no descriptors.
 	ReadPlan(context.Context, *ReadPlanRequest) (*ReadPlanReply, error)
 	// Sync returns when everything acknowledged before the call is on stable storage on every replica.
 	// UNSYNCED_LOST: something that the caller names is not there any more.

@@ -1978,7 +1978,7 @@ func (x *FormatCommand) GetGid() uint32 {
 	return 0
 }
 
-// LevelCommand raises the level that commands after it are applied by (docs/adr/0035-apply-level.md). One that is not higher than the state's changes nothing.
+// LevelCommand raises the level that commands after it are applied by (docs/design/metadata.md). One that is not higher than the state's changes nothing.
 type LevelCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`

@@ -111,7 +111,7 @@ func (x *Caller) GetKey() string {
 	return ""
 }
 
-// Capabilities are those of a process, and over the inodes of which owners they count (docs/adr/0050-capabilities.md).
+// Capabilities are those of a process, and over the inodes of which owners they count (docs/design/security.md).
 type Capabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Set   uint64                 `protobuf:"varint,1,opt,name=set,proto3" json:"set,omitempty"` // as CapEff in /proc/PID/status

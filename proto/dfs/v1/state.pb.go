@@ -1653,7 +1653,7 @@ type ClusterRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	FormattedAtNs int64                  `protobuf:"varint,2,opt,name=formatted_at_ns,json=formattedAtNs,proto3" json:"formatted_at_ns,omitempty"`
-	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // that commands are applied by (docs/adr/0035-apply-level.md)
+	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // that commands are applied by (docs/design/metadata.md)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

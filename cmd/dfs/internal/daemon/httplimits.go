@@ -11,7 +11,7 @@ import (
 
 // The limits of http_listen, which has no authentication and may face the network. They bound the
 // descriptors, memory and processor time that scrapers can take from the daemon.
-// docs/monitoring.md lists them.
+// docs/admin/monitoring.md lists them.
 const (
 	httpMaxConns        = 64
 	httpMaxConnsPerHost = 8

@@ -68,7 +68,7 @@ func (w *Writer) Sync() error {
 	return w.f.Sync(w.ctx)
 }
 
-// Close closes the file. docs/durability.md states what its success guarantees.
+// Close closes the file. docs/guide/consistency.md states what its success guarantees.
 func (w *Writer) Close() error {
 	if err := w.end(); err != nil {
 		w.Abandon()
