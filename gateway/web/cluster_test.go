@@ -26,7 +26,7 @@ func TestHealthyCluster(t *testing.T) {
 		"Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")
 	v.get("/?last=hour").is(ok, "60 minutes ago")
-	v.get("/servers").is(ok, "10.0.0.1:7400 leads node1", "10.0.0.2:7400 follows", "10.0.0.107:7410 live").lacks("rebalance")
+	v.get("/servers").is(ok, "10.0.0.1:7400 leader node1", "10.0.0.2:7400 follower", "10.0.0.107:7410 live").lacks("rebalance")
 	v.get("/activity").is(ok, "No repair, drain or rebalance", "train-07 5,100/s 1.2 GiB/s 0 B/s", "no space 0.4/s 1,312")
 	v.Key, v.Path, v.ReadOnly = "", "/a", true
 	v.get("/").is(ok, "ann · limited to /a, read-only").lacks("Sign out")
@@ -43,8 +43,8 @@ func TestTrouble(t *testing.T) {
 	v.get(servers[0]).is(ok, "Chunkserver 10.0.0.12:7410 dead", "dfs admin forget 10.0.0.12:7410", "unknown")
 	v.get(servers[2]).is(ok, "/var/lib/dfs/chunks healthy 70 % 3 TiB 2 ms", "dfs admin drain --cancel 10.0.0.11:7410", "142,310", "expires in 20 days", "468 MiB/s")
 	masters := v.get("/servers").is(ok, "Disk usage ranges from 70 % to 88 %", "dfs admin rebalance --plan").links("/master/")
-	v.get(masters[0]).is(ok, "Master 10.0.0.1:7400 leads", "dfs admin masters lead", "8,120/s")
-	v.get(masters[1]).is(ok, "follows", "dfs admin masters lead "+m.masters[1].ID)
+	v.get(masters[0]).is(ok, "Master 10.0.0.1:7400 leader", "dfs admin masters lead", "8,120/s")
+	v.get(masters[1]).is(ok, "follower", "dfs admin masters lead "+m.masters[1].ID)
 	v.get("/servers/99").is(http.StatusNotFound)
 	v.get("/servers/master/99").is(http.StatusNotFound)
 	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410",

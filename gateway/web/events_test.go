@@ -138,7 +138,7 @@ func TestMastersDown(t *testing.T) {
 		time.Sleep(8 * time.Second)
 		v.get("/").is(ok, "No quorum: the gateway cannot reach 2 of 3 masters (10.0.0.1:7400, 10.0.0.3:7400)", "9 seconds old",
 			"10.0.0.1:7400 unreachable node1", "10.0.0.2:7400 running, not the leader", "10.0.0.8:7410 live")
-		v.get("/servers").is(ok, "No quorum", "9 seconds old", "10.0.0.1:7400 unreachable").lacks("leads", "follows")
+		v.get("/servers").is(ok, "No quorum", "9 seconds old", "10.0.0.1:7400 unreachable").lacks(":7400 leader", "follower")
 		v.get("/servers/master/"+m.masters[0].ID).is(ok, "10.0.0.1:7400 unreachable", "journalctl").lacks("masters lead")
 		for want, probed := range map[string]map[string]bool{
 			"No master is responding (10.0.0.1:7400, 10.0.0.2:7400, 10.0.0.3:7400)": nil,

@@ -79,6 +79,12 @@ type masterRow struct {
 
 func (q *request) masterRow(m client.MasterInfo, probes []probe) masterRow {
 	state, well := health.MasterState(m)
+	switch { // 'dfs admin masters' keeps its own words for these, because scripts read them
+	case m.Leads:
+		state = "leader"
+	case well:
+		state = "follower"
+	}
 	row := masterRow{m, q.Base.EscapedPath() + "/servers/master/" + url.PathEscape(m.ID), []tag{{"ok", state}}}
 	if !well {
 		row.Tags[0].Mood = "warn"
