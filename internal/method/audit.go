@@ -179,8 +179,9 @@ func auditExpel(e *event.Event, r *dfsv1.ExpelRequest, _ any) {
 	e.Op, e.Src = "expel", event.Text(dfs.MemberName(r.GetRole(), r.GetName()))
 }
 
-func auditJoin(e *event.Event, r *dfsv1.JoinRequest, _ any) {
+func auditJoin(e *event.Event, r *dfsv1.JoinRequest, reply any) {
 	e.Op, e.Src = "join", event.Text(dfs.MemberName(r.GetRole(), r.GetName()))
+	markRefusal(e, reply)
 }
 
 func auditForgetServer(e *event.Event, r *dfsv1.ForgetServerRequest, reply any) {

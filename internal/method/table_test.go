@@ -116,3 +116,14 @@ func TestReadOnlyClientsMaySeeReports(t *testing.T) {
 		}
 	}
 }
+
+// TestRefusalsAreAudited: a reply that carries a refusal must not be logged as a success.
+func TestRefusalsAreAudited(t *testing.T) {
+	eachCall(20, func(name string, req, reply proto.Message) {
+		var e event.Event
+		Audit(&e, req, reply)
+		if r, ok := reply.(interface{ GetRefusal() string }); ok && r.GetRefusal() != "" && e.Op != "" && e.Error == "" {
+			t.Errorf("%s: a refused %s is logged without an error", name, e.Op)
+		}
+	})
+}

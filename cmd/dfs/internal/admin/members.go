@@ -45,7 +45,7 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 		case m.Expelled:
 			state = "expelled"
 		case m.Role == "master" && m.Since.UnixNano() <= 0:
-			t.Add(m.Role, m.Name, "created or restored the cluster")
+			t.Add(m.Role, m.Name, "set up without a token")
 			continue
 		case m.Role == "client":
 			state += ", for " + m.Users.String()
