@@ -25,7 +25,7 @@ func TestReportShowsLoad(t *testing.T) {
 	p.UsedByDay = []client.DayUsed{{At: r.now.Add(-24 * time.Hour)}, {At: r.now, Used: 1 << 30}}
 	for flag, wanted := range map[string][]string{
 		"--live": {
-			"Load: 3 MiB/s read, 0 B/s written, 1 MiB/s copied; small write latency 3.1 ms (median), 19.0 ms (p99)\n" +
+			"Load: 3 MiB/s read, 0 B/s written, 1 MiB/s copied; median small write latency 3.1 ms, 99th percentile latency 19.0 ms\n" +
 				"Calls to the master: 12.5 reads and 1.0 changes per second\nBusiest clients: client/ws1 (3 MiB/s, 13.5 calls/s)\nRefused: no_space 0.5/s\n" +
 				"Left to copy: 90 MiB, in about 1m30s\nGrowth: 1 GiB a day, full in 105 days\n",
 			"Load: 0 B/s read, 2 KiB/s written, 0 B/s copied\n",

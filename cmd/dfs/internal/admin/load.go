@@ -52,7 +52,7 @@ func reportLoad(sh *shell.Shell, r *client.ClusterReport) {
 func loadText(l *client.Load) string {
 	s := fmt.Sprintf("%s read, %s written, %s copied", wording.Rate(l.Read), wording.Rate(l.Written), wording.Rate(l.Copied))
 	if w := l.SmallWrite; w.PerSecond > 0 {
-		s += fmt.Sprintf("; small write latency %.1f ms (median), %.1f ms (p99)", millis(w.Median), millis(w.P99))
+		s += fmt.Sprintf("; median small write latency %.1f ms, 99th percentile latency %.1f ms", millis(w.Median), millis(w.P99))
 	}
 	return s
 }
