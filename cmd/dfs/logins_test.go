@@ -144,9 +144,9 @@ func TestCurrent(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct{ args, says string }{
 		{"", `at 127\.0\.0\.1:7400\nWhy +'dfs mini' or 'dfs local up' has started it\nLogin +none: connections are not encrypted`},
-		{"--masters 192.0.2.1", `at 192\.0\.2\.1:7400\nWhy +--masters names it\nLogin +client ws1 of cluster 0000000000000001, until `},
+		{"--masters 192.0.2.1", `at 192\.0\.2\.1:7400\nWhy +it is set by --masters\nLogin +client ws1 of cluster 0000000000000001, until `},
 		{"--masters x", `at x:7400\n(.*\n)+Others +at 192\.0\.2\.1:7400: client ws1 of cluster 0000000000000001\n`},
-		{"--json --masters x", `"source":"--masters"`},
+		{"--json --masters x", `"source":"--masters","why":"--masters names it"`},
 	} {
 		if c.args == "--masters 192.0.2.1" {
 			r.loginTo(1, "192.0.2.1:7400")
@@ -155,7 +155,7 @@ func TestCurrent(t *testing.T) {
 			t.Errorf("current %s:\n%s", c.args, out)
 		}
 	}
-	if out := r.ok("current"); !strings.Contains(out, "it is that of your last login") {
+	if out := r.ok("current"); !strings.Contains(out, "you last logged in to this cluster") {
 		t.Errorf("after a login:\n%s", out)
 	}
 }

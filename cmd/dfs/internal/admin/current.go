@@ -30,18 +30,22 @@ func runCurrent(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 	}
 	open := join.IsMarkedUnencrypted(env.LoginDir(), at.Masters)
-	why := at.Source + " names it"
+	// Programs may compare jsonWhy, so its values must not change.
+	why, jsonWhy := "it is set by "+at.Source, at.Source+" names it"
 	switch {
 	case at.LoginDir != "":
 		why = "this machine runs one of its masters"
+		jsonWhy = why
 	case mounted:
 		why = "this machine has mounted it"
+		jsonWhy = why
 	case at.Source == env.CurrentFile() && m != nil:
-		why = "it is that of your last login"
+		why, jsonWhy = "you last logged in to this cluster", "it is that of your last login"
 	case at.Source == env.CurrentFile():
 		why = "'dfs mini' or 'dfs local up' has started it"
+		jsonWhy = why
 	}
-	line := map[string]any{"masters": at.Masters, "source": at.Source, "why": why}
+	line := map[string]any{"masters": at.Masters, "source": at.Source, "why": jsonWhy}
 	access := "none of your own; a mount on this machine may log you in"
 	switch {
 	case open:
