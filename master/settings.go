@@ -42,11 +42,11 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 		from := cmp.Or(now.GetSetBy(), now.GetConfiguredIn(), "the configuration")
 		switch {
 		case now.GetConfigured() != "" && now.GetConfigured() != now.GetValue():
-			m.log.Warn("cluster setting differs from the configuration file; it was changed later with 'dfs admin settings'",
+			m.log.Warn("cluster setting differs from the configuration; it was changed later with 'dfs admin settings'",
 				"name",
 				k.Name, "value", settings.Display(now.GetValue()), "from", from, "configured", now.GetConfigured(), "configured_in", now.GetConfiguredIn())
 		case was.GetValue() != now.GetValue():
-			m.log.Info("cluster setting updated from the changed configuration file",
+			m.log.Info("cluster setting updated from the changed configuration",
 				"name", k.Name, "value", settings.Display(now.GetValue()), "from", from, "previous", settings.Display(was.GetValue()))
 		case now.GetValue() != "":
 			m.log.Info("cluster setting", "name", k.Name, "value", now.GetValue(), "from", from)

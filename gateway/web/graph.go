@@ -99,7 +99,7 @@ func (p series) calls() chart {
 }
 
 func (p series) smallWrite() chart {
-	return p.chart("Write latency", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
+	return p.chart("Small write latency", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
 }
 
 func (p series) copies() chart {

@@ -67,7 +67,7 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 	if len(lagging) > 0 {
 		v.add(Warning, fmt.Sprintf("%s still catching up (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)),
-			": the quorum depends on all other masters",
+			": until then, the quorum needs all other masters",
 			Step{"The master catches up automatically. Do not stop another master until it is up to date.", list})
 	}
 	if len(full) > 0 {

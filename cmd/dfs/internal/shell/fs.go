@@ -33,7 +33,7 @@ func newClusterFS(env *cli.Env, c *client.Client) *FS {
 // URI returns "dfs://host:port" of the cluster's first master.
 func (c *FS) URI() string { return cli.Scheme + c.Masters()[0] }
 
-// May reports whether the mode and ACL of an inode grant the user an access: expected is 4 to read, 2
+// May reports whether the mode and ACL of an inode grant the user an access: want is 4 to read, 2
 // to write, 1 to execute.
 func (c *FS) May(info *FileInfo, want fs.FileMode) bool {
 	who := namespace.Caller{UID: c.IDs.UID, GID: c.IDs.GID, Groups: c.IDs.Groups}
