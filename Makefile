@@ -42,7 +42,7 @@ packages: build ## a deb and an rpm, with systemd units, and a container image, 
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o bin/static/dfs ./cmd/dfs
 	cd tools && $(GO) run ./packages -version '$(VERSION)'
 
-demo: build ## a real cluster: store, kill a chunkserver and the leading master mid-write, heal, read everything back
+demo: build ## a real cluster: store, kill a chunkserver and the leader mid-write, repair, read everything back
 	bin/dfs demo
 
 test: ## the short tier: all tests but those that call suite.Long

@@ -517,7 +517,7 @@ func (c *Client) Touch(ctx context.Context, path string) error {
 // The cluster adjusts the replicas in the background.
 func (c *Client) SetReplication(ctx context.Context, path string, n int) error {
 	if n < 0 || n > dfs.MaxReplication {
-		return pathErr("setrep", path, dfserr.Errorf(dfserr.ErrInvalid, "replication %d: want 0 to %d", n, dfs.MaxReplication))
+		return pathErr("setrep", path, dfserr.Errorf(dfserr.ErrInvalid, "replication %d: expected 0 to %d", n, dfs.MaxReplication))
 	}
 	want := uint32(n)
 	return c.setAttr(ctx, "setrep", path, false, func(r *dfsv1.SetAttrRequest) { r.Replication = &want })

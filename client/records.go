@@ -30,7 +30,7 @@ func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err er
 		return 0, err
 	}
 	if len(data) == 0 || len(data) > MaxRecord {
-		return 0, pathErr("append", f.name, dfserr.Errorf(dfserr.ErrInvalid, "record of %d bytes: want 1 to %d", len(data), MaxRecord))
+		return 0, pathErr("append", f.name, dfserr.Errorf(dfserr.ErrInvalid, "record of %d bytes: expected 1 to %d", len(data), MaxRecord))
 	}
 	buf := f.c.dataPool.Buffers().Get(recordHeader + len(data))
 	defer f.c.dataPool.Buffers().Put(buf)

@@ -95,7 +95,7 @@ func New(cfg Config) (*Gateway, error) {
 	host, _, err := net.SplitHostPort(cfg.Listen)
 	switch {
 	case err != nil:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: want host:port", cfg.Listen)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: expected host:port", cfg.Listen)
 	case isLoopback(host):
 	case g.insecure:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q, but the gateway of a cluster without certificates can listen on loopback only", cfg.Listen)
@@ -133,10 +133,10 @@ func parseURL(text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSpace(text))
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil ||
 		u.RawQuery != "" || u.Fragment != "" || u.EscapedPath() != u.Path {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want an address such as https://dfs.example.org or https://example.org:8443/dfs", text)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: expected an address such as https://dfs.example.org or https://example.org:8443/dfs", text)
 	}
 	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want https, because http would send secrets unencrypted", text)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: expected https, because http would send secrets unencrypted", text)
 	}
 	u.Host, u.Path = strings.ToLower(u.Host), strings.TrimRight(u.Path, "/")
 	return u, nil

@@ -92,11 +92,11 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 	// Hadoop's client labels its form as JSON.
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if err := r.ParseForm(); err != nil {
-		fail(http.StatusBadRequest, "invalid_request", "want a form with grant_type, client_id and client_secret")
+		fail(http.StatusBadRequest, "invalid_request", "expected a form with grant_type, client_id and client_secret")
 		return
 	}
 	if grant := r.PostForm.Get("grant_type"); grant != "client_credentials" && grant != "" {
-		fail(http.StatusBadRequest, "unsupported_grant_type", "want client_credentials")
+		fail(http.StatusBadRequest, "unsupported_grant_type", "grant_type must be client_credentials")
 		return
 	}
 	id, secret, ok := r.BasicAuth()

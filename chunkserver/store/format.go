@@ -92,7 +92,7 @@ func (h *fileHeader) encode(dst []byte) []byte {
 func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	h := fileHeader{stream: stream}
 	if len(b) < fileHeaderSize {
-		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header is %d bytes long, want %d", len(b), fileHeaderSize)
+		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header is %d bytes long, expected %d", len(b), fileHeaderSize)
 	}
 	b = b[:fileHeaderSize]
 	magic := fileMagic
@@ -100,7 +100,7 @@ func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 		magic = streamMagic
 	}
 	if [8]byte(b) != magic {
-		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header has magic %q, want %q", b[:8], magic[:])
+		return h, dfserr.Errorf(dfserr.ErrCorrupt, "log header has magic %q, expected %q", b[:8], magic[:])
 	}
 	h.crc = binary.LittleEndian.Uint32(b[60:])
 	if got := dfs.CRC(b[:60]); got != h.crc {

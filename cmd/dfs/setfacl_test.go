@@ -35,7 +35,7 @@ func TestACLCommands(t *testing.T) {
 	}
 	for spec, want := range map[string]string{
 		" , ": "is empty", "u:bob": "is not a valid ACL entry; use a form such as user:ann:rw-", "u:nobody:r": "no such user or group", "x::r": "must be user, group",
-		"u:bob:q": "permissions must be", "d:u:bob:r": "only a directory has a default ACL",
+		"u:bob:q": "permissions must be", "d:u:bob:r": "only a directory can have a default ACL",
 	} {
 		if code, _, errOut := r.run("setfacl", "-m", spec, "/d/f"); code == 0 || !strings.Contains(errOut, want) {
 			t.Errorf("%q: exit %d, %s", spec, code, errOut)

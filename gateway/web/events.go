@@ -125,7 +125,7 @@ func (l *eventLog) recordReport(now time.Time, r *client.ClusterReport, masters 
 	l.recordMasters(masters)
 	l.recordLeader(r, masters)
 	l.track(l.cluster, "safe mode", r.SafeMode, warning, "The leader is in safe mode, waiting for chunk reports", "The leader left safe mode")
-	l.track(l.cluster, "read-only", r.Refuses != "", failure, "The leader is refusing writes: "+r.Refuses, "The leader accepts writes again")
+	l.track(l.cluster, "read-only", r.Refuses != "", failure, "The leader refuses changes: "+r.Refuses, "The leader accepts changes again")
 	if b := r.Backup; b != nil { // a new leader does not know of its predecessor's failure, so the end is no event
 		l.track(l.cluster, "backup", b.Failure != "", warning, "A metadata backup failed: "+b.Failure, "")
 	}

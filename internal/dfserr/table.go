@@ -53,7 +53,7 @@ var (
 	ErrNotTail        = sentinel("the file does not end in this chunk", nil)
 	ErrInlineMoved    = sentinel("file has moved to chunks", nil)
 	ErrDuplicate      = sentinel("stale duplicate of a request", nil)
-	ErrNotLeader      = sentinel("not the leading master", nil)
+	ErrNotLeader      = sentinel("not the leader", nil)
 	ErrSafeMode       = sentinel("in safe mode", nil)
 	ErrLeaseHeld      = sentinel("lease held by another chunkserver", nil)
 	ErrBusy           = sentinel("busy, try again", nil)

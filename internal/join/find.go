@@ -248,7 +248,7 @@ func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters [
 				address, cluster, address)
 		case errors.Is(met, dfserr.ErrNoAccess):
 			return dfserr.Errorf(dfserr.ErrNoAccess,
-				"the server at %s does not belong to cluster %s, which your login for that address is for. "+
+				"the server at %s does not belong to cluster %s, to which you logged in at that address. "+
 					"Run 'dfs login %s TOKEN' to log in to the other cluster, or 'dfs logout %s' to remove the old login",
 				address, cluster, address, address)
 		}

@@ -37,7 +37,7 @@ func (a appliedRecord) encode() []byte {
 // decodeApplied reads a record whose envelope has been verified.
 func decodeApplied(index dfs.Index, b []byte) (appliedRecord, error) {
 	if len(b) != appliedSize {
-		return appliedRecord{}, dfserr.Errorf(dfserr.ErrCorrupt, "applied record of index %d is %d bytes long, want %d", index, len(b), appliedSize)
+		return appliedRecord{}, dfserr.Errorf(dfserr.ErrCorrupt, "applied record of index %d is %d bytes long, expected %d", index, len(b), appliedSize)
 	}
 	u := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	a := appliedRecord{index: index, prev: dfs.Index(u(0)), floor: dfs.Index(u(1)), keys: u(2), hash: Hash{u(3), u(4)}}

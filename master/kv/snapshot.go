@@ -129,7 +129,7 @@ const snapshotInfoBytes = 5 * 8
 
 func decodeInfo(b []byte) (SnapshotInfo, error) {
 	if len(b) != snapshotInfoBytes {
-		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot header of %d bytes, want %d", len(b), snapshotInfoBytes)
+		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot header of %d bytes, expected %d", len(b), snapshotInfoBytes)
 	}
 	u := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	return SnapshotInfo{Cluster: dfs.ClusterID(u(0)), Index: dfs.Index(u(1)), Keys: u(2), Hash: Hash{u(3), u(4)}}, nil

@@ -159,7 +159,7 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 		from = to + 1
 	}
 	if got := n.cfg.State.Applied(); got != rec.state {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "the rebuilt state is at index %d, want %d", got, rec.state)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "the rebuilt state is at index %d, expected %d", got, rec.state)
 	}
 	return nil
 }

@@ -233,7 +233,7 @@ func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highe
 	}
 	return dfserr.Errorf(dfserr.ErrServerConflict,
 		"register chunkserver %s at %s: its disks are an old copy of those at %s, "+
-			"whose last heartbeat was %v ago. If that machine is permanently gone, "+
+			"whose last heartbeat was %v ago. If that machine is permanently lost, "+
 			"try again when it has been down for %v; otherwise join this one again with empty disks",
 		h.Server, h.Addr, known.GetAddr(), time.Since(before.HeardAt).Round(time.Second), cloneTimeout)
 }

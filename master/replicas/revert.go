@@ -114,7 +114,7 @@ func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 		default:
 			return fmt.Sprintf(
 				"chunkserver %s at %s may have newer data, and its last heartbeat was %v ago. "+
-					"Start it again with its disks. If it is permanently gone, try again when it has been down for %v",
+					"Start it again with its disks. If it is permanently lost, try again when it has been down for %v",
 				m.ID, m.Addr, time.Since(m.HeardAt).Round(time.Second), rs.Settings().DeadAfter)
 		}
 	}

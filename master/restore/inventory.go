@@ -255,7 +255,7 @@ func (s *Inventory) remind(ctx context.Context, missing string) {
 		}
 	}
 	s.cfg.Log.Warn("restore is waiting for chunkservers, whose replicas may be newer than the backup; "+
-		"if one is permanently gone, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
+		"if one is permanently lost, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
 }
 
 // await waits until all chunkservers have reported, and returns their reports.

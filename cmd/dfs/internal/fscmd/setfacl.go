@@ -27,7 +27,7 @@ func runSetfacl(ctx context.Context, sh *shell.Shell, args []string) (err error)
 	}
 	return sh.Each(ctx, args, func(ctx context.Context, o shell.Operand) error {
 		if !o.IsDir() && !sh.Opts.On("R") && change.SetsDefault() {
-			return cli.Failuref(o.Shown, "only a directory has a default ACL")
+			return cli.Failuref(o.Shown, "only a directory can have a default ACL")
 		}
 		return change.Apply(ctx, sh.FS, o.Path, &o.Info.Attr)
 	})

@@ -122,7 +122,7 @@ func StallReason(ctx context.Context, sh *shell.Shell) string {
 	case err != nil:
 		return ""
 	case r.Refuses != "":
-		return "the master is rejecting changes: " + r.Refuses
+		return "the master refuses changes: " + r.Refuses
 	case r.SafeMode:
 		return "the master is in safe mode until the chunkservers have reported"
 	}
