@@ -64,18 +64,18 @@ type result struct {
 func main() {
 	dfsBin := flag.String("dfs", "bin/dfs", "the dfs binary under test")
 	jsonOut := flag.String("json", "", "file to write the results to")
-	match := flag.String("rows", ".", "regular expression: which rows to measure")
-	rounds := flag.Int("rounds", 5, "how often each row is measured")
-	dir := flag.String("dir", "out", "directory on the disk to measure; what is made there is removed")
+	match := flag.String("rows", ".", "regular expression that selects the rows to measure")
+	rounds := flag.Int("rounds", 5, "number of times to measure each row")
+	dir := flag.String("dir", "out", "directory on the disk to measure; the files created there are removed afterwards")
 	mib := flag.Int("mib", 1024, "size of the streamed file, in MiB")
-	files := flag.Int("files", 1_000_000, "files of the memory row")
-	changes := flag.Int("changes", 600_000, "changes of the rows about the master's disk")
-	window := flag.Duration("window", 2*time.Second, "how long a rate is measured")
+	files := flag.Int("files", 1_000_000, "number of files for the row that measures the master's memory")
+	changes := flag.Int("changes", 600_000, "number of changes for the rows that measure the master's disk usage")
+	window := flag.Duration("window", 2*time.Second, "duration of each rate measurement")
 	profile := flag.String("cpuprofile", "", "file for a CPU profile of this process, the client")
-	base := flag.String("base", "", "a commit: measure it too, in turns, and say which rows have become slower")
+	base := flag.String("base", "", "commit to compare with: alternate between the two builds, and report the rows that became slower")
 	trials := flag.Int("stalls", 0,
-		"in place of rows: freeze and kill servers so many times each, and print how long that holds programs up; -rows picks chunkserver or master")
-	serve := flag.String("serve", "", "for -base: measure this row each time a line is read, and print what came of it")
+		"instead of the rows, freeze and kill each server this many times, and print how long clients stall; -rows selects chunkserver or master")
+	serve := flag.String("serve", "", "used by -base: measure this row once for each line of input, and print the result")
 	flag.Parse()
 	e := &env{bin: *dfsBin, dir: *dir, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
 	// Catch interrupts, so that the clusters are still stopped.
@@ -121,7 +121,7 @@ func choose(match, name string) ([]row, error) {
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("no row is called %q", cmp.Or(name, match))
+		return nil, fmt.Errorf("no row matches %q", cmp.Or(name, match))
 	}
 	return chosen, nil
 }

@@ -174,7 +174,7 @@ func buildSide(ctx context.Context, commit, dir string) (side, error) {
 			return s, ctx.Err()
 		}
 	}
-	fmt.Fprintf(os.Stderr, "bench: %s is measured by its own bench: %v\n", commit, err)
+	fmt.Fprintf(os.Stderr, "bench: measuring %s with its own version of bench: %v\n", commit, err)
 	return s, do("go", "build", "-o", s.bench, "./bench")
 }
 

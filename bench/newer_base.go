@@ -13,5 +13,5 @@ func encryptedRows() []row    { return nil }
 func coordinationRows() []row { return nil }
 
 func stalls(context.Context, *env, string, int) error {
-	return errors.New("stalls are not measured for -base")
+	return errors.New("-stalls cannot be used with -base")
 }

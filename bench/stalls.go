@@ -52,7 +52,7 @@ func failovers(ctx context.Context, e *env, trials int) error {
 	median := func(list []time.Duration) time.Duration {
 		return testcluster.Quantile(list, 0.5).Round(time.Millisecond)
 	}
-	fmt.Printf("\ndfs ls, median: %v while the first master leads, %v while it is off (the first time %v)\n",
+	fmt.Printf("\ndfs ls, median: %v while the first master is the leader, %v while it is down (%v for the first call)\n",
 		median(leading), median(frozen[1:]), median(frozen[:1]))
 	return nil
 }

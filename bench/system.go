@@ -74,7 +74,7 @@ func coldStart(ctx context.Context, e *env) (float64, error) {
 	got, err := e.c.ReadFile(ctx, name(dirs/2, each/2))
 	took := time.Since(began).Seconds()
 	if err == nil && !bytes.Equal(got, data) {
-		err = errors.New("the first read after the start returned other bytes")
+		err = errors.New("the first read after the start returned wrong data")
 	}
 	return took, err
 }

@@ -25,7 +25,7 @@ func webhdfsRows() []row {
 }
 
 // errNoGateway is a row's error for a build that predates the gateway.
-var errNoGateway = errors.New("it has no gateway")
+var errNoGateway = errors.New("this version of dfs has no gateway")
 
 // webhdfs sends a request that needs no redirect, as the current user, and reads the response.
 func (e *env) webhdfs(ctx context.Context, method, target string, body io.Reader, size int64) (answered int64, _ error) {

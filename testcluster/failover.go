@@ -55,7 +55,7 @@ const (
 // Meanwhile programs work in dir, which must be on a mount of the cluster.
 func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int) ([]Failovers, error) {
 	if n := len(p.Masters()); n != 3 {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring failovers takes 3 masters, not %d", n)
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring failovers requires 3 masters, not %d", n)
 	}
 	c, err := p.Client(ctx, "failovers")
 	if err != nil {
@@ -170,7 +170,7 @@ func (f *failover) leader(ctx context.Context) (Node, error) {
 				return n, nil
 			}
 		}
-		return Node{}, fmt.Errorf("none of the cluster's processes leads: %+v", all)
+		return Node{}, fmt.Errorf("none of the cluster's processes is the leader: %+v", all)
 	}
 }
 
@@ -266,7 +266,7 @@ func MeasureShell(ctx context.Context, p *Processes, times int) (leading, frozen
 // PrintFailovers writes a table of the distributions.
 func PrintFailovers(w io.Writer, rows []Failovers) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "leading master\ttrials\tdisturbed\tslowest\tmedian\tworst but one\tworst")
+	fmt.Fprintln(t, "leader\ttrials\tdisturbed\tslowest\tmedian\tsecond worst\tworst")
 	for _, r := range rows {
 		head := fmt.Sprintf("%s\t%d\t%d", r.Blow, len(r.Changes), r.Disturbed)
 		names := []string{"next change", "write", "overwrite and fsync of an older file", "create, write and close of 5 KB"}

@@ -74,7 +74,7 @@ func (c *Cluster) startMasters(ctx context.Context) error {
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			return dfserr.Errorf(ctx.Err(), "%d masters of %d have a vote", c.voters(), len(c.masters))
+			return dfserr.Errorf(ctx.Err(), "%d of %d masters are voters", c.voters(), len(c.masters))
 		}
 	}
 	return nil
@@ -164,7 +164,7 @@ func (c *Cluster) KillMaster(context.Context) error {
 func (c *Cluster) KillLeader(context.Context) error {
 	i := c.leader()
 	if i < 0 {
-		return dfserr.Errorf(dfserr.ErrNotLeader, "none leads")
+		return dfserr.Errorf(dfserr.ErrNotLeader, "no master is the leader")
 	}
 	c.killMaster(i)
 	return nil

@@ -60,7 +60,7 @@ const mountAckTimeout = 5 * time.Second
 // one row for each fault and chain position.
 func MeasureStalls(ctx context.Context, p *Processes, o StallOptions) ([]Stalls, error) {
 	if p.Chunkservers() < 4 {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring stalls takes 4 chunkservers, not %d", p.Chunkservers())
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring stalls requires 4 chunkservers, not %d", p.Chunkservers())
 	}
 	if o.Blows == nil {
 		o.Blows = []Blow{None, Frozen, Killed}
