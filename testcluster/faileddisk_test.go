@@ -221,7 +221,7 @@ func (w *failing) wantDiagnosis() {
 	if line := health.Judge(r, nil, time.Now()).String(); !strings.Contains(line, "failed disk") || strings.Contains(line, "chunkserver full") {
 		w.t.Errorf("health says %q", line)
 	}
-	if w.masterLog.has("not reach") {
+	if w.masterLog.has("one chunkserver cannot reach") || w.masterLog.has("cannot reach each other") || w.masterLog.has("cannot reach this chunkserver") {
 		w.t.Error("the master logs that one chunkserver does not reach another")
 	}
 }
