@@ -121,9 +121,9 @@ func manOfCommands(d *document, root *cobra.Command) {
 	d.add(table{kind: "Status", rows: []row{
 		{term: fmt.Sprint(cli.ExitDone), meaning: "success"},
 		{term: fmt.Sprint(cli.ExitFailed), meaning: "the command failed, for at least one of its arguments"},
-		{term: fmt.Sprint(cli.ExitNativeUsage), meaning: "invalid usage of a command that takes no generic options"},
+		{term: fmt.Sprint(cli.ExitNativeUsage), meaning: "invalid usage of a command that takes no generic options, such as 'dfs mount'"},
 		{term: fmt.Sprint(cli.ExitInterrupted), meaning: "the command was interrupted by a signal"},
-		{term: fmt.Sprint(cli.ExitVerbUsage), meaning: "an unknown command, or invalid usage of a command that takes the generic options, as in HDFS"},
+		{term: fmt.Sprint(cli.ExitVerbUsage), meaning: "an unknown command of 'dfs' or 'dfs admin', or invalid usage of a command that takes the generic options"},
 	}})
 	d.section("See also")
 	d.text("dfs.toml(5), mount.dfs(8)")
