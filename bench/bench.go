@@ -1,5 +1,6 @@
-// Command bench measures the rows of the README's speed table on real processes and a real disk. It
-// starts one master and four chunkservers with `dfs local`, and uses them through the SDK.
+// Command bench measures the rows of the tables in docs/reference/performance.md on real processes
+// and a real disk. It starts one master and four chunkservers with `dfs local`, and uses them
+// through the SDK.
 //
 // It alternates each row with a baseline in the same run (A B A B …), so that noise on the machine
 // affects both alike, and reports their medians and the ratio. No test depends on the results.

@@ -13,7 +13,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// rows is the table, in the order of the README.
+// rows returns the measurements, in the order in which bench prints them.
 func rows() []row {
 	const smallBytes = 4 * dfs.KiB
 	return slices.Concat([]row{

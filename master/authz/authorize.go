@@ -186,8 +186,9 @@ func (az *Authorizer) ReservedInodes(session dfs.SessionID) (own func(dfs.InodeI
 }
 
 // AuthorizeHandles removes from a keep-alive message the handles that its sender cannot hold: those
-// without a permit, on inodes that none of its users can open. Clients of earlier releases send no
-// permits, and are never confined to a subtree.
+// without a permit, on inodes that none of its users can open. The second condition serves clients
+// of earlier releases, which send no permits. They are never confined to a subtree, so for a
+// confined client the users' permissions do not replace a permit.
 func (az *Authorizer) AuthorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest) error {
 	v := pki.PeerOf(ctx)
 	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {

@@ -9,9 +9,9 @@ import (
 )
 
 // A session with a lease on a directory may let its kernel cache the directory's name
-// (docs/design/caching.md). The cached name outlives the lease, so the session
-// reports its cached names when it gives up leases. A session whose trust period has lapsed has
-// none.
+// (docs/design/caching.md). The cached name outlives the lease, so the session reports its cached
+// names when it gives up leases. The leader does not wait for a session whose trust period has
+// lapsed to invalidate its names.
 
 // kernelName is a directory name that a session's kernel may still cache after the lease ended.
 type kernelName struct {

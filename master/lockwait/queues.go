@@ -405,9 +405,10 @@ func (q *Queues) conflicts(place Place, inode dfs.InodeID, k locks.Kind, want *l
 	return list, nil
 }
 
-// StillConflicts reports whether a refusal is final, because one of the queried locks still
-// conflicts. Otherwise the conflicting lock appeared after the query and may have no holder, for
-// example after a late request from a killed process.
+// StillConflicts reports whether the refusal of a non-blocking lock request is final. asked lists
+// the locks whose holders QueryHolders asked before the attempt, and the refusal is final if one of
+// them still conflicts. Otherwise the conflicting lock appeared after the query and may have no
+// holder, for example after a late request from a killed process, so the client should try again.
 func (q *Queues) StillConflicts(asked []locks.Lock, place Place, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
 	now, err := q.conflicts(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err

@@ -27,8 +27,9 @@ func (s *Service) openedToWrite(ctx context.Context, session dfs.SessionID, id d
 	return err
 }
 
-// letWrite runs after a file's chunks have been looked up and before a session gets them for
-// writing. Once the reply is sent the session can write, even without a handle. The tail is not
+// letWrite records a session as a writer of a file, and recalls the cache leases that its writes
+// would outdate. A handler calls it after it has looked up the file's chunks and before it returns
+// them for writing, because the session can then write even without a handle. The tail is not
 // finalized until the call ends (BeginUse).
 func (s *Service) letWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID) {
 	keep := session

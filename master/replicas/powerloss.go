@@ -49,8 +49,9 @@ func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
 }
 
 // mayLackUnsynced reports whether a server's replica may lack unsynced writes although
-// defectUnsynced is not recorded yet. It is false if another of the chunk's machines also lost
-// power, because only synced data is guaranteed then.
+// defectUnsynced is not recorded yet. That is so if the server lost power before this term, and no
+// witness with an up-to-date replica has reported. It is false if the chunk has no other replica,
+// or another of its machines also lost power, because only synced data is guaranteed then.
 func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -266,7 +266,7 @@ func (sh *Shell) List(ctx context.Context, dir Operand) ([]Operand, error) {
 
 // Walk calls do for o and for everything below it, in byte order, each with its pinned context. It
 // follows no symbolic link below o. It reports a directory that it cannot list, and an error of do
-// about one path, and continues.
+// about one path, and continues. Only a usage error or the end of ctx stops it.
 func (sh *Shell) Walk(ctx context.Context, o Operand, do func(context.Context, Operand) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
