@@ -1,7 +1,7 @@
 package chunkserver
 
 // The first read of an idle chunk can skip activation, which costs a lease and a message to every
-// other replica (docs/design/write-path.md). A mutation is acknowledged only when every replica
+// other replica (docs/design/read-path.md). A mutation is acknowledged only when every replica
 // of the configuration has it, and a replica accepts one only after Prepare. So a replica that had
 // caught up in the current configuration, and was not prepared since, has every acknowledged
 // mutation.

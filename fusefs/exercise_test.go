@@ -297,7 +297,7 @@ func (e *exerciser) readCold(i int) {
 
 // mapped reads or writes through a mapping. With two mounts the file is opened for it: a mapping of
 // a file that another mount has changed shows the change from the next open on
-// (docs/guide/consistency.md).
+// (docs/reference/posix.md).
 func (e *exerciser) mapped(i int, write bool) {
 	if len(e.model) == 0 {
 		return

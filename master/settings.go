@@ -9,7 +9,7 @@ import (
 	"dfs/master/settings"
 )
 
-// The settings of the cluster: docs/design/metadata.md.
+// This file commits the cluster settings in a master's configuration (docs/design/metadata.md).
 
 // ensureSettings commits the settings that have changed in this master's configuration since the
 // last start. Several masters would undo each other's changes, so in a group only administrators

@@ -19,7 +19,7 @@ type History struct {
 	zeroes []op            // operations that set the register to zero
 	zeroAt []op            // reads that saw zero
 	// repeats allows a write in flight to take effect again after the register has been set to
-	// zero, as it may across a truncation (docs/guide/consistency.md, "cut").
+	// zero, as it may across a truncation (docs/guide/consistency.md, "Rare cases").
 	repeats bool
 }
 

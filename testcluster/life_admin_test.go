@@ -217,8 +217,8 @@ func (l *life) backUp(ctx context.Context) {
 	l.must(from.Take(ctx, &l.backup.text))
 }
 
-// restore follows operations.md for a lost master disk. Chunks that the backup knows have their
-// current data; names are as of the backup.
+// restore follows docs/admin/backup.md for a lost master disk. Chunks that the backup knows have
+// their current data; names are as of the backup.
 func (l *life) restore(ctx context.Context) {
 	l.say("the master is restored")
 	then, now := l.backup, l.chunksOf(ctx)

@@ -40,7 +40,7 @@ func (l *life) change(ctx context.Context, i int, how func()) {
 	}
 }
 
-// diskReplaced follows operations.md for a dead disk.
+// diskReplaced follows docs/troubleshooting/disk-failure.md for a dead disk.
 func (l *life) diskReplaced(ctx context.Context) {
 	l.quiesce(ctx)
 	i, d := l.pick(anyDisk)

@@ -69,7 +69,7 @@ type lifeDisk struct {
 	out   bool               // of `dirs`
 
 	mu  sync.Mutex
-	bad string // guarded by mu: a file of which badAt cannot be read until it is written, or the file has gone
+	bad string // guarded by mu: a file whose byte at offset at is unreadable until it is overwritten or removed
 	at  int64  // guarded by mu
 }
 

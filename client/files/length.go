@@ -138,8 +138,8 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 }
 
 // recordAgain records the length synchronously after the leader has refused a write-back record,
-// because the chunk got a new version or the delegation on the file's home ended. If the handle is
-// closed, recordAgain then reports the close.
+// because the chunk got a new version or the delegation under which the file was created ended. If
+// the handle is closed, recordAgain then reports the close.
 func (f *File) recordAgain(at time.Time, closed bool) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()

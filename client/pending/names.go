@@ -294,7 +294,7 @@ func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 }
 
 // Link gives an inode another name. It uses write-back if the inode is private and the new name is
-// in its home.
+// in the directory in which it was created.
 func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest) (metacache.Attr, error) {
 	inode, parent := inodeOf(r.GetTarget()), inodeOf(r.GetParent())
 	if err := l.Await(ctx, masters.Replicated, inode); err != nil {

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// trio is the cluster that the README recommends, made by the commands of the manual: three
+// trio is the cluster of docs/getting-started/cluster.md, made by the commands of that page: three
 // machines that each run a master and a chunkserver, with TLS.
 type trio struct {
 	t          *testing.T

@@ -18,9 +18,9 @@ import (
 // that another session holds a delegation on the directory.
 //
 // Two kinds of texts must not change. At apply level 0 the reply cache stores error texts, so the
-// text of a sentinel that such a command can return is part of the
-// replicated state. Other releases strip a sentinel's text from the errors that they receive (see
-// Words), for example that of ErrInvalid, ErrNoAccess, ErrNoSpace, ErrOutside and ErrUnavailable.
+// text of a sentinel that such a command can return is part of the replicated state. Other releases
+// strip a sentinel's text from the errors that they receive (see Words), for example that of
+// ErrInvalid, ErrNoAccess, ErrNoSpace, ErrOutside and ErrUnavailable.
 var (
 	ErrNotExist       = sentinel("no such file or directory", fs.ErrNotExist)
 	ErrExist          = sentinel("file exists", fs.ErrExist)

@@ -9,7 +9,7 @@ import (
 	"dfs/internal/namespace"
 )
 
-// orphanList collects new orphans for the leader's reclaimer. Finding them by a scan would be slow,
+// orphanList collects new orphans for the leader's collector. Finding them by a scan would be slow,
 // because the record of every past orphan leaves a tombstone in the store.
 type orphanList struct {
 	fresh []dfs.InodeID // not yet visible in views; owned by Raft's goroutine
@@ -34,7 +34,7 @@ func (l *orphanList) collect(changes []change) {
 }
 
 // publish hands over the collected orphans once views show them. It must not do so earlier, because
-// the reclaimer treats an orphan without a record as deleted.
+// the collector treats an orphan without a record as deleted.
 func (l *orphanList) publish() {
 	if len(l.fresh) == 0 {
 		return

@@ -148,7 +148,7 @@ func TestRemovalResumes(t *testing.T) {
 }
 
 // TestNewOrphansAreInViews checks that an orphan is reported only once views show it. Otherwise the
-// reclaimer would treat it as deleted, and it would leak.
+// collector would treat it as deleted, and it would leak.
 func TestNewOrphansAreInViews(t *testing.T) {
 	m := newMachine(t)
 	m.fsm.FollowOrphans(func() time.Time { return time.Time{} })

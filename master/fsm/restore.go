@@ -16,7 +16,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file builds a cluster's new state from a backup: docs/design/metadata.md.
+// This file builds a cluster's new state from a backup (docs/design/metadata.md).
 
 // Found describes the replicas of a chunk that the inventory found on the chunkservers.
 type Found struct {

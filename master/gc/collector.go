@@ -16,7 +16,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Pacing of the reclaimer.
+// Pacing of the collector.
 const (
 	reclaimPause = 50 * time.Millisecond // before a round, so that removals accumulate
 	reclaimEvery = 5 * time.Second
@@ -152,7 +152,7 @@ func (c *Collector) round(ctx context.Context) (again bool, err error) {
 			return false, err
 		}
 		again = again || soon
-		// Leave other work at least as much CPU time as the reclaimer takes.
+		// Leave other work at least as much CPU time as the collector takes.
 		if err := async.Sleep(ctx, min(time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}

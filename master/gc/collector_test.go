@@ -24,7 +24,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestRemovalWithoutCommands: while nothing can be committed, the reclaimer queues each orphan
+// TestRemovalWithoutCommands: while nothing can be committed, the collector queues each orphan
 // once.
 func TestRemovalWithoutCommands(t *testing.T) {
 	withCollector(t, func(t *testing.T, c *Collector) {

@@ -94,7 +94,7 @@ func (s *Service) Lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) 
 			return false
 		}
 	}
-	// The order matters: either the reclaimer sees the lease, or this call sees its claim.
+	// The order matters: either the collector sees the lease, or this call sees its claim.
 	return s.Coherence.Lease(session, id, index, time.Now()) && !s.sessions.IsReclaiming(id)
 }
 

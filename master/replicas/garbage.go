@@ -15,8 +15,7 @@ import (
 )
 
 // The leader hands deleted chunks over to their chunkservers at once. A chunkserver counts those
-// replicas as free space, and keeps them for a while if it has space
-// (docs/design/storage.md).
+// replicas as free space, and keeps them for a while if it has space (docs/design/storage.md).
 
 const (
 	garbagePage  = 4096

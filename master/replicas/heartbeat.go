@@ -126,7 +126,7 @@ func awaitUnreachable(ctx context.Context, reach func(context.Context) error) er
 }
 
 // checkAccidentalBootstrap stops this master if a chunkserver has data of another cluster while
-// this cluster is still empty (see Config.Mistaken).
+// this cluster is still empty (see Config.WrongCluster).
 func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterID) error {
 	v, err := rs.meta.View()
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package wire has the parts of the FUSE protocol that bazil.org/fuse lacks: it decodes newer
-// requests, encodes replies, and names the errnos of /dev/fuse and of mount
-// points. It knows neither the mount nor the cluster, and has no locks or goroutines. It is part of
-// the implementation of fusefs.
+// requests, encodes replies, and names the errnos of /dev/fuse and of mount points. It knows
+// neither the mount nor the cluster, and has no locks or goroutines. It is part of the
+// implementation of fusefs.
 package wire
 
 import (

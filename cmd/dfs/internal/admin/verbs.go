@@ -2,7 +2,7 @@ package admin
 
 import "dfs/cmd/dfs/internal/shell"
 
-// Verbs declares the `dfs admin` commands. Each is implemented in the file of its name.
+// This file declares the `dfs admin` commands. Each is implemented in the file of its name.
 
 // Verbs returns the verbs of `dfs admin`, except fsck.
 func Verbs() []*shell.Verb {

@@ -20,7 +20,7 @@ type LogSettings struct {
 	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them; loopback only"`
 }
 
-// Master configure `dfs master`.
+// Master configures `dfs master`.
 type Master struct {
 	Dir             string       `toml:"dir" usage:"directory that stores the metadata"`
 	Cluster         string       `toml:"cluster" empty:"allowed" usage:"id of the cluster that the metadata directory must contain, written by 'dfs init'; it keeps the master from creating a new cluster when its disk is not mounted; if empty, the master accepts any cluster, and creates one in an empty directory"`
@@ -39,7 +39,7 @@ type Master struct {
 	LogSettings
 }
 
-// Chunkserver configure `dfs chunkserver`.
+// Chunkserver configures `dfs chunkserver`.
 type Chunkserver struct {
 	Dirs          []string      `toml:"dirs" usage:"data directories, one per disk"`
 	Listen        string        `toml:"listen" address:"own" usage:"host:port to listen on; it must be a loopback address unless tls_dir is set"`
@@ -57,7 +57,7 @@ type Chunkserver struct {
 	LogSettings
 }
 
-// DefaultMaster and DefaultChunkserver return the default configurations.
+// DefaultMaster returns a master's default settings.
 func DefaultMaster() *Master {
 	return &Master{
 		Dir: "dfs-master", Listen: "127.0.0.1:" + cli.DefaultMasterPort, Insecure: "off", Values: settings.Default(),
