@@ -112,7 +112,7 @@ const (
 	GatewayHTTPSPort = "7443"
 )
 
-// Gateway configure `dfs gateway`.
+// Gateway configures `dfs gateway`.
 type Gateway struct {
 	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of every master; if empty, the gateway uses the current cluster, which 'dfs login' sets"`
 	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to listen on; if empty, port 7443 on all addresses for an encrypted cluster, and 127.0.0.1:7440 otherwise"`
