@@ -130,7 +130,9 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 	case what == away:
 		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
 	case what == failedDisks:
-		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. Stop the chunkserver, replace the disk with an empty one, and start the chunkserver again.")}
+		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. " +
+			"Unless 'dfs admin fsck /' says to leave it in place, stop the chunkserver, replace the disk with an empty one, " +
+			"chown its directory to the chunkserver's user (dfs, with the packages), and start the chunkserver again.")}
 	case what == unrenewed:
 		return []Step{see("The certificate expires on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " shows why the renewal failed.")}
 	case what == nearlyFull:
