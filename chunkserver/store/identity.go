@@ -202,9 +202,10 @@ func lockDisk(disk Disk) (vfs.Unlocker, error) {
 func diskError(disk Disk, what string, err error) error {
 	switch {
 	case vfs.IsReadOnly(err):
-		return dfserr.Errorf(dfserr.ErrPermission, "%s disk %s (%v): make the directory writable for this user, or use another", what, disk.Name, err)
+		return dfserr.Errorf(dfserr.ErrPermission,
+			"cannot %s disk %s (%v): mount the disk read-write, and chown the directory to the chunkserver's user", what, disk.Name, err)
 	case vfs.IsNoSpace(err):
-		return dfserr.Errorf(dfserr.ErrNoSpace, "%s disk %s", what, disk.Name)
+		return dfserr.Errorf(dfserr.ErrNoSpace, "cannot %s disk %s", what, disk.Name)
 	}
-	return dfserr.Errorf(dfserr.ErrDiskFailed, "%s disk %s (%v): check the disk, or remove it from the configuration", what, disk.Name, err)
+	return dfserr.Errorf(dfserr.ErrDiskFailed, "cannot %s disk %s (%v): check the disk, or remove it from the configuration", what, disk.Name, err)
 }
