@@ -114,7 +114,7 @@ func (g *Guard) identify(state *tls.ConnectionState) *Peer {
 	case state == nil:
 		v.Plain = true
 		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
-			"cluster %s accepts only encrypted connections: use a version of dfs that supports TLS, and run 'dfs login'",
+			"cluster %s accepts only encrypted connections: run 'dfs login' as this user, and upgrade dfs if it has no such command",
 			g.holder.Identity().Cluster)
 	case len(state.PeerCertificates) == 0:
 		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
