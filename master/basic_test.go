@@ -437,7 +437,7 @@ func TestDataDirectoryRefusals(t *testing.T) {
 			})
 			if err == nil || !strings.HasPrefix(err.Error(), "it appears that the disk with the master's data is not mounted") {
 				t.Errorf("where a cluster was: %v", err)
-			} else if !strings.Contains(err.Error(), "'dfs admin masters remove'") {
+			} else if !strings.Contains(err.Error(), "'dfs admin token master'") {
 				t.Errorf("one of three masters is told to restore a backup: %v", err)
 			}
 			if entries, err := os.ReadDir(dir); len(entries) > 0 {
