@@ -66,7 +66,7 @@ Example:
 // WebVerb returns `dfs web`.
 func WebVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "web", Short: "Print a link that signs your browser in to the cluster's web page",
+		Name: "web", Short: "Print a link that signs your browser in to the cluster's web UI",
 		Long: "The link works once and expires after a minute. The sign-in lasts 12 hours, and has the same access as you have on this machine.",
 		Max:  shell.NoLimit, PrintsJSON: true, Run: runWeb,
 	}

@@ -22,7 +22,7 @@ func GatewayCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultGateway()
 	l := config.NewLayered("gateway", settings)
 	c := &cobra.Command{
-		Use: "gateway", Short: "Run a gateway, which serves the web page and WebHDFS", Args: cobra.NoArgs,
+		Use: "gateway", Short: "Run a gateway, which serves the web UI and WebHDFS", Args: cobra.NoArgs,
 		Long: `Run a gateway, which serves the cluster to browsers and WebHDFS clients. The gateway is a client of the cluster. It handles each request as the user whose key or sign-in the request carries (see 'dfs key' and 'dfs web').
 
   dfs admin token client gw --gateway    as an administrator; prints a token
