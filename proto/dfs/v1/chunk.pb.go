@@ -30,10 +30,10 @@ type MutationKind int32
 
 const (
 	MutationKind_MUTATION_UNSPECIFIED MutationKind = 0
-	MutationKind_WRITE                MutationKind = 1 // data at offset
-	MutationKind_APPEND               MutationKind = 2 // data at the chunk's end: the primary chooses the offset; all or nothing
-	MutationKind_ZERO                 MutationKind = 3 // length bytes at offset read as zero from now on
-	MutationKind_TRUNCATE             MutationKind = 4 // the chunk's length becomes offset
+	MutationKind_WRITE                MutationKind = 1 // writes data at offset
+	MutationKind_APPEND               MutationKind = 2 // appends data atomically; the primary chooses the offset
+	MutationKind_ZERO                 MutationKind = 3 // zeroes length bytes at offset
+	MutationKind_TRUNCATE             MutationKind = 4 // sets the chunk's length to offset
 )
 
 // Enum value maps for MutationKind.
@@ -82,22 +82,29 @@ func (MutationKind) EnumDescriptor() ([]byte, []int) {
 }
 
 type WriteHeader struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Tag       uint64                 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"` // echoed in the ack
-	Chunk     uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version   uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Kind      MutationKind           `protobuf:"varint,4,opt,name=kind,proto3,enum=dfs.v1.MutationKind" json:"kind,omitempty"`
-	Offset    int64                  `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`                         // in the chunk
-	Length    int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`                         // bytes of data, or of the zeroed range
-	Writer    uint64                 `protobuf:"varint,7,opt,name=writer,proto3" json:"writer,omitempty"`                         // names the writer for ever; random
-	Request   uint64                 `protobuf:"varint,8,opt,name=request,proto3" json:"request,omitempty"`                       // 1, 2, 3 … per writer and chunk; fewer than WriterWindow outstanding
-	Crcs      []uint32               `protobuf:"fixed32,9,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                     // WRITE: CRC32C of each piece of data cut at block boundaries
-	AppendCrc uint32                 `protobuf:"varint,10,opt,name=append_crc,json=appendCrc,proto3" json:"append_crc,omitempty"` // APPEND: CRC32C of all of data; the primary cuts it once it has chosen the offset, and checks that the pieces combine to this
-	MinOffset int64                  `protobuf:"varint,11,opt,name=min_offset,json=minOffset,proto3" json:"min_offset,omitempty"` // APPEND: the offset chosen is at least this
-	Sync      bool                   `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`                            // every replica is to put it on stable storage at once; unless that takes long, the ack waits for it
-	Permit    []byte                 `protobuf:"bytes,13,opt,name=permit,proto3" json:"permit,omitempty"`                         // as in ServerAddr
-	// Nothing else is set: the frame carries these mutations, all of kind WRITE, whose data follow one another in `data`. Only for a server that has said
-	// in the header of its answers that it takes them (docs/design/write-path.md).
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Tag     uint64                 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"` // echoed in the ack
+	Chunk   uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Kind    MutationKind           `protobuf:"varint,4,opt,name=kind,proto3,enum=dfs.v1.MutationKind" json:"kind,omitempty"`
+	Offset  int64                  `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"` // in the chunk
+	Length  int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"` // bytes of data, or of the zeroed range
+	Writer  uint64                 `protobuf:"varint,7,opt,name=writer,proto3" json:"writer,omitempty"` // random id that identifies the writer permanently
+	// Counts from 1 per writer and chunk. Fewer than WriterWindow requests may be outstanding.
+	Request uint64 `protobuf:"varint,8,opt,name=request,proto3" json:"request,omitempty"`
+	// For WRITE: the CRC32C of each piece of data, split at block boundaries.
+	Crcs []uint32 `protobuf:"fixed32,9,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`
+	// For APPEND: the CRC32C of all of data. After choosing the offset, the primary splits data at block boundaries and
+	// checks that the checksums of the pieces combine to this value.
+	AppendCrc uint32 `protobuf:"varint,10,opt,name=append_crc,json=appendCrc,proto3" json:"append_crc,omitempty"`
+	MinOffset int64  `protobuf:"varint,11,opt,name=min_offset,json=minOffset,proto3" json:"min_offset,omitempty"` // for APPEND: the lowest offset that the primary may choose
+	// Asks every replica to sync the mutation to stable storage immediately. The primary delays the ack until then,
+	// unless the sync is slow.
+	Sync   bool   `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`
+	Permit []byte `protobuf:"bytes,13,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
+	// Packs several WRITE mutations into one frame, with their payloads concatenated in `data`. No other field is set
+	// then. A client may use this only if the server has announced support in its response header
+	// (docs/design/write-path.md).
 	Each          []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -286,18 +293,19 @@ func (x *WriteFrame) GetData() []byte {
 type WriteAck struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Tag          uint64                 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
-	Offset       int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // where the data went, in the chunk
+	Offset       int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // offset in the chunk at which the data was written
 	Seq          uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
 	ChunkLength  int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length after this mutation
-	ErrorReason  string                 `protobuf:"bytes,5,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`  // a reason of the error table; empty: done
+	ErrorReason  string                 `protobuf:"bytes,5,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`  // a reason from the error table; empty on success
 	ErrorText    string                 `protobuf:"bytes,6,opt,name=error_text,json=errorText,proto3" json:"error_text,omitempty"`
-	FailedServer uint64                 `protobuf:"varint,7,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"` // the replica that could not take it, if known
-	Counted      bool                   `protobuf:"varint,8,opt,name=counted,proto3" json:"counted,omitempty"`                               // holes is set: the frame is not a repetition
-	Holes        int64                  `protobuf:"varint,9,opt,name=holes,proto3" json:"holes,omitempty"`                                   // bytes below chunk_length that hold nothing and read as zero, after this mutation
-	Synced       bool                   `protobuf:"varint,10,opt,name=synced,proto3" json:"synced,omitempty"`                                // the mutation, and all before it, are on stable storage on every replica
-	// Under which activation the primary says so (PrepareRequest), and with which mutation its log
-	// ended when that began: what had been acknowledged above that before is lost.
-	Activation    uint64 `protobuf:"fixed64,20,opt,name=activation,proto3" json:"activation,omitempty"`
+	FailedServer uint64                 `protobuf:"varint,7,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"` // the replica that failed to store the mutation, if known
+	Counted      bool                   `protobuf:"varint,8,opt,name=counted,proto3" json:"counted,omitempty"`                               // holes is valid, because the frame was not a retransmission
+	Holes        int64                  `protobuf:"varint,9,opt,name=holes,proto3" json:"holes,omitempty"`                                   // unwritten bytes below chunk_length after this mutation; they read as zero
+	Synced       bool                   `protobuf:"varint,10,opt,name=synced,proto3" json:"synced,omitempty"`                                // this mutation and all earlier ones are on stable storage on every replica
+	// The primary's current activation (see PrepareRequest).
+	Activation uint64 `protobuf:"fixed64,20,opt,name=activation,proto3" json:"activation,omitempty"`
+	// The last seq in the primary's log when that activation began. Mutations with a higher seq that were acknowledged
+	// before the activation are lost.
 	BeganSeq      uint64 `protobuf:"varint,21,opt,name=began_seq,json=beganSeq,proto3" json:"began_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -428,13 +436,16 @@ type ForwardHeader struct {
 	Writer       uint64                 `protobuf:"varint,7,opt,name=writer,proto3" json:"writer,omitempty"`
 	Request      uint64                 `protobuf:"varint,8,opt,name=request,proto3" json:"request,omitempty"`
 	Crcs         []uint32               `protobuf:"fixed32,9,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`
-	CommittedSeq uint64                 `protobuf:"varint,10,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"` // every replica has all mutations up to this
+	CommittedSeq uint64                 `protobuf:"varint,10,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"` // every replica has all mutations up to this seq
 	Chain        []uint64               `protobuf:"varint,11,rep,packed,name=chain,proto3" json:"chain,omitempty"`                            // server ids after the receiver, nearest first
-	CutVersion   uint64                 `protobuf:"varint,12,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`       // of a TRUNCATE ordered by the master
-	Activation   uint64                 `protobuf:"varint,13,opt,name=activation,proto3" json:"activation,omitempty"`                         // under which the primary ordered it (PrepareRequest)
-	Sync         bool                   `protobuf:"varint,14,opt,name=sync,proto3" json:"sync,omitempty"`                                     // put the log, up to seq at least, on stable storage, and say so; with a mutation, once it is in the log
-	Unhurried    bool                   `protobuf:"varint,15,opt,name=unhurried,proto3" json:"unhurried,omitempty"`                           // nobody waits for that sync
-	// Nobody has written to the chunk before the primary took it up, and it has prepared nobody: a receiver that is not prepared prepares itself for this configuration.
+	CutVersion   uint64                 `protobuf:"varint,12,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`       // for a TRUNCATE that the master ordered: the version of that truncation
+	Activation   uint64                 `protobuf:"varint,13,opt,name=activation,proto3" json:"activation,omitempty"`                         // the activation under which the primary ordered the mutation (see PrepareRequest)
+	// Asks the receiver to sync its log at least up to seq and to acknowledge the sync. If the frame carries a
+	// mutation, the receiver logs the mutation first.
+	Sync      bool `protobuf:"varint,14,opt,name=sync,proto3" json:"sync,omitempty"`
+	Unhurried bool `protobuf:"varint,15,opt,name=unhurried,proto3" json:"unhurried,omitempty"` // the sync is a background sync: no caller waits for it
+	// Set if the chunk had never been written when the primary activated it, and the primary skipped Prepare. A
+	// receiver that is not prepared then prepares itself for this configuration.
 	Config        *ChunkConfig     `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
 	Each          []*ForwardHeader `protobuf:"bytes,17,rep,name=each,proto3" json:"each,omitempty"` // as in WriteHeader
 	unknownFields protoimpl.UnknownFields
@@ -590,6 +601,8 @@ func (x *ForwardHeader) GetEach() []*ForwardHeader {
 	return nil
 }
 
+// ForwardFrame carries mutations along the chain. A frame of kind MUTATION_UNSPECIFIED carries no mutation, only
+// committed_seq and optionally a sync request. The receiver acknowledges such a frame only if it requests a sync.
 type ForwardFrame struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *ForwardHeader         `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -646,12 +659,12 @@ type ForwardAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // this and all smaller ones are in the log of the sender and everyone after it
+	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // the sender and all replicas after it in the chain have logged every mutation up to this seq
 	ErrorReason   string                 `protobuf:"bytes,4,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
 	ErrorText     string                 `protobuf:"bytes,5,opt,name=error_text,json=errorText,proto3" json:"error_text,omitempty"`
 	FailedServer  uint64                 `protobuf:"varint,6,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
-	Activation    uint64                 `protobuf:"varint,7,opt,name=activation,proto3" json:"activation,omitempty"`                // of the frames it answers
-	SyncedSeq     uint64                 `protobuf:"varint,8,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // the sender's log is on stable storage up to this
+	Activation    uint64                 `protobuf:"varint,7,opt,name=activation,proto3" json:"activation,omitempty"`                // the activation of the acknowledged frames
+	SyncedSeq     uint64                 `protobuf:"varint,8,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // the sender's log is on stable storage up to this seq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -745,7 +758,7 @@ func (x *ForwardAck) GetSyncedSeq() uint64 {
 type ReadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // at least
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the lowest acceptable version
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
 	Permit        []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
@@ -821,9 +834,9 @@ func (x *ReadRequest) GetPermit() []byte {
 type ReadHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`                              // of data
-	Crcs          []uint32               `protobuf:"fixed32,3,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                          // CRC32C of each piece cut at block boundaries
-	ChunkLength   int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed; bytes past it read as zero up to the file's length
+	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`                              // length of data
+	Crcs          []uint32               `protobuf:"fixed32,3,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                          // CRC32C of each piece of data, split at block boundaries
+	ChunkLength   int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length; bytes past it read as zero, up to the file's length
 	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -947,15 +960,18 @@ func (x *ReadFrame) GetData() []byte {
 }
 
 type ReadPlanRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // at least
-	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
-	Process       []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"`                             // of the socket that the caller knows, empty: none
-	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`                               // as in ServerAddr
-	WithoutLog    bool                   `protobuf:"varint,7,opt,name=without_log,json=withoutLog,proto3" json:"without_log,omitempty"`    // the caller is after holes or checksums: also a server that hands out no logs answers
-	ReadBytes     *int64                 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"` // what the caller has read from this server's logs, or is about to, and has not told yet; for figures
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the lowest acceptable version
+	Offset  int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length  int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
+	Process []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"` // id of the server process whose socket the caller knows; empty if it knows none
+	Permit  []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`   // as in ServerAddr
+	// The caller needs only holes or checksums, so even a server that passes no log descriptors answers.
+	WithoutLog bool `protobuf:"varint,7,opt,name=without_log,json=withoutLog,proto3" json:"without_log,omitempty"`
+	// For metrics: the bytes that the caller has read, or is about to read, from this server's logs and has not
+	// reported yet.
+	ReadBytes     *int64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1046,8 +1062,8 @@ func (x *ReadPlanRequest) GetReadBytes() int64 {
 	return 0
 }
 
-// PlannedExtent says that bytes [offset, offset+length) of the chunk lie in the log. The checksummed pieces they are in begin `before` bytes earlier,
-// at log_offset, and end `after` bytes later.
+// PlannedExtent locates bytes [offset, offset+length) of the chunk in the log. The checksummed pieces that contain
+// them begin `before` bytes earlier, at log_offset, and end `after` bytes later.
 type PlannedExtent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -1125,14 +1141,18 @@ func (x *PlannedExtent) GetAfter() uint32 {
 }
 
 type ReadPlanReply struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Length      int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`                              // the plan is about so many bytes from the offset asked for; fewer than asked for where the chunk ends, or the plan would be too long
-	ChunkLength int64                  `protobuf:"varint,2,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed
-	Version     uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Log         uint64                 `protobuf:"varint,4,opt,name=log,proto3" json:"log,omitempty"`           // names the log file: random
-	Extents     []*PlannedExtent       `protobuf:"bytes,5,rep,name=extents,proto3" json:"extents,omitempty"`    // in ascending order; what lies between them is zero
-	Crcs        []uint32               `protobuf:"fixed32,6,rep,packed,name=crcs,proto3" json:"crcs,omitempty"` // CRC32C of each piece of each extent, cut at block boundaries of the chunk
-	// Whom to ask for a descriptor of the log, if `process` is not the one asked with.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of bytes that the plan covers, from the requested offset. It is less than requested if the chunk ends
+	// earlier or the plan would be too long.
+	Length      int64            `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
+	ChunkLength int64            `protobuf:"varint,2,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length
+	Version     uint64           `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Log         uint64           `protobuf:"varint,4,opt,name=log,proto3" json:"log,omitempty"`        // random id of the log file
+	Extents     []*PlannedExtent `protobuf:"bytes,5,rep,name=extents,proto3" json:"extents,omitempty"` // in ascending order; the gaps between them read as zero
+	// CRC32C of each piece of each extent, split at the chunk's block boundaries.
+	Crcs []uint32 `protobuf:"fixed32,6,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`
+	// The server process and the socket from which the caller can get a descriptor of the log. They are set if the
+	// request named a different process.
 	Process       []byte `protobuf:"bytes,7,opt,name=process,proto3" json:"process,omitempty"`
 	Socket        string `protobuf:"bytes,8,opt,name=socket,proto3" json:"socket,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1230,8 +1250,9 @@ type SyncRequest struct {
 	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Permit  []byte                 `protobuf:"bytes,4,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
-	// The last mutation that the caller has had acknowledged and not synced.
-	AckedWriter   uint64 `protobuf:"varint,20,opt,name=acked_writer,json=ackedWriter,proto3" json:"acked_writer,omitempty"` // 0: none
+	// The acked fields identify the caller's last mutation that was acknowledged but not synced. acked_writer is 0 if
+	// there is none.
+	AckedWriter   uint64 `protobuf:"varint,20,opt,name=acked_writer,json=ackedWriter,proto3" json:"acked_writer,omitempty"`
 	AckedRequest  uint64 `protobuf:"varint,21,opt,name=acked_request,json=ackedRequest,proto3" json:"acked_request,omitempty"`
 	AckedSeq      uint64 `protobuf:"varint,22,opt,name=acked_seq,json=ackedSeq,proto3" json:"acked_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1314,7 +1335,7 @@ type SyncReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FailedServer  uint64                 `protobuf:"varint,1,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
 	ChunkLength   int64                  `protobuf:"varint,2,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"`
-	Tail          bool                   `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"` // the file ended in this chunk at some moment of the call: there is none after it
+	Tail          bool                   `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"` // this was the file's last chunk at some moment during the call
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1373,15 +1394,16 @@ func (x *SyncReply) GetTail() bool {
 type ChunkStatRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // 0: any
-	Exact   bool                   `protobuf:"varint,3,opt,name=exact,proto3" json:"exact,omitempty"`     // only the primary may answer, with the committed length
-	// With exact: the file is about to end elsewhere. Answer when the appends taken so far are committed, and take no other
-	// before the master has been asked again (AcquireLease) where the file ends.
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // 0 accepts any version
+	Exact   bool                   `protobuf:"varint,3,opt,name=exact,proto3" json:"exact,omitempty"`     // only the primary may answer, and it returns the committed length
+	// With exact: the end of the file is about to move. The primary answers once the appends that it has accepted are
+	// committed, and accepts no more until it has asked the master again (AcquireLease) where the file ends.
 	HoldAppends bool `protobuf:"varint,4,opt,name=hold_appends,json=holdAppends,proto3" json:"hold_appends,omitempty"`
-	// The replica's whole log is read first, and every checksum in it verified: the state says what came of it. BUSY: enough replicas are
-	// being verified.
+	// The server first reads the replica's whole log and verifies every checksum. The returned state shows the result.
+	// The call fails with BUSY if too many replicas are being verified.
 	Verify bool `protobuf:"varint,5,opt,name=verify,proto3" json:"verify,omitempty"`
-	// With verify: blocks that are bad are taken from the chunk's other replicas, if these have all of them, and the log is written anew.
+	// With verify: repair the replica. The server fetches the corrupt blocks from the chunk's other replicas, if they
+	// have all of them, and rewrites the log.
 	Mend          bool   `protobuf:"varint,6,opt,name=mend,proto3" json:"mend,omitempty"`
 	Permit        []byte `protobuf:"bytes,7,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
 	unknownFields protoimpl.UnknownFields
@@ -1565,13 +1587,16 @@ func (x *Epoch) GetFirstSeq() uint64 {
 }
 
 type PrepareRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
-	Primary       uint64                 `protobuf:"varint,2,opt,name=primary,proto3" json:"primary,omitempty"`
-	Activation    uint64                 `protobuf:"varint,3,opt,name=activation,proto3" json:"activation,omitempty"`                      // drawn for this attempt; frames and copies of any other are refused from now on
-	Settled       bool                   `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"`                            // the primary has nothing to add: a receiver whose log ends with the same mutation is in step at once
-	LastSeq       uint64                 `protobuf:"varint,5,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`             // of the primary's log
-	LastVersion   uint64                 `protobuf:"varint,6,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // of that mutation
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Config  *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
+	Primary uint64                 `protobuf:"varint,2,opt,name=primary,proto3" json:"primary,omitempty"`
+	// Random id of this activation attempt. From now on the receiver refuses frames and copies of any other.
+	Activation uint64 `protobuf:"varint,3,opt,name=activation,proto3" json:"activation,omitempty"`
+	// The primary has no mutations to add, so a receiver whose log ends with the same mutation is up to date
+	// immediately.
+	Settled       bool   `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"`
+	LastSeq       uint64 `protobuf:"varint,5,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`             // seq of the last mutation in the primary's log
+	LastVersion   uint64 `protobuf:"varint,6,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // version of that mutation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1651,11 +1676,11 @@ func (x *PrepareRequest) GetLastVersion() uint64 {
 type PrepareReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Exists        bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // before this call
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the replica's version before this call
 	LastSeq       uint64                 `protobuf:"varint,3,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
 	Epochs        []*Epoch               `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty"`
-	BaseSeq       uint64                 `protobuf:"varint,5,opt,name=base_seq,json=baseSeq,proto3" json:"base_seq,omitempty"` // the log holds single mutations only after this one
-	Ready         bool                   `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`                    // in step: no CatchUp is needed
+	BaseSeq       uint64                 `protobuf:"varint,5,opt,name=base_seq,json=baseSeq,proto3" json:"base_seq,omitempty"` // the log holds individual mutations only after this seq
+	Ready         bool                   `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`                    // the replica is up to date and needs no CatchUp
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1736,10 +1761,10 @@ type CatchUpRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
 	Source        uint64                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`                  // server id to copy from
-	KeepSeq       uint64                 `protobuf:"varint,3,opt,name=keep_seq,json=keepSeq,proto3" json:"keep_seq,omitempty"` // mutations after this are dropped first
-	Whole         bool                   `protobuf:"varint,4,opt,name=whole,proto3" json:"whole,omitempty"`                    // drop everything and copy the whole log
+	KeepSeq       uint64                 `protobuf:"varint,3,opt,name=keep_seq,json=keepSeq,proto3" json:"keep_seq,omitempty"` // the receiver first drops the mutations after this seq
+	Whole         bool                   `protobuf:"varint,4,opt,name=whole,proto3" json:"whole,omitempty"`                    // the receiver drops all mutations and copies the whole log
 	Activation    uint64                 `protobuf:"varint,5,opt,name=activation,proto3" json:"activation,omitempty"`
-	LastSeq       uint64                 `protobuf:"varint,6,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"` // the source's log end: with keep_seq equal to it there is nothing to copy
+	LastSeq       uint64                 `protobuf:"varint,6,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"` // last seq in the source's log; if it equals keep_seq, there is nothing to copy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1861,13 +1886,14 @@ func (x *CatchUpReply) GetLastSeq() uint64 {
 }
 
 type FetchLogRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // of the configuration under which the copy is made
-	AfterSeq      uint64                 `protobuf:"varint,3,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
-	Whole         bool                   `protobuf:"varint,4,opt,name=whole,proto3" json:"whole,omitempty"`
-	Permit        []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"`                         // of CopyReplicaRequest
-	RoomBytes     int64                  `protobuf:"varint,6,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"` // what the caller has room for: a longer log is refused; 0: not said
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Chunk    uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version  uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // version of the configuration under which the caller makes the copy
+	AfterSeq uint64                 `protobuf:"varint,3,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
+	Whole    bool                   `protobuf:"varint,4,opt,name=whole,proto3" json:"whole,omitempty"`
+	Permit   []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // the permit from CopyReplicaRequest
+	// The caller's free space. The server refuses to send a longer log. 0 means unspecified.
+	RoomBytes     int64 `protobuf:"varint,6,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1946,12 +1972,12 @@ func (x *FetchLogRequest) GetRoomBytes() int64 {
 
 type LogHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	LogOffset     int64                  `protobuf:"varint,1,opt,name=log_offset,json=logOffset,proto3" json:"log_offset,omitempty"` // of data in the sent stream of bytes
+	LogOffset     int64                  `protobuf:"varint,1,opt,name=log_offset,json=logOffset,proto3" json:"log_offset,omitempty"` // offset of data in the byte stream being sent
 	Crc           uint32                 `protobuf:"varint,2,opt,name=crc,proto3" json:"crc,omitempty"`                              // CRC32C of data
 	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
 	LastSeq       uint64                 `protobuf:"varint,4,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
 	CommittedSeq  uint64                 `protobuf:"varint,5,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // in the first frame: about how long the stream will be; 0: not said
+	SizeBytes     int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // in the first frame: the approximate length of the stream; 0 if unspecified
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2081,11 +2107,12 @@ func (x *LogFrame) GetData() []byte {
 }
 
 type CommittedRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`               // the caller's: wait until this is committed
-	Unprepared    uint64                 `protobuf:"varint,4,opt,name=unprepared,proto3" json:"unprepared,omitempty"` // server id of a caller that lost its preparation: the primary prepares its replicas anew
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Seq     uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // the caller's seq; the primary waits until it is committed
+	// The caller's server id, if it has lost its prepared state. The primary then prepares its replicas again.
+	Unprepared    uint64 `protobuf:"varint,4,opt,name=unprepared,proto3" json:"unprepared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2151,7 +2178,7 @@ func (x *CommittedRequest) GetUnprepared() uint64 {
 type CommittedReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	CommittedSeq  uint64                 `protobuf:"varint,1,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"`
-	Activation    uint64                 `protobuf:"varint,2,opt,name=activation,proto3" json:"activation,omitempty"` // under which the primary is active: it has heard from every replica
+	Activation    uint64                 `protobuf:"varint,2,opt,name=activation,proto3" json:"activation,omitempty"` // the primary's current activation, which every replica has answered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2200,11 +2227,12 @@ func (x *CommittedReply) GetActivation() uint64 {
 	return 0
 }
 
-// ActivateRequest tells the primary of a new configuration to bring its replicas into step now.
+// ActivateRequest orders the primary of a new configuration to make its replicas equal now.
 type ActivateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
-	Restarted     []uint64               `protobuf:"varint,2,rep,packed,name=restarted,proto3" json:"restarted,omitempty"` // replicas that were started anew, perhaps since they were prepared: all are prepared again
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Config *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
+	// Replicas whose servers have restarted, possibly after being prepared. The primary prepares all replicas again.
+	Restarted     []uint64 `protobuf:"varint,2,rep,packed,name=restarted,proto3" json:"restarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2299,9 +2327,9 @@ func (x *ActivateReply) GetReplica() *ReplicaState {
 
 type CopyReplicaRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"` // of the existing replicas
+	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"` // the configuration of the existing replicas
 	Source        uint64                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`
-	Permit        []byte                 `protobuf:"bytes,3,opt,name=permit,proto3" json:"permit,omitempty"` // to read the chunk at the source, which has not heard of this server
+	Permit        []byte                 `protobuf:"bytes,3,opt,name=permit,proto3" json:"permit,omitempty"` // lets the receiver read the chunk at the source, which does not know the receiver yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2396,10 +2424,12 @@ func (*CopyReplicaReply) Descriptor() ([]byte, []int) {
 type DeleteReplicasRequest struct {
 	state protoimpl.MessageState        `protogen:"open.v1"`
 	Items []*DeleteReplicasRequest_Item `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
-	// Instead of deleting: for as long as the process lives, serve no read and take no frame of these replicas at the named
-	// or a lower version. They are out of the configuration and may be behind. A server may delete them as well.
+	// Fence the replicas instead of deleting them: until its process exits, the server refuses reads and frames for
+	// them at the given or a lower version. They have left the configuration and may be stale. The server may also
+	// delete them.
 	FenceOnly bool `protobuf:"varint,2,opt,name=fence_only,json=fenceOnly,proto3" json:"fence_only,omitempty"`
-	// Not 0: the chunks are deleted. The replicas count as free from now on, and go when something else needs the room, or after so long.
+	// If not 0, the chunks have been deleted and the replicas become garbage. They count as free space from now on, and
+	// the server removes them when it needs the space or after this time.
 	KeepMs        int64 `protobuf:"varint,3,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2456,6 +2486,7 @@ func (x *DeleteReplicasRequest) GetKeepMs() int64 {
 	return 0
 }
 
+// DeleteReplicasReply lists the replicas that were deleted, never existed, or were kept as the request asked.
 type DeleteReplicasReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deleted       []uint64               `protobuf:"varint,1,rep,packed,name=deleted,proto3" json:"deleted,omitempty"`
@@ -2591,7 +2622,7 @@ func (x *ProbeReply) GetReached() bool {
 type DeleteReplicasRequest_Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // a replica with a higher version is kept
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the server keeps a replica that has a higher version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

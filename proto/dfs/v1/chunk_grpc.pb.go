@@ -44,27 +44,26 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ChunkClient interface {
-	// Write carries mutations from a client to primaries; one stream serves many chunks. Acks come
-	// back in any order, each naming its frame's tag.
+	// Write carries mutations from a client to primaries. One stream serves many chunks. The server sends acks in any
+	// order, each with the tag of its frame.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WriteFrame, WriteAck], error)
 	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadFrame], error)
-	// ReadPlan answers the same question as Read to a client on the same host: with where in the replica's log the bytes lie
-	// (docs/design/read-path.md). UNSUPPORTED: this server hands out no descriptors.
+	// ReadPlan is Read for a client on the same host: it returns where the bytes are in the replica's log
+	// (docs/design/read-path.md). It fails with UNSUPPORTED if this server does not pass file descriptors.
 	ReadPlan(ctx context.Context, in *ReadPlanRequest, opts ...grpc.CallOption) (*ReadPlanReply, error)
-	// Sync returns when everything acknowledged before the call is on stable storage on every replica.
-	// UNSYNCED_LOST: something that the caller names is not there any more.
+	// Sync returns when every mutation acknowledged before the call is on stable storage on every replica. It fails
+	// with UNSYNCED_LOST if the mutation that the caller names has been lost.
 	Sync(ctx context.Context, in *SyncRequest, opts ...grpc.CallOption) (*SyncReply, error)
-	// Stat describes this server's replica; of the primary, with exact, the committed length.
+	// Stat describes this server's replica. If exact is set, the primary returns the committed length.
 	Stat(ctx context.Context, in *ChunkStatRequest, opts ...grpc.CallOption) (*ChunkStatReply, error)
-	// Between chunkservers.
+	// Chunkservers call the RPCs of this group on each other.
 	Forward(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardFrame, ForwardAck], error)
 	Prepare(ctx context.Context, in *PrepareRequest, opts ...grpc.CallOption) (*PrepareReply, error)
 	CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpReply, error)
 	FetchLog(ctx context.Context, in *FetchLogRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogFrame], error)
 	Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error)
-	// From the master.
-	// Probe says whether this server reaches another.
+	// The master calls the RPCs of this group. Probe reports whether this server can reach another chunkserver.
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error)
 	Activate(ctx context.Context, in *ActivateRequest, opts ...grpc.CallOption) (*ActivateReply, error)
 	CopyReplica(ctx context.Context, in *CopyReplicaRequest, opts ...grpc.CallOption) (*CopyReplicaReply, error)
@@ -247,27 +246,26 @@ func (c *chunkClient) DeleteReplicas(ctx context.Context, in *DeleteReplicasRequ
 // All implementations must embed UnimplementedChunkServer
 // for forward compatibility.
 type ChunkServer interface {
-	// Write carries mutations from a client to primaries; one stream serves many chunks. Acks come
-	// back in any order, each naming its frame's tag.
+	// Write carries mutations from a client to primaries. One stream serves many chunks. The server sends acks in any
+	// order, each with the tag of its frame.
 	Write(grpc.BidiStreamingServer[WriteFrame, WriteAck]) error
 	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadFrame]) error
-	// ReadPlan answers the same question as Read to a client on the same host: with where in the replica's log the bytes lie
-	// (docs/design/read-path.md). UNSUPPORTED: this server hands out no descriptors.
+	// ReadPlan is Read for a client on the same host: it returns where the bytes are in the replica's log
+	// (docs/design/read-path.md). It fails with UNSUPPORTED if this server does not pass file descriptors.
 	ReadPlan(context.Context, *ReadPlanRequest) (*ReadPlanReply, error)
-	// Sync returns when everything acknowledged before the call is on stable storage on every replica.
-	// UNSYNCED_LOST: something that the caller names is not there any more.
+	// Sync returns when every mutation acknowledged before the call is on stable storage on every replica. It fails
+	// with UNSYNCED_LOST if the mutation that the caller names has been lost.
 	Sync(context.Context, *SyncRequest) (*SyncReply, error)
-	// Stat describes this server's replica; of the primary, with exact, the committed length.
+	// Stat describes this server's replica. If exact is set, the primary returns the committed length.
 	Stat(context.Context, *ChunkStatRequest) (*ChunkStatReply, error)
-	// Between chunkservers.
+	// Chunkservers call the RPCs of this group on each other.
 	Forward(grpc.BidiStreamingServer[ForwardFrame, ForwardAck]) error
 	Prepare(context.Context, *PrepareRequest) (*PrepareReply, error)
 	CatchUp(context.Context, *CatchUpRequest) (*CatchUpReply, error)
 	FetchLog(*FetchLogRequest, grpc.ServerStreamingServer[LogFrame]) error
 	Committed(context.Context, *CommittedRequest) (*CommittedReply, error)
-	// From the master.
-	// Probe says whether this server reaches another.
+	// The master calls the RPCs of this group. Probe reports whether this server can reach another chunkserver.
 	Probe(context.Context, *ProbeRequest) (*ProbeReply, error)
 	Activate(context.Context, *ActivateRequest) (*ActivateReply, error)
 	CopyReplica(context.Context, *CopyReplicaRequest) (*CopyReplicaReply, error)

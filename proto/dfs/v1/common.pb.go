@@ -24,17 +24,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Caller is on whose behalf an operation runs; permission checks use it.
+// Caller is the identity on whose behalf an operation runs. Permission checks use it.
 type Caller struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Uid          uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid          uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
-	Groups       []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`     // supplementary
-	Capabilities *Capabilities          `protobuf:"bytes,4,opt,name=capabilities,proto3" json:"capabilities,omitempty"` // of a process on a mount, where it has any
-	// The directory that the request may not leave, by its path from the root; empty: none. The master narrows it to that of the
-	// member. From level 10 on.
+	Groups       []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`     // supplementary groups
+	Capabilities *Capabilities          `protobuf:"bytes,4,opt,name=capabilities,proto3" json:"capabilities,omitempty"` // set for a process on a mount, if it has any capabilities
+	// The subtree to which the request is confined, as a path from the root. Empty means no confinement. The master
+	// narrows it to the member's subtree. From apply level 10.
 	Within        []byte `protobuf:"bytes,5,opt,name=within,proto3" json:"within,omitempty"`
-	Key           string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"` // id of the key by which a gateway asks
+	Key           string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"` // id of the key on whose behalf a gateway makes the request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,15 +111,15 @@ func (x *Caller) GetKey() string {
 	return ""
 }
 
-// Capabilities are those of a process, and over the inodes of which owners they count (docs/design/security.md).
+// Capabilities holds a process's capabilities and the inode owners to which they apply (docs/design/security.md).
 type Capabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Set   uint64                 `protobuf:"varint,1,opt,name=set,proto3" json:"set,omitempty"` // as CapEff in /proc/PID/status
-	// They count over inodes whose owner is among these users, and whose group is among these groups: all, or those in the maps
-	// of the process's user namespace. The master takes out of users for whom the client may not ask.
+	// The capabilities apply to inodes whose owner is in users and whose group is in groups. These hold either all ids
+	// or those mapped in the process's user namespace. The master removes users for whom the client may not act.
 	Users         []*IDRange `protobuf:"bytes,2,rep,name=users,proto3" json:"users,omitempty"`
 	Groups        []*IDRange `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
-	Given         []*IDRange `protobuf:"bytes,4,rep,name=given,proto3" json:"given,omitempty"` // groups that files may be given, as the master has it
+	Given         []*IDRange `protobuf:"bytes,4,rep,name=given,proto3" json:"given,omitempty"` // the groups that the process may assign to files, as the master has determined them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -182,7 +182,7 @@ func (x *Capabilities) GetGiven() []*IDRange {
 	return nil
 }
 
-// IDRange is the user or group ids from first to last.
+// IDRange is the range of user or group ids from first to last.
 type IDRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
@@ -235,14 +235,14 @@ func (x *IDRange) GetLast() uint32 {
 	return 0
 }
 
-// Ref names an inode: the one reached from `inode` (0 means the root) along `path`. An empty path is the
-// inode itself. The last symbolic link is followed unless no_follow.
+// Ref names the inode that is reached from `inode` (0 means the root) along `path`. An empty path names `inode`
+// itself. The master follows a final symbolic link unless no_follow is set.
 type Ref struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	NoFollow      bool                   `protobuf:"varint,3,opt,name=no_follow,json=noFollow,proto3" json:"no_follow,omitempty"`
-	Permit        uint64                 `protobuf:"fixed64,4,opt,name=permit,proto3" json:"permit,omitempty"` // as in Attr, for inode
+	Permit        uint64                 `protobuf:"fixed64,4,opt,name=permit,proto3" json:"permit,omitempty"` // the permit for inode, as in Attr
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,13 +323,14 @@ type Attr struct {
 	ChunkSize     int64                  `protobuf:"varint,13,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
 	Replication   uint32                 `protobuf:"varint,14,opt,name=replication,proto3" json:"replication,omitempty"`
 	Inline        bool                   `protobuf:"varint,15,opt,name=inline,proto3" json:"inline,omitempty"`                                      // the file's bytes are in the inode
-	TailOpen      bool                   `protobuf:"varint,16,opt,name=tail_open,json=tailOpen,proto3" json:"tail_open,omitempty"`                  // length was completed by asking the last chunk's primary
+	TailOpen      bool                   `protobuf:"varint,16,opt,name=tail_open,json=tailOpen,proto3" json:"tail_open,omitempty"`                  // the tail is open, and length comes from the last chunk's primary
 	Chunks        int64                  `protobuf:"varint,17,opt,name=chunks,proto3" json:"chunks,omitempty"`                                      // index of the last chunk + 1; 0 when inline
 	Version       uint64                 `protobuf:"varint,18,opt,name=version,proto3" json:"version,omitempty"`                                    // Raft index of the last change of these attributes
-	LengthIsBound bool                   `protobuf:"varint,19,opt,name=length_is_bound,json=lengthIsBound,proto3" json:"length_is_bound,omitempty"` // length is a lower bound: the last chunk's primary could not be asked in time
+	LengthIsBound bool                   `protobuf:"varint,19,opt,name=length_is_bound,json=lengthIsBound,proto3" json:"length_is_bound,omitempty"` // length is a lower bound, because the last chunk's primary could not be reached in time
 	Xattrs        uint32                 `protobuf:"varint,20,opt,name=xattrs,proto3" json:"xattrs,omitempty"`                                      // number of extended attributes
-	Holes         int64                  `protobuf:"varint,21,opt,name=holes,proto3" json:"holes,omitempty"`                                        // bytes below length that hold nothing, as far as they were counted (CommitLengthRequest.counts)
-	// Proves that the member who was told of the inode was told: without it nobody may begin from the inode's number whose certificate names users. Of others it is 0.
+	Holes         int64                  `protobuf:"varint,21,opt,name=holes,proto3" json:"holes,omitempty"`                                        // unwritten bytes below length, as far as they have been counted (CommitLengthRequest.counts)
+	// Proves that the master disclosed this inode to the member. A member whose certificate names users needs it to
+	// start a request from the inode's number. It is 0 for other members.
 	Permit        uint64 `protobuf:"fixed64,22,opt,name=permit,proto3" json:"permit,omitempty"`
 	Acl           []byte `protobuf:"bytes,23,opt,name=acl,proto3" json:"acl,omitempty"` // as in Inode
 	DefaultAcl    []byte `protobuf:"bytes,24,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
@@ -543,15 +544,15 @@ func (x *Attr) GetFlags() uint32 {
 	return 0
 }
 
-// ServerAddr is where a chunkserver answers.
+// ServerAddr is the address of a chunkserver.
 type ServerAddr struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Server uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
 	Addr   string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`
 	Rack   string                 `protobuf:"bytes,3,opt,name=rack,proto3" json:"rack,omitempty"`
 	Alive  bool                   `protobuf:"varint,4,opt,name=alive,proto3" json:"alive,omitempty"`
-	// Of a replica. For a client whose certificate names users: lets it use the chunk there. For a chunkserver that has a replica: by this the one at `server` knows that the configuration is a
-	// master's.
+	// Set for a replica. It lets a client whose certificate names users access the chunk at this server. A chunkserver
+	// that holds a replica uses it to prove to `server` that a master issued the configuration.
 	Permit        []byte `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -622,21 +623,21 @@ func (x *ServerAddr) GetPermit() []byte {
 	return nil
 }
 
-// ChunkConfig is a chunk's configuration: its version and its chain, primary first. It is committed
-// through Raft before anything uses it.
+// ChunkConfig is a chunk's configuration: its version and its chain, primary first. The master commits it through
+// Raft before any server uses it.
 type ChunkConfig struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Replicas      []*ServerAddr          `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	ChunkSize     int64                  `protobuf:"varint,4,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	Replication   uint32                 `protobuf:"varint,5,opt,name=replication,proto3" json:"replication,omitempty"` // wanted
-	Index         int64                  `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`             // which chunk of its file
+	Replication   uint32                 `protobuf:"varint,5,opt,name=replication,proto3" json:"replication,omitempty"` // the target number of replicas
+	Index         int64                  `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`             // the chunk's position in its file
 	Inode         uint64                 `protobuf:"varint,7,opt,name=inode,proto3" json:"inode,omitempty"`
 	Born          bool                   `protobuf:"varint,8,opt,name=born,proto3" json:"born,omitempty"`                                // a length covering this chunk has been committed: replicas must exist
 	Seed          []byte                 `protobuf:"bytes,9,opt,name=seed,proto3" json:"seed,omitempty"`                                 // bytes the primary must store at offset 0 before any other mutation
 	CutLength     int64                  `protobuf:"varint,10,opt,name=cut_length,json=cutLength,proto3" json:"cut_length,omitempty"`    // with cut_version: length the chunk must be truncated to
-	CutVersion    uint64                 `protobuf:"varint,11,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"` // 0: no cut is due
+	CutVersion    uint64                 `protobuf:"varint,11,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"` // version of the pending truncation; 0 if none is pending
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -748,23 +749,25 @@ func (x *ChunkConfig) GetCutVersion() uint64 {
 	return 0
 }
 
-// ReplicaState describes one replica as its chunkserver has it.
+// ReplicaState describes one replica as its chunkserver sees it.
 type ReplicaState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Server        uint64                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"`
-	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Seq           uint64                 `protobuf:"varint,4,opt,name=seq,proto3" json:"seq,omitempty"`                                       // of the last mutation in the log
-	CommittedSeq  uint64                 `protobuf:"varint,5,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"` // highest seq known to be on every replica
-	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`                                 // of the chunk: committed, from its primary; from others with every mutation they hold
-	DiskBytes     int64                  `protobuf:"varint,7,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	State         string                 `protobuf:"bytes,8,opt,name=state,proto3" json:"state,omitempty"`                                 // "valid", "stale", "corrupt", "missing", "unreachable", "copying"
-	LastVersion   uint64                 `protobuf:"varint,9,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // under which the last mutation was ordered; 0: not known
-	CutVersion    uint64                 `protobuf:"varint,10,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`   // at which the chunk was last truncated on the master's order
-	Discarded     bool                   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // the chunk was deleted; the replica stays until the room is needed
-	Old           bool                   `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`                                   // its disk has missed something, and it was not compared with the others since
-	Unusable      bool                   `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                         // of a corrupt one: it cannot be told any more what is in it
-	DiskFailed    bool                   `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`   // its disk is condemned: it does not count, whatever its state
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Chunk        uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Server       uint64                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"`
+	Version      uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Seq          uint64                 `protobuf:"varint,4,opt,name=seq,proto3" json:"seq,omitempty"`                                       // seq of the last mutation in the log
+	CommittedSeq uint64                 `protobuf:"varint,5,opt,name=committed_seq,json=committedSeq,proto3" json:"committed_seq,omitempty"` // highest seq known to be on every replica
+	// The chunk's length. The primary reports the committed length. A secondary includes every mutation that it holds.
+	Length      int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
+	DiskBytes   int64  `protobuf:"varint,7,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	State       string `protobuf:"bytes,8,opt,name=state,proto3" json:"state,omitempty"`                                 // "valid", "stale", "corrupt", "missing", "unreachable", "copying"
+	LastVersion uint64 `protobuf:"varint,9,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // version under which the last mutation was ordered; 0 if unknown
+	CutVersion  uint64 `protobuf:"varint,10,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`   // version of the last applied truncation that the master ordered
+	Discarded   bool   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // garbage: the chunk was deleted, and the replica stays until its space is needed
+	// Stale: the replica's disk has missed writes, and the replica has not been compared with the others since.
+	Old           bool `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
+	Unusable      bool `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                       // the replica is so corrupt that the server cannot determine its contents
+	DiskFailed    bool `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"` // the replica is on a failed disk, so it does not count, whatever its state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

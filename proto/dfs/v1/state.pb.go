@@ -32,7 +32,7 @@ type Inode struct {
 	Gid           uint32                 `protobuf:"varint,3,opt,name=gid,proto3" json:"gid,omitempty"`
 	Nlink         uint32                 `protobuf:"varint,4,opt,name=nlink,proto3" json:"nlink,omitempty"`
 	Rdev          uint32                 `protobuf:"varint,5,opt,name=rdev,proto3" json:"rdev,omitempty"`
-	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"` // committed; a lower bound while tail_open
+	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"` // committed length; a lower bound while tail_open is set
 	AtimeNs       int64                  `protobuf:"varint,7,opt,name=atime_ns,json=atimeNs,proto3" json:"atime_ns,omitempty"`
 	MtimeNs       int64                  `protobuf:"varint,8,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"`
 	CtimeNs       int64                  `protobuf:"varint,9,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"`
@@ -43,23 +43,27 @@ type Inode struct {
 	InlineData    []byte                 `protobuf:"bytes,14,opt,name=inline_data,json=inlineData,proto3" json:"inline_data,omitempty"` // at most InlineMax; absent bytes up to length read as zero
 	TailOpen      bool                   `protobuf:"varint,15,opt,name=tail_open,json=tailOpen,proto3" json:"tail_open,omitempty"`
 	Chunks        int64                  `protobuf:"varint,16,opt,name=chunks,proto3" json:"chunks,omitempty"` // index of the last chunk + 1
-	Parent        uint64                 `protobuf:"varint,17,opt,name=parent,proto3" json:"parent,omitempty"` // of a directory
+	Parent        uint64                 `protobuf:"varint,17,opt,name=parent,proto3" json:"parent,omitempty"` // set for a directory
 	Version       uint64                 `protobuf:"varint,18,opt,name=version,proto3" json:"version,omitempty"`
-	Entries       int64                  `protobuf:"varint,19,opt,name=entries,proto3" json:"entries,omitempty"`                         // of a directory: number of dentries
-	Subdirs       int64                  `protobuf:"varint,20,opt,name=subdirs,proto3" json:"subdirs,omitempty"`                         // of a directory
+	Entries       int64                  `protobuf:"varint,19,opt,name=entries,proto3" json:"entries,omitempty"`                         // for a directory: number of dentries
+	Subdirs       int64                  `protobuf:"varint,20,opt,name=subdirs,proto3" json:"subdirs,omitempty"`                         // for a directory: number of subdirectories
 	Xattrs        uint32                 `protobuf:"varint,21,opt,name=xattrs,proto3" json:"xattrs,omitempty"`                           // number of extended attributes
-	XattrBytes    int64                  `protobuf:"varint,22,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"` // sum of the lengths of their names and values, and 32 for each
-	Holes         int64                  `protobuf:"varint,23,opt,name=holes,proto3" json:"holes,omitempty"`                             // of a file with chunks: bytes below its length that are known to hold nothing
-	// Of a file whose tail is open: who was granted the right to write it behind last; of a directory: who may change names in it behind. 0: nobody.
+	XattrBytes    int64                  `protobuf:"varint,22,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"` // total length of their names and values, plus 32 for each attribute
+	Holes         int64                  `protobuf:"varint,23,opt,name=holes,proto3" json:"holes,omitempty"`                             // for a file with chunks: bytes below its length that are known to be unwritten
+	// For a file with an open tail: the session that was last granted the write-back delegation. For a directory: the
+	// session that holds its delegation. 0 means none.
 	BehindSession uint64 `protobuf:"varint,24,opt,name=behind_session,json=behindSession,proto3" json:"behind_session,omitempty"`
-	BehindNumber  uint64 `protobuf:"varint,25,opt,name=behind_number,json=behindNumber,proto3" json:"behind_number,omitempty"` // of that right
-	FencedAt      uint64 `protobuf:"varint,26,opt,name=fenced_at,json=fencedAt,proto3" json:"fenced_at,omitempty"`             // of a file with chunks: one with a lower version gets a new one before anybody writes to it
-	Awaits        bool   `protobuf:"varint,27,opt,name=awaits,proto3" json:"awaits,omitempty"`                                 // of a file that a session has made behind: nothing was written to it yet, as far as the master knows
-	// The value of system.posix_acl_access, if it has a mask. Its permissions of owner, mask and others do not count: those of mode do.
+	BehindNumber  uint64 `protobuf:"varint,25,opt,name=behind_number,json=behindNumber,proto3" json:"behind_number,omitempty"` // the number of that delegation
+	// For a file with chunks: a chunk whose version is lower than this must get a new version before it is written.
+	FencedAt uint64 `protobuf:"varint,26,opt,name=fenced_at,json=fencedAt,proto3" json:"fenced_at,omitempty"`
+	// A session created the file by write-back, and as far as the master knows the file has not been written yet.
+	Awaits bool `protobuf:"varint,27,opt,name=awaits,proto3" json:"awaits,omitempty"`
+	// The value of system.posix_acl_access, if it has a mask entry. The permissions in mode override its entries for
+	// owner, mask and others.
 	Acl           []byte `protobuf:"bytes,28,opt,name=acl,proto3" json:"acl,omitempty"`
-	DefaultAcl    []byte `protobuf:"bytes,29,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // of a directory: the value of system.posix_acl_default
-	Flags         uint32 `protobuf:"varint,30,opt,name=flags,proto3" json:"flags,omitempty"`                            // of chattr(1), as in linux/fs.h
-	Guarded       bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // a lock on it may be a guard
+	DefaultAcl    []byte `protobuf:"bytes,29,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // for a directory: the value of system.posix_acl_default
+	Flags         uint32 `protobuf:"varint,30,opt,name=flags,proto3" json:"flags,omitempty"`                            // chattr(1) flags, as in linux/fs.h
+	Guarded       bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // the file may have a guarded lock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -468,11 +472,11 @@ type ChunkRecord struct {
 	Seed           []byte                 `protobuf:"bytes,9,opt,name=seed,proto3" json:"seed,omitempty"`
 	CutLength      int64                  `protobuf:"varint,10,opt,name=cut_length,json=cutLength,proto3" json:"cut_length,omitempty"`
 	CutVersion     uint64                 `protobuf:"varint,11,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`
-	Joining        []uint64               `protobuf:"varint,12,rep,packed,name=joining,proto3" json:"joining,omitempty"`                              // replicas that may lack what was acknowledged before they were added
+	Joining        []uint64               `protobuf:"varint,12,rep,packed,name=joining,proto3" json:"joining,omitempty"`                              // replicas that may lack mutations acknowledged before they were added
 	Holes          int64                  `protobuf:"varint,13,opt,name=holes,proto3" json:"holes,omitempty"`                                         // the chunk's part of the file's holes
-	CountedVersion uint64                 `protobuf:"varint,14,opt,name=counted_version,json=countedVersion,proto3" json:"counted_version,omitempty"` // with counted_seq: the mutation as of which they were counted
+	CountedVersion uint64                 `protobuf:"varint,14,opt,name=counted_version,json=countedVersion,proto3" json:"counted_version,omitempty"` // with counted_seq: the mutation as of which holes was counted
 	CountedSeq     uint64                 `protobuf:"varint,15,opt,name=counted_seq,json=countedSeq,proto3" json:"counted_seq,omitempty"`
-	Unsettled      bool                   `protobuf:"varint,16,opt,name=unsettled,proto3" json:"unsettled,omitempty"` // replicas of this version are not known to have been in step
+	Unsettled      bool                   `protobuf:"varint,16,opt,name=unsettled,proto3" json:"unsettled,omitempty"` // the replicas of this version are not known to have been made equal
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -680,7 +684,8 @@ func (x *Garbage) GetDeletedAtNs() int64 {
 	return 0
 }
 
-// Truncation is the value under t/<index>: the entry of that index has truncated a file, and chunkservers may still serve what it has cut off.
+// Truncation is the value under t/<index>. The log entry at that index truncated a file, and chunkservers may still
+// serve the removed bytes.
 type Truncation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -727,17 +732,18 @@ func (x *Truncation) GetInode() uint64 {
 
 // SessionRecord is the value under s/<session>.
 type SessionRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"` // free text: host, pid, program
-	CreatedAtNs   int64                  `protobuf:"varint,2,opt,name=created_at_ns,json=createdAtNs,proto3" json:"created_at_ns,omitempty"`
-	TtlNs         int64                  `protobuf:"varint,3,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
-	Nonce         uint64                 `protobuf:"varint,4,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	LockedFiles   int64                  `protobuf:"varint,5,opt,name=locked_files,json=lockedFiles,proto3" json:"locked_files,omitempty"` // number of values under h/<session>
-	Ending        bool                   `protobuf:"varint,6,opt,name=ending,proto3" json:"ending,omitempty"`                              // it has ended for its client; its locks are being taken away
-	Caches        bool                   `protobuf:"varint,10,opt,name=caches,proto3" json:"caches,omitempty"`                             // it may hold cache leases
-	Reserved      []uint64               `protobuf:"varint,11,rep,packed,name=reserved,proto3" json:"reserved,omitempty"`                  // first numbers of the spans of inode numbers that it may give to new files, the latest two
-	Member        string                 `protobuf:"bytes,12,opt,name=member,proto3" json:"member,omitempty"`                              // whose it is, as in its certificate; empty: anybody's
-	Told          uint64                 `protobuf:"varint,13,opt,name=told,proto3" json:"told,omitempty"`                                 // number of the latest change of names that it has made behind, and that is made here
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Client      string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"` // free text: host, pid, program
+	CreatedAtNs int64                  `protobuf:"varint,2,opt,name=created_at_ns,json=createdAtNs,proto3" json:"created_at_ns,omitempty"`
+	TtlNs       int64                  `protobuf:"varint,3,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
+	Nonce       uint64                 `protobuf:"varint,4,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	LockedFiles int64                  `protobuf:"varint,5,opt,name=locked_files,json=lockedFiles,proto3" json:"locked_files,omitempty"` // number of values under h/<session>
+	Ending      bool                   `protobuf:"varint,6,opt,name=ending,proto3" json:"ending,omitempty"`                              // the session has ended for its client, and the master is releasing its locks
+	Caches      bool                   `protobuf:"varint,10,opt,name=caches,proto3" json:"caches,omitempty"`                             // the session may hold cache leases
+	// The first numbers of the two latest ranges of inode numbers that the session may assign to new files.
+	Reserved      []uint64 `protobuf:"varint,11,rep,packed,name=reserved,proto3" json:"reserved,omitempty"`
+	Member        string   `protobuf:"bytes,12,opt,name=member,proto3" json:"member,omitempty"` // the member that owns the session, as in its certificate; empty if any member may use it
+	Told          uint64   `protobuf:"varint,13,opt,name=told,proto3" json:"told,omitempty"`    // number of the session's latest write-back directory operation that has been applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -842,7 +848,7 @@ func (x *SessionRecord) GetTold() uint64 {
 	return 0
 }
 
-// NonceRecord is the value under n/<nonce>: the session that an OpenSession with this nonce made.
+// NonceRecord is the value under n/<nonce>: the session that an OpenSession with this nonce created.
 type NonceRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -943,8 +949,8 @@ func (x *CachedReply) GetResult() []byte {
 // FileLocks is the value under l/<inode>: the locks held on a file, in order of first byte, session, owner.
 type FileLocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Flock         []*HeldLock            `protobuf:"bytes,1,rep,name=flock,proto3" json:"flock,omitempty"` // on the whole file
-	Posix         []*HeldLock            `protobuf:"bytes,2,rep,name=posix,proto3" json:"posix,omitempty"` // on ranges
+	Flock         []*HeldLock            `protobuf:"bytes,1,rep,name=flock,proto3" json:"flock,omitempty"` // whole-file locks
+	Posix         []*HeldLock            `protobuf:"bytes,2,rep,name=posix,proto3" json:"posix,omitempty"` // byte-range locks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -996,13 +1002,13 @@ func (x *FileLocks) GetPosix() []*HeldLock {
 type HeldLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Owner         uint64                 `protobuf:"fixed64,2,opt,name=owner,proto3" json:"owner,omitempty"` // drawn by the client
-	First         int64                  `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`  // bytes, both inclusive
+	Owner         uint64                 `protobuf:"fixed64,2,opt,name=owner,proto3" json:"owner,omitempty"` // chosen at random by the client
+	First         int64                  `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`  // first and last are inclusive byte offsets
 	Last          int64                  `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
 	Exclusive     bool                   `protobuf:"varint,5,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	Pid           uint32                 `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
-	Since         uint64                 `protobuf:"varint,7,opt,name=since,proto3" json:"since,omitempty"` // index of the command that granted it
-	Guard         bool                   `protobuf:"varint,8,opt,name=guard,proto3" json:"guard,omitempty"` // no other session may write the file
+	Since         uint64                 `protobuf:"varint,7,opt,name=since,proto3" json:"since,omitempty"` // index of the command that granted the lock (the fencing token)
+	Guard         bool                   `protobuf:"varint,8,opt,name=guard,proto3" json:"guard,omitempty"` // a guarded lock: no other session may write the file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1130,7 +1136,8 @@ func (*LockMark) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
-// ClockRecord is the value under z/clock: a time by which a command was dated, from level 1 on. No later command is dated more than a tenth of a second behind it, unless a clock was wrong.
+// ClockRecord is the value under z/clock, from apply level 1: the timestamp of a command. No later command has a
+// timestamp more than 0.1 s earlier, unless a clock was wrong.
 type ClockRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TimeNs        int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
@@ -1175,7 +1182,7 @@ func (x *ClockRecord) GetTimeNs() int64 {
 	return 0
 }
 
-// UsedRecord is the value under z/used, from level 10 on: at most one entry for each day in UTC, the oldest first.
+// UsedRecord is the value under z/used, from apply level 10. It has at most one entry per UTC day, oldest first.
 type UsedRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Days          []*DayUsed             `protobuf:"bytes,1,rep,name=days,proto3" json:"days,omitempty"`
@@ -1220,14 +1227,14 @@ func (x *UsedRecord) GetDays() []*DayUsed {
 	return nil
 }
 
-// Orphan is the value under o/<inode>: no name left, perhaps still open.
+// Orphan is the value under o/<inode>: an inode that has no name left but may still be open.
 type Orphan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnlinkedAtNs  int64                  `protobuf:"varint,1,opt,name=unlinked_at_ns,json=unlinkedAtNs,proto3" json:"unlinked_at_ns,omitempty"`
 	Subtree       bool                   `protobuf:"varint,2,opt,name=subtree,proto3" json:"subtree,omitempty"`                         // a detached directory whose contents are to be reclaimed
-	NamesGone     []byte                 `protobuf:"bytes,3,opt,name=names_gone,json=namesGone,proto3" json:"names_gone,omitempty"`     // of a directory: the last name that its removal has taken; those up to it are gone
-	ChunksGone    int64                  `protobuf:"varint,4,opt,name=chunks_gone,json=chunksGone,proto3" json:"chunks_gone,omitempty"` // of a file: index of the first chunk that its removal has not taken
-	Linkable      uint64                 `protobuf:"varint,5,opt,name=linkable,proto3" json:"linkable,omitempty"`                       // of a file that was made without a name: the session that may give it one
+	NamesGone     []byte                 `protobuf:"bytes,3,opt,name=names_gone,json=namesGone,proto3" json:"names_gone,omitempty"`     // for a directory: reclamation has removed all names up to and including this one
+	ChunksGone    int64                  `protobuf:"varint,4,opt,name=chunks_gone,json=chunksGone,proto3" json:"chunks_gone,omitempty"` // for a file: index of the first chunk that reclamation has not removed
+	Linkable      uint64                 `protobuf:"varint,5,opt,name=linkable,proto3" json:"linkable,omitempty"`                       // for a file that was created without a name: the session that may link it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1299,12 +1306,14 @@ func (x *Orphan) GetLinkable() uint64 {
 
 // ServerRecord is the value under z/server/<id>: a chunkserver that has ever registered.
 type ServerRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Addr          string                 `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`
-	Rack          string                 `protobuf:"bytes,2,opt,name=rack,proto3" json:"rack,omitempty"`
-	FirstSeenNs   int64                  `protobuf:"varint,3,opt,name=first_seen_ns,json=firstSeenNs,proto3" json:"first_seen_ns,omitempty"`
-	Draining      bool                   `protobuf:"varint,4,opt,name=draining,proto3" json:"draining,omitempty"` // it is being emptied, and gets no replicas
-	Noted         uint64                 `protobuf:"varint,5,opt,name=noted,proto3" json:"noted,omitempty"`       // index that all its disks are known to have noted: what comes back with less has missed something
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Addr        string                 `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`
+	Rack        string                 `protobuf:"bytes,2,opt,name=rack,proto3" json:"rack,omitempty"`
+	FirstSeenNs int64                  `protobuf:"varint,3,opt,name=first_seen_ns,json=firstSeenNs,proto3" json:"first_seen_ns,omitempty"`
+	Draining    bool                   `protobuf:"varint,4,opt,name=draining,proto3" json:"draining,omitempty"` // the server is being drained and receives no new replicas
+	// The index that all of the server's disks are known to have recorded. A disk that returns with a lower one is
+	// stale.
+	Noted         uint64 `protobuf:"varint,5,opt,name=noted,proto3" json:"noted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1374,23 +1383,25 @@ func (x *ServerRecord) GetNoted() uint64 {
 	return 0
 }
 
-// MasterRecord is the value under z/master/<id>: a master of the cluster, or one that was.
+// MasterRecord is the value under z/master/<id>: a current or former master of the cluster.
 type MasterRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                         // of its machine
-	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`                         // that clients and chunkservers dial
-	RaftAddr      string                 `protobuf:"bytes,3,opt,name=raft_addr,json=raftAddr,proto3" json:"raft_addr,omitempty"` // that other masters dial
-	Level         uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`                      // the highest that its software knows
-	Software      string                 `protobuf:"bytes,5,opt,name=software,proto3" json:"software,omitempty"`
-	Removed       bool                   `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"`                   // and its id is refused
-	Noted         uint64                 `protobuf:"varint,7,opt,name=noted,proto3" json:"noted,omitempty"`                       // index up to which it is known to have had the log: with less it comes from an old copy of its disk
-	Full          bool                   `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`                         // its disk is nearly full: it is not to lead
-	BackupNs      int64                  `protobuf:"varint,9,opt,name=backup_ns,json=backupNs,proto3" json:"backup_ns,omitempty"` // when the latest backup was made that it knows of; 0: none
-	Summed        uint64                 `protobuf:"varint,10,opt,name=summed,proto3" json:"summed,omitempty"`                    // the latest index at which it has noted the hash of its state; 0: none since it started
-	Sum           []byte                 `protobuf:"bytes,11,opt,name=sum,proto3" json:"sum,omitempty"`                           // that hash
-	Differs       []string               `protobuf:"bytes,12,rep,name=differs,proto3" json:"differs,omitempty"`                   // masters whose state had another hash at an index at which it knows its own
-	Only          []string               `protobuf:"bytes,13,rep,name=only,proto3" json:"only,omitempty"`                         // some of those who call it, and know no other master
-	Deployment    string                 `protobuf:"bytes,14,opt,name=deployment,proto3" json:"deployment,omitempty"`             // in which the addresses hold; empty: the original one
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                         // the name of the master's machine
+	Addr     string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`                         // the address that clients and chunkservers dial
+	RaftAddr string                 `protobuf:"bytes,3,opt,name=raft_addr,json=raftAddr,proto3" json:"raft_addr,omitempty"` // the address that other masters dial
+	Level    uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`                      // the highest apply level that the master's software supports
+	Software string                 `protobuf:"bytes,5,opt,name=software,proto3" json:"software,omitempty"`
+	Removed  bool                   `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"` // the master was removed, and the cluster refuses its id
+	// The index up to which the master is known to have had the log. If it returns with less, it was started from an
+	// old copy of its disk.
+	Noted         uint64   `protobuf:"varint,7,opt,name=noted,proto3" json:"noted,omitempty"`
+	Full          bool     `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`                         // the master's disk is nearly full, so it should not lead
+	BackupNs      int64    `protobuf:"varint,9,opt,name=backup_ns,json=backupNs,proto3" json:"backup_ns,omitempty"` // time of the latest backup that the master knows of; 0 if none
+	Summed        uint64   `protobuf:"varint,10,opt,name=summed,proto3" json:"summed,omitempty"`                    // the latest index at which the master recorded a hash of its state; 0 if none since it started
+	Sum           []byte   `protobuf:"bytes,11,opt,name=sum,proto3" json:"sum,omitempty"`                           // the state hash at that index
+	Differs       []string `protobuf:"bytes,12,rep,name=differs,proto3" json:"differs,omitempty"`                   // masters whose state hash differed from this master's at the same index
+	Only          []string `protobuf:"bytes,13,rep,name=only,proto3" json:"only,omitempty"`                         // a sample of this master's callers that know no other master
+	Deployment    string   `protobuf:"bytes,14,opt,name=deployment,proto3" json:"deployment,omitempty"`             // the deployment in which the addresses are valid; empty for the original one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1523,7 +1534,7 @@ func (x *MasterRecord) GetDeployment() string {
 	return ""
 }
 
-// Counters is the value under z/counters: next ids and totals, kept in step with every command.
+// Counters is the value under z/counters: the next ids and the totals. Every command keeps them up to date.
 type Counters struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NextInode     uint64                 `protobuf:"varint,1,opt,name=next_inode,json=nextInode,proto3" json:"next_inode,omitempty"`
@@ -1533,10 +1544,10 @@ type Counters struct {
 	Chunks        int64                  `protobuf:"varint,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
 	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`          // sum of committed lengths
 	Orphans       int64                  `protobuf:"varint,7,opt,name=orphans,proto3" json:"orphans,omitempty"`      // values under o/
-	Subtrees      int64                  `protobuf:"varint,8,opt,name=subtrees,proto3" json:"subtrees,omitempty"`    // those of them that are detached directories with contents
+	Subtrees      int64                  `protobuf:"varint,8,opt,name=subtrees,proto3" json:"subtrees,omitempty"`    // orphans that are detached directories with contents
 	Garbage       int64                  `protobuf:"varint,9,opt,name=garbage,proto3" json:"garbage,omitempty"`      // values under g/
 	Protected     int64                  `protobuf:"varint,10,opt,name=protected,proto3" json:"protected,omitempty"` // inodes that are immutable or append-only
-	Acls          bool                   `protobuf:"varint,11,opt,name=acls,proto3" json:"acls,omitempty"`           // some inode has had an ACL
+	Acls          bool                   `protobuf:"varint,11,opt,name=acls,proto3" json:"acls,omitempty"`           // at least one inode has ever had an ACL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1653,7 +1664,7 @@ type ClusterRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	FormattedAtNs int64                  `protobuf:"varint,2,opt,name=formatted_at_ns,json=formattedAtNs,proto3" json:"formatted_at_ns,omitempty"`
-	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // that commands are applied by (docs/design/metadata.md)
+	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // the current apply level (docs/design/metadata.md)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1709,17 +1720,21 @@ func (x *ClusterRecord) GetLevel() uint32 {
 	return 0
 }
 
-// TokenRecord is the value under z/token/<SHA-256 of its secret>: who has the token can become a member.
+// TokenRecord is the value under z/token/<SHA-256 of its secret>: a join token, whose bearer can become a member.
 type TokenRecord struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Role           string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
-	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // that its bearer gets; empty: the bearer says
-	EndsNs         int64                  `protobuf:"varint,3,opt,name=ends_ns,json=endsNs,proto3" json:"ends_ns,omitempty"`
-	Joins          uint32                 `protobuf:"varint,4,opt,name=joins,proto3" json:"joins,omitempty"`  // how many members it can make
-	Joined         []*TokenRecord_Joined  `protobuf:"bytes,5,rep,name=joined,proto3" json:"joined,omitempty"` // those that it has made
-	Users          string                 `protobuf:"bytes,6,opt,name=users,proto3" json:"users,omitempty"`   // on whose behalf its bearer may ask, and for what, as package auth writes it; empty: everybody's
-	Maker          string                 `protobuf:"bytes,20,opt,name=maker,proto3" json:"maker,omitempty"`  // role and name of who has made it, as in "admin/ann"; "master": a master, as 'dfs init' has it do; "ca-key": who has the authority's key; empty: not known
-	MakerAdmission uint64                 `protobuf:"varint,21,opt,name=maker_admission,json=makerAdmission,proto3" json:"maker_admission,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Role   string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // the name that the bearer gets; if empty, the bearer chooses
+	EndsNs int64                  `protobuf:"varint,3,opt,name=ends_ns,json=endsNs,proto3" json:"ends_ns,omitempty"`
+	Joins  uint32                 `protobuf:"varint,4,opt,name=joins,proto3" json:"joins,omitempty"`  // how many members the token can admit
+	Joined []*TokenRecord_Joined  `protobuf:"bytes,5,rep,name=joined,proto3" json:"joined,omitempty"` // the members that the token has admitted
+	// The users on whose behalf the bearer may act, and what it may do, in the format of package auth. Empty means all
+	// users.
+	Users string `protobuf:"bytes,6,opt,name=users,proto3" json:"users,omitempty"`
+	// The token's creator: a role and name, as in "admin/ann"; "master" for a master, as during 'dfs init'; "ca-key"
+	// for a holder of the certificate authority's key; or empty if unknown.
+	Maker          string `protobuf:"bytes,20,opt,name=maker,proto3" json:"maker,omitempty"`
+	MakerAdmission uint64 `protobuf:"varint,21,opt,name=maker_admission,json=makerAdmission,proto3" json:"maker_admission,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1810,14 +1825,14 @@ func (x *TokenRecord) GetMakerAdmission() uint64 {
 	return 0
 }
 
-// MemberRecord is the value under z/member/<role>/<name>: who has, or had, a certificate.
+// MemberRecord is the value under z/member/<role>/<name>: a machine that has or had a certificate.
 type MemberRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Admission     uint64                 `protobuf:"varint,1,opt,name=admission,proto3" json:"admission,omitempty"` // that counts; certificates of earlier ones do not
+	Admission     uint64                 `protobuf:"varint,1,opt,name=admission,proto3" json:"admission,omitempty"` // the current admission number; certificates of earlier admissions are invalid
 	SinceNs       int64                  `protobuf:"varint,2,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`
 	Expelled      bool                   `protobuf:"varint,3,opt,name=expelled,proto3" json:"expelled,omitempty"`
 	Users         string                 `protobuf:"bytes,4,opt,name=users,proto3" json:"users,omitempty"`                              // as in TokenRecord
-	AdmittedBy    string                 `protobuf:"bytes,20,opt,name=admitted_by,json=admittedBy,proto3" json:"admitted_by,omitempty"` // maker of the token by which it came
+	AdmittedBy    string                 `protobuf:"bytes,20,opt,name=admitted_by,json=admittedBy,proto3" json:"admitted_by,omitempty"` // the creator of the token with which the member joined
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1887,14 +1902,17 @@ func (x *MemberRecord) GetAdmittedBy() string {
 	return ""
 }
 
-// SettingRecord is the value under z/setting/<name>: a setting of the cluster that somebody has set, or that the master's configuration has.
+// SettingRecord is the value under z/setting/<name>: a cluster setting that was set by a call or in the master's
+// configuration.
 type SettingRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Value         string                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`                                   // as the configuration file has it; empty: the default
-	SetBy         string                 `protobuf:"bytes,2,opt,name=set_by,json=setBy,proto3" json:"set_by,omitempty"`                      // member, or address, that has set the value, or the default, by a call; empty: it is the configuration's
-	SinceNs       int64                  `protobuf:"varint,3,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`               // when the value was set
-	Configured    string                 `protobuf:"bytes,4,opt,name=configured,proto3" json:"configured,omitempty"`                         // what the master's configuration had at its last start; empty: nothing
-	ConfiguredIn  string                 `protobuf:"bytes,5,opt,name=configured_in,json=configuredIn,proto3" json:"configured_in,omitempty"` // file, variable or flag
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Value string                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"` // in the syntax of the configuration file; empty means the default
+	// The member or address that set the value, or reset it to the default, by a call. Empty if the value comes from
+	// the configuration.
+	SetBy         string `protobuf:"bytes,2,opt,name=set_by,json=setBy,proto3" json:"set_by,omitempty"`
+	SinceNs       int64  `protobuf:"varint,3,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`               // when the value was set
+	Configured    string `protobuf:"bytes,4,opt,name=configured,proto3" json:"configured,omitempty"`                         // the value in the master's configuration at its last start; empty if there was none
+	ConfiguredIn  string `protobuf:"bytes,5,opt,name=configured_in,json=configuredIn,proto3" json:"configured_in,omitempty"` // the file, variable or flag that supplied that value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
