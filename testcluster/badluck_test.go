@@ -343,7 +343,7 @@ func TestFewerThanMinReplicas(t *testing.T) {
 			t.Errorf("append with one replica of at least two: %v", err)
 		}
 		_ = f.Close() // fails as well
-		wantErr(t, "new file", c.WriteFile(ctx, "/g", want, 0o644), dfserr.ErrTooFewReplicas, "1 of 4 known chunkservers", "it takes 2")
+		wantErr(t, "new file", c.WriteFile(ctx, "/g", want, 0o644), dfserr.ErrTooFewReplicas, "1 of 4 known chunkservers", "but 2 are needed")
 		wantContent(ctx, t, c, "/f", want)
 		for i := range 4 {
 			cl.starts(ctx, t, i)
