@@ -37,7 +37,7 @@ func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed boo
 	if modified = f.modified; !modified && !(f.tailOpen && last) {
 		return false, false, nil
 	}
-	f.modified, f.recording = false, make(chan struct{})
+	f.modified, f.wasModified, f.recording = false, modified, make(chan struct{})
 	return modified, true, nil
 }
 
@@ -47,14 +47,14 @@ func (f *File) endRecord(again bool) {
 	defer f.mu.Unlock()
 	f.modified = f.modified || again
 	close(f.recording)
-	f.recording = nil
+	f.recording, f.wasModified = nil, false
 }
 
 // Unrecorded reports whether chunks were written since the modification time was last recorded.
 func (f *File) Unrecorded() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.modified || f.recording != nil
+	return f.modified || f.wasModified
 }
 
 // Record sends the file's length and modification time to the leader, if they have changed, and
