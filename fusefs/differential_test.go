@@ -25,12 +25,12 @@ import (
 var (
 	differentialCalls = flag.Int("differential-calls", 0, "calls of TestDifferential; 0: 1,000, with the race detector 250")
 	shrinkRuns        = flag.Int("differential-shrink", 400, "how often TestDifferential replays a failing sequence, at most, to shorten it")
+	maxFailures       = flag.Int("differential-failures", 10, "failing sequences after which TestDifferential stops")
 	differentialSeed  = flag.Uint64("differential-seed", 1, "seed of the first sequence of TestDifferential; 0: draw one")
 )
 
 const (
 	sequenceCalls = 250 // a sequence begins in an empty directory, and has its own seed
-	maxFailures   = 10  // sequences
 	treeEvery     = 100 // calls between comparisons of the whole tree
 )
 
@@ -68,7 +68,7 @@ func TestDifferential(t *testing.T) {
 		seed = rand.Uint64() >> 1
 	}
 	t.Logf("-differential-seed=%d", seed)
-	for done, failures := 0, 0; done < calls && failures < maxFailures; done, seed = done+sequenceCalls, seed+1 {
+	for done, failures := 0, 0; done < calls && failures < *maxFailures; done, seed = done+sequenceCalls, seed+1 {
 		if made, difference := d.run(newGenerator(t, seed).next); difference != "" {
 			failures++
 			made, difference = shrink(made, difference, func(calls []call) ([]call, string) { return d.run(replay(calls)) })
