@@ -56,6 +56,12 @@ func declaredDifferences() []declaredDifference {
 			_, _ = os.Stat(e.mounted.path(e.mount, e.path)) // shows the kernel the present ones
 			return false
 		}},
+		{"the new owner can get EPERM until it calls `fstat`", beforeCall, func(e *event) bool {
+			if e.is("fchmod", "fchown") && e.user != 0 && int(e.stat().Uid) == int(users[e.user].uid) {
+				_, _ = os.Stat(e.mounted.files[e.slot].procPath()) // shows the kernel the present owner
+			}
+			return false
+		}},
 		{"`fcntl` can set or clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
 		}},
