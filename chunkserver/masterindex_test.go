@@ -27,6 +27,7 @@ func TestOldMasterIsRejected(t *testing.T) {
 			t.Fatalf("a restored master is not obeyed (noted: %d)", nd.srv().store().MaxMasterIndex())
 		}
 		tell(101)
+		time.Sleep(dfs.LongestServingLease) // the restored master may have granted a lease just before
 		if leads() {
 			t.Error("the old master is obeyed")
 		}
