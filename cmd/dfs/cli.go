@@ -29,7 +29,7 @@ import (
 
 // These are set by the linker (make build) and read-only otherwise.
 var (
-	version = "0.1.0"
+	version = "0.3.0"
 	commit  = "unknown"
 	date    = "unknown" // of the commit
 )
