@@ -311,6 +311,17 @@ func (d *downstream) ackedWithin(within time.Duration) bool {
 	return time.Duration(d.quietChecks)*watchInterval < within
 }
 
+// makesProgress reports whether there is evidence that an unacknowledged mutation is merely behind
+// a slow link. timeout is the mutation's timeout. Only housekeeping may call makesProgress.
+func (d *downstream) makesProgress(now time.Time, timeout time.Duration) bool {
+	if d.hops > 0 && d.ackedWithin(timeout) {
+		return true // the successor may be waiting for a server further down the chain
+	}
+	// gRPC accepts a whole frame at once, and a link that many connections share can take longer
+	// than a timeout to deliver it. The connection then carries data while nothing is acknowledged.
+	return now.Sub(d.progressAt) <= timeout && !d.ackedWithin(d.srv.cfg.StallTimeout)
+}
+
 // blocked reports whether the successor has stopped reading: the current send has lasted longer
 // than timeout, or progressFactor times as long if the connection still carries data.
 func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {

@@ -221,6 +221,14 @@ func (c *chunk) ackUpstreamLocked() *forwardStream {
 	return c.upstream
 }
 
+// repeatAckLocked queues a secondary's last acknowledgement again, if its own log is up to date.
+// That shows the predecessor that this server is waiting for a slow link, and not for its disk.
+func (c *chunk) repeatAckLocked() {
+	if c.role == roleSecondary && c.upstream != nil && c.localSeq >= c.sentSeq {
+		c.upstream.ack(outAck{chunk: c.id, version: c.promised, activation: c.activation, seq: c.replicatedSeqLocked()})
+	}
+}
+
 // parseForwarded converts a predecessor's frame into a mutation. The store verifies the checksums.
 func parseForwarded(w *work, chunkSize int64) (*store.Mutation, error) {
 	l, m, n := w.link, &w.mutation, int64(w.frame.Len())

@@ -119,6 +119,37 @@ func TestSlowChunkserverLink(t *testing.T) {
 	})
 }
 
+// TestFrameSlowerThanItsTimeout: a chunkserver keeps its replicas while a single frame is still
+// arriving, wherever it is in the chain. That happens when many connections share a slow link.
+func TestFrameSlowerThanItsTimeout(t *testing.T) {
+	seen := &logLines{texts: []string{"next replica in the chain failed"}}
+	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: seen})
+	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.Logger, c.StallTimeout = log, time.Second }}
+	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		f, err := c.Create(ctx, "/f", 0o644)
+		check(t, err)
+		_, err = f.Write(pattern(dfs.FrameSize, 1))
+		check(t, err)
+		check(t, f.Sync(ctx))
+		for i := range cl.servers {
+			// A frame takes 10 s per slow hop. The last hop's timeout is 5 s, and the first one's
+			// 7.5 s.
+			cl.Net.SetRate(ChunkserverHost(i), dfs.FrameSize/10)
+			_, err = f.WriteAt(pattern(dfs.FrameSize, 2), 0)
+			check(t, err)
+			check(t, f.Sync(ctx))
+			cl.Net.SetRate(ChunkserverHost(i), 0)
+		}
+		check(t, f.Close())
+		seen.mu.Lock()
+		defer seen.mu.Unlock()
+		if len(seen.lines) > 0 {
+			t.Errorf("%d replicas were taken for failed, first: %s", len(seen.lines), seen.lines[0])
+		}
+	})
+}
+
 // TestSlowCopy: a lost replica is copied to a chunkserver behind 5 Mbit/s in one go.
 func TestSlowCopy(t *testing.T) {
 	const files, size = 6, 4 * dfs.MiB
