@@ -144,7 +144,7 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count after a restart")
 		}
-		latest := backup.Kept{Index: w.m.db.Applied(), Time: w.m.dir.NewestBackup()}
+		latest := backup.Kept{Index: w.m.db.Applied(), Time: time.Unix(0, w.m.dir.BackupReport().GetMadeAtNs())}
 		if err := w.m.dir.RecordBackup(latest, time.Now().Add(-52*time.Hour)); err != nil { // twice as long as one counts
 			t.Fatal(err)
 		}

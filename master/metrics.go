@@ -8,7 +8,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
-	"dfs/master/cluster"
 )
 
 // counters are the process's metrics that the meter does not cover.
@@ -70,59 +69,68 @@ type Figures struct {
 	Risks                             Risks
 }
 
-// Figures returns the cluster's current metrics. It returns ErrNotLeader if this master knows no
-// leader, and ErrUnavailable if it is starting or has failed.
-func (m *Master) Figures() (Figures, error) {
+// CheckServing returns ErrNotLeader if this master knows no leader, and ErrUnavailable if it is
+// starting or has failed. Its cost does not depend on the cluster's size.
+func (m *Master) CheckServing() error {
+	_, err := m.serving()
+	return err
+}
+
+// serving implements CheckServing. It returns the leader's services, or nil on a follower.
+func (m *Master) serving() (*leader, error) {
 	if !m.isOpen() {
-		return Figures{}, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
 	}
 	l, err := m.lead()
 	if errors.Is(err, dfserr.ErrNotLeader) && m.group.LeaderKnown() {
-		return Figures{Applied: m.node.Applied()}, nil
+		return nil, nil
 	}
+	return l, err
+}
+
+// Figures returns the cluster's current metrics. It fails when CheckServing does.
+func (m *Master) Figures() (Figures, error) {
+	l, err := m.serving()
 	if err != nil {
 		return Figures{}, err
+	}
+	if l == nil {
+		return Figures{Applied: m.node.Applied()}, nil
 	}
 	v, err := l.View()
 	if err != nil {
 		return Figures{}, err
 	}
 	defer v.Close()
-	stats, err := v.Stats()
+	report, err := l.admin.Report(v)
 	if err != nil {
 		return Figures{}, err
 	}
-	space, standing := l.replicas.Totals(), l.replicas.RepairStatus()
+	totals := report.GetTotals()
 	f := Figures{
-		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
-		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,
-		Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
-		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.NewestBackup(),
+		Leads: true, Applied: v.Index(), Inodes: totals.GetInodes(), Chunks: totals.GetChunks(), Bytes: totals.GetDataBytes(),
+		Capacity: totals.GetCapacityBytes(), Free: totals.GetFreeBytes(),
+		UnderReplicated: report.GetUnderReplicated(), Missing: report.GetMissing(), Corrupt: report.GetCorrupt(),
+		Waiting: report.GetWaiting(), Counted: report.GetRepairsCounted(), Repairs: int(report.GetRepairsRunning()),
+		SafeMode: report.GetSafeMode(), Lag: map[string]int64{},
 	}
-	if f.Risks, err = l.risks(v); err != nil {
+	if f.Risks, err = l.risks(v, report); err != nil {
 		return Figures{}, err
 	}
 	f.Sessions, _ = l.sessions.Counts()
-	f.Lag = map[string]int64{}
 	for _, n := range m.node.Members() {
 		if n.ID != m.node.ID() {
 			f.Lag[n.ID] = max(0, int64(m.node.Last())-int64(n.Last))
 		}
 	}
-	masters, err := v.Masters()
-	if err != nil {
-		return Figures{}, err
+	if at := report.GetBackup().GetMadeAtNs(); at != 0 {
+		f.Backup = time.Unix(0, at)
 	}
-	for _, r := range masters { // another master may have made the latest backup
-		if at := time.Unix(0, r.GetBackupNs()); r.GetBackupNs() != 0 && at.After(f.Backup) {
-			f.Backup = at
-		}
-	}
-	for _, s := range l.replicas.Servers() {
-		switch s.State {
-		case cluster.Live:
+	for _, s := range report.GetServers() {
+		switch s.GetState() {
+		case "live":
 			f.Live++
-		case cluster.Dead:
+		case "dead":
 			f.Dead++
 		default:
 			f.Away++

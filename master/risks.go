@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // masterDownAfter is how long the leader waits for another master before Risks counts it as down.
@@ -29,12 +30,8 @@ type Risks struct {
 	BackupScheduled, BackupFailed, BackupOnMasterDisk bool
 }
 
-// risks reads the same reports as dfs admin health, without waiting for a quorum.
-func (l *leader) risks(v *fsm.View) (Risks, error) {
-	report, err := l.admin.Report(v)
-	if err != nil {
-		return Risks{}, err
-	}
+// risks uses the same reports as dfs admin health, without waiting for a quorum.
+func (l *leader) risks(v *fsm.View, report *dfsv1.ClusterReportReply) (Risks, error) {
 	records, err := v.Masters()
 	if err != nil {
 		return Risks{}, err

@@ -53,13 +53,6 @@ func (d *Dir) loadBackup() {
 	}
 }
 
-// NewestBackup returns the time of the latest known backup, or the zero time.
-func (d *Dir) NewestBackup() time.Time {
-	d.backups.mu.Lock()
-	defer d.backups.mu.Unlock()
-	return d.backups.latest.Time
-}
-
 // RemoteBackupAt returns when a caller last stored a backup elsewhere.
 func (d *Dir) RemoteBackupAt() time.Time {
 	d.backups.mu.Lock()

@@ -40,8 +40,12 @@ func MetricsEndpoint(address, prefix, version string, of metricsSource) httpEndp
 	registry.MustRegister(collector{of, prefix, version}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	check := func() error { return of.CollectMetrics(MetricSink{prefix, func(prometheus.Metric) {}}) }
+	if cheap, ok := of.(interface{ checkServing() error }); ok {
+		check = cheap.checkServing
+	}
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := of.CollectMetrics(MetricSink{prefix, func(prometheus.Metric) {}}); err != nil {
+		if err := check(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}

@@ -111,11 +111,8 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 		to.certificate("master", c.CertificateEnds)
 	}
 	f, err := m.Figures()
-	if errors.Is(err, dfserr.ErrNotLeader) {
-		return errors.New("this master does not know of a leader")
-	}
-	if err != nil { // The cause of a failure can quote metadata, so only the log has it.
-		return errors.New("this master is starting or has failed")
+	if err != nil {
+		return publicReason(err)
 	}
 	to.gauge("applied_index", "Raft index of the last applied change", float64(f.Applied))
 	to.gauge("leads", "1 if this master is the leader, which is the only master that exports cluster-wide metrics", oneIf(f.Leads))
@@ -147,6 +144,21 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 	}
 	to.risks(f)
 	return nil
+}
+
+// checkServing answers the health check without building the cluster's report.
+func (m MasterServer) checkServing() error { return publicReason(m.CheckServing()) }
+
+// publicReason tells an unauthenticated caller why a master is not serving. err may be nil.
+func publicReason(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, dfserr.ErrNotLeader):
+		return errors.New("this master does not know of a leader")
+	default: // The cause of a failure can quote metadata, so only the log has it.
+		return errors.New("this master is starting or has failed")
+	}
 }
 
 // risks emits the leader's metrics that exist for the sake of alerts.
