@@ -16,6 +16,7 @@ FREEZES  ?= 100
 HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff|NewAddresses|Names|NothingReadable|BadLine|Renewal|LocksInAnOutage
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+BENCH     = $(if $(ROWS),-rows '$(ROWS)') $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(MIB),-mib $(MIB))
 # The slowest packages come first, so that the others run beside them.
 PKGS     ?= ./testcluster ./fusefs ./internal/compat ./cmd/dfs ./master ./...
 # make lint has vet. Memory is cheaper than collecting garbage (GOGC). Without GORACE each process that a test starts sleeps for a
@@ -103,8 +104,8 @@ fuzz: ## every fuzz target for FUZZTIME
 	  for f in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$pkg/*_test.go | sed 's/func //'); do \
 	    echo "$$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$pkg; done; done
 
-bench: build ## the table of README, measured here; with BASE=commit: what is slower than there. ROWS=regexp picks rows
-	$(GO) run ./bench -dfs bin/dfs $(if $(BASE),-base $(BASE),-json out/bench.json) $(if $(ROWS),-rows '$(ROWS)')
+bench: build ## measure three masters with TLS; with BASE=commit: what is slower than there. ROWS=regexp, ROUNDS and MIB shorten it
+	$(GO) run ./bench -dfs bin/dfs $(if $(BASE),-base $(BASE),-json out/bench.json) $(BENCH) $(if $(PLAIN),-plain)
 
 stalls: build ## how long a frozen or killed server holds programs up, TRIALS times each; ROWS=chunkserver or master picks one table
 	$(GO) run ./bench -dfs bin/dfs -stalls $(TRIALS) $(if $(ROWS),-rows '$(ROWS)')

@@ -27,8 +27,11 @@ import (
 // baseThreeFiles writes the stream's bytes to three local files in turn, 1 MiB at a time, and
 // fsyncs each. It returns the MiB/s of one copy.
 func baseThreeFiles(_ context.Context, e *env) (float64, error) {
+	if err := freeMemory(replicas * e.streamBytes); err != nil {
+		return 0, err
+	}
 	began := time.Now()
-	for i := range 3 {
+	for i := range replicas {
 		name := filepath.Join(e.dir, fmt.Sprintf("base-%d", i))
 		if err := writeLocal(name, e.streamBytes); err != nil {
 			return 0, err

@@ -1,6 +1,6 @@
 // Command bench measures the rows of the tables in docs/reference/performance.md on real processes
-// and a real disk. It starts one master and four chunkservers with `dfs local`, and uses them
-// through the SDK.
+// and a real disk. It starts the recommended cluster with `dfs local`: three masters and four
+// chunkservers, with TLS. The SDK and the mount read through sockets, as on another machine.
 //
 // It alternates each row with a baseline in the same run (A B A B …), so that noise on the machine
 // affects both alike, and reports their medians and the ratio. No test depends on the results.
@@ -35,28 +35,34 @@ import (
 type row struct {
 	name   string
 	unit   string  // of both values
-	target float64 // for the ratio, or for the value if base is nil
+	target float64 // for the ratio, or for the value if base is nil; 0 means none
 	lower  bool    // lower is better: target is an upper bound
 	// absolute means that target applies to the value even though there is a baseline.
 	absolute bool
 	run      func(context.Context, *env) (float64, error)
 	base     func(context.Context, *env) (float64, error)
-	rounds   int // 0: the -rounds flag
+	floor    func(loopCosts) float64 // of the CPU time per GiB; may be nil
+	rounds   int                     // if not 0, an upper limit for the -rounds flag
 }
+
+// errSkipped means that this build or this machine cannot run a row.
+var errSkipped = errors.New("skipped")
 
 // result is a row's record in the JSON file.
 type result struct {
-	Row         string    `json:"row"`
-	Unit        string    `json:"unit"`
-	Value       float64   `json:"value"`
-	Base        float64   `json:"base,omitempty"`
-	Ratio       float64   `json:"ratio,omitempty"`
-	Target      float64   `json:"target"`
-	LowerBetter bool      `json:"lower_is_better,omitempty"`
-	Met         bool      `json:"met"`
-	Values      []float64 `json:"values"`
-	Bases       []float64 `json:"bases,omitempty"`
-	CPUPerGiB   float64   `json:"cpu_seconds_per_gib,omitempty"`
+	Row         string      `json:"row"`
+	Unit        string      `json:"unit"`
+	Value       float64     `json:"value"`
+	Base        float64     `json:"base,omitempty"`
+	Ratio       float64     `json:"ratio,omitempty"`
+	Target      float64     `json:"target"`
+	LowerBetter bool        `json:"lower_is_better,omitempty"`
+	Met         bool        `json:"met"`
+	Values      []float64   `json:"values"`
+	Bases       []float64   `json:"bases,omitempty"`
+	CPUPerGiB   float64     `json:"cpu_seconds_per_gib,omitempty"`
+	FloorPerGiB float64     `json:"floor_cpu_seconds_per_gib,omitempty"`
+	PerFile     *masterWork `json:"per_file,omitempty"`
 	// CPU time of all processes, for the row and for a baseline that also consists of calls.
 	CPUPerCall     float64 `json:"cpu_microseconds_per_call,omitempty"`
 	BaseCPUPerCall float64 `json:"base_cpu_microseconds_per_call,omitempty"`
@@ -77,8 +83,16 @@ func main() {
 	trials := flag.Int("stalls", 0,
 		"instead of the rows, freeze and kill each server this many times, and print how long clients stall; -rows selects chunkserver or master")
 	serve := flag.String("serve", "", "used by -base: measure this row once for each line of input, and print the result")
+	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
 	flag.Parse()
+	if *rounds < 1 || *mib < 4 || *mib%4 != 0 {
+		fmt.Fprintln(os.Stderr, "bench: -rounds must be positive, and -mib a positive multiple of 4")
+		os.Exit(2)
+	}
 	e := &env{bin: *dfsBin, dir: *dir, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
+	if !*plain {
+		e.setup = recommended
+	}
 	// Catch interrupts, so that the clusters are still stopped.
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
@@ -86,14 +100,14 @@ func main() {
 		if *trials > 0 {
 			return stalls(ctx, e, *match, *trials)
 		}
-		chosen, err := choose(*match, *serve)
+		chosen, err := choose(rows(*plain), *match, *serve)
 		switch {
 		case err != nil:
 			return err
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{
 				"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files),
-				"-changes", strconv.Itoa(*changes), "-window", window.String(),
+				"-changes", strconv.Itoa(*changes), "-window", window.String(), "-plain=" + strconv.FormatBool(*plain),
 			})
 		case *serve != "":
 			return e.withCluster(ctx, func() error { return serveRow(ctx, e, chosen[0], os.Stdin, os.Stdout) })
@@ -110,13 +124,13 @@ func main() {
 }
 
 // choose returns the rows whose names match, or the one with exactly this name.
-func choose(match, name string) ([]row, error) {
+func choose(rows []row, match, name string) ([]row, error) {
 	want, err := regexp.Compile(match)
 	if err != nil {
 		return nil, fmt.Errorf("-rows %q: %w", match, err)
 	}
 	var chosen []row
-	for _, r := range rows() {
+	for _, r := range rows {
 		if name == r.name || name == "" && want.MatchString(r.name) {
 			chosen = append(chosen, r)
 		}
@@ -175,6 +189,10 @@ func run(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) 
 	var results []result
 	for _, r := range chosen {
 		res, err := measure(ctx, e, r, rounds)
+		if errors.Is(err, errSkipped) {
+			fmt.Fprintf(os.Stderr, "%-44s %v\n", r.name, err)
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
@@ -191,15 +209,26 @@ func run(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) 
 // measure alternates base and run, and takes the medians.
 func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 	if r.rounds > 0 {
-		rounds = r.rounds
+		rounds = min(rounds, r.rounds)
 	}
 	res := result{Row: r.name, Unit: r.unit, Target: r.target, LowerBetter: r.lower}
 	e.cpuPerGiB = nil
-	var ofBase, ofRow []float64
+	var ofBase, ofRow, floors []float64
+	var perFile []*masterWork
 	for range rounds {
-		e.cpuPerCall = nil
+		e.cpuPerCall, e.perFile = nil, nil
+		if r.floor != nil {
+			costs, err := e.measureLoops()
+			if err != nil {
+				return res, fmt.Errorf("floor: %w", err)
+			}
+			floors = append(floors, r.floor(costs))
+		}
 		if r.base != nil {
 			b, err := r.base(ctx, e)
+			if errors.Is(err, errSkipped) {
+				return res, err
+			}
 			if err != nil {
 				return res, fmt.Errorf("base: %w", err)
 			}
@@ -212,7 +241,9 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 		}
 		res.Values = append(res.Values, v)
 		ofRow = append(ofRow, e.cpuPerCall...)
+		perFile = append(perFile, e.perFile)
 	}
+	res.FloorPerGiB, res.PerFile = median(floors), medianWork(perFile)
 	res.Value, res.Base = median(res.Values), median(res.Bases)
 	res.CPUPerGiB, res.CPUPerCall, res.BaseCPUPerCall = median(e.cpuPerGiB), median(ofRow), median(ofBase)
 	judged := res.Value
@@ -223,7 +254,7 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 		}
 	}
 	res.Met = judged >= r.target
-	if r.lower {
+	if r.lower && r.target != 0 {
 		res.Met = judged <= r.target
 	}
 	return res, nil
@@ -240,12 +271,19 @@ func median(v []float64) float64 {
 func summary(r result) string {
 	s := fmt.Sprintf("%.4g %s", r.Value, r.Unit)
 	if r.Base > 0 {
-		s += fmt.Sprintf("   base %.4g   ratio %.2f (target %.4g)", r.Base, r.Ratio, r.Target)
-	} else {
+		s += fmt.Sprintf("   base %.4g   ratio %.2f", r.Base, r.Ratio)
+	}
+	if r.Target != 0 {
 		s += fmt.Sprintf("   target %.4g", r.Target)
 	}
 	if r.CPUPerGiB > 0 {
-		s += fmt.Sprintf("   %.1f CPU s/GiB", r.CPUPerGiB)
+		s += fmt.Sprintf("   %.2f CPU s/GiB", r.CPUPerGiB)
+	}
+	if r.FloorPerGiB > 0 {
+		s += fmt.Sprintf(" (floor %.2f)", r.FloorPerGiB)
+	}
+	if r.PerFile != nil {
+		s += fmt.Sprintf("   %v", r.PerFile)
 	}
 	if r.CPUPerCall > 0 {
 		s += fmt.Sprintf("   %.0f CPU µs/call", r.CPUPerCall)
@@ -261,27 +299,34 @@ func summary(r result) string {
 
 func printTable(results []result) {
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "row\tvalue\tbase\tratio\ttarget\tCPU\t")
+	fmt.Fprintln(w, "row\tvalue\tbase\tratio\ttarget\tCPU\tfloor\tper file\t")
 	for _, r := range results {
 		base, ratio, cpu := "–", "–", "–"
 		if r.Base > 0 {
 			base, ratio = fmt.Sprintf("%.4g", r.Base), fmt.Sprintf("%.2f", r.Ratio)
 		}
 		if r.CPUPerGiB > 0 {
-			cpu = fmt.Sprintf("%.1f s/GiB", r.CPUPerGiB)
+			cpu = fmt.Sprintf("%.2f s/GiB", r.CPUPerGiB)
 		}
 		if r.CPUPerCall > 0 {
 			cpu = fmt.Sprintf("%.0f µs/call", r.CPUPerCall)
 		}
-		sign := "≥"
-		if r.LowerBetter {
-			sign = "≤"
+		floor := "–"
+		if r.FloorPerGiB > 0 {
+			floor = fmt.Sprintf("%.2f s/GiB (× %.1f)", r.FloorPerGiB, r.CPUPerGiB/r.FloorPerGiB)
+		}
+		target := fmt.Sprintf("≥ %.4g", r.Target)
+		switch {
+		case r.Target == 0:
+			target = "–"
+		case r.LowerBetter:
+			target = fmt.Sprintf("≤ %.4g", r.Target)
 		}
 		mark := ""
 		if !r.Met {
 			mark = "below target"
 		}
-		fmt.Fprintf(w, "%s\t%.4g %s\t%s\t%s\t%s %.4g\t%s\t%s\n", r.Row, r.Value, r.Unit, base, ratio, sign, r.Target, cpu, mark)
+		fmt.Fprintf(w, "%s\t%.4g %s\t%s\t%s\t%s\t%s\t%s\t%v\t%s\n", r.Row, r.Value, r.Unit, base, ratio, target, cpu, floor, r.PerFile, mark)
 	}
 	w.Flush()
 }

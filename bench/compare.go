@@ -34,22 +34,25 @@ type sample struct {
 	// is 0 if unknown.
 	CPU   float64 `json:"cpu"`
 	Error string  `json:"error,omitempty"`
-	// NoGateway: the error is errNoGateway.
-	NoGateway bool `json:"no_gateway,omitempty"`
+	// Skipped is the reason why the build cannot run the row.
+	Skipped string      `json:"skipped,omitempty"`
+	PerFile *masterWork `json:"per_file,omitempty"`
 }
 
 // serveRow measures a row once for each input line, and prints the sample as JSON.
 func serveRow(ctx context.Context, e *env, r row, in io.Reader, out io.Writer) error {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		e.cpuPerGiB, e.cpuPerCall = nil, nil
+		e.cpuPerGiB, e.cpuPerCall, e.perFile = nil, nil, nil
 		before := e.cpuSeconds()
 		value, err := r.run(ctx, e)
-		one := sample{Value: value, CPU: max(0, e.cpuSeconds()-before)} // the sum drops if processes were restarted
+		one := sample{Value: value, PerFile: e.perFile, CPU: max(0, e.cpuSeconds()-before)} // the sum drops if processes were restarted
 		if all := slices.Concat(e.cpuPerGiB, e.cpuPerCall); len(all) > 0 {
 			one.CPU = all[len(all)-1]
 		}
-		if err != nil {
-			one = sample{Error: err.Error(), NoGateway: errors.Is(err, errNoGateway)}
+		if errors.Is(err, errSkipped) {
+			one = sample{Skipped: strings.TrimPrefix(err.Error(), errSkipped.Error()+": ")}
+		} else if err != nil {
+			one = sample{Error: err.Error()}
 		}
 		if err := json.NewEncoder(out).Encode(one); err != nil {
 			return err
@@ -94,8 +97,8 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if errors.Is(err, errNoGateway) {
-			fmt.Fprintf(w, "%s\t\t\t\t\t\t\tskipped: %s\n", r.name, err)
+		if errors.Is(err, errSkipped) {
+			fmt.Fprintf(w, "%s\t\t\t\t\t\t\t%s\n", r.name, err)
 			continue
 		}
 		if err != nil {
@@ -106,7 +109,7 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 		c := judge(r, runs[0], runs[1])
 		slower = slower || c.verdict < 0
 		fmt.Fprintf(w, "%s\t%.4g %s\t%.4g\t%.2f\t±%.0f %%\t%s\t%s\n", r.name, c.time.base, r.unit, c.time.now,
-			c.time.now/c.time.base, 100*c.time.spread, c.cpu.columns(), c)
+			c.time.now/c.time.base, 100*c.time.spread, c.cpu.columns(), c.String()+perFileChange(runs))
 		fmt.Fprintf(os.Stderr, "%-60s %.2f  %s\n", r.name, c.time.now/c.time.base, c)
 	}
 	if err := w.Flush(); err != nil {
@@ -121,9 +124,22 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	return nil
 }
 
+// perFileChange describes the counts per file of both builds, if the row has them.
+func perFileChange(runs [2][]sample) string {
+	var counts [2][]*masterWork
+	for i, all := range runs {
+		for _, one := range all {
+			counts[i] = append(counts[i], one.PerFile)
+		}
+	}
+	if medianWork(counts[1]) == nil {
+		return ""
+	}
+	return fmt.Sprintf("; %v per file (base %v)", medianWork(counts[1]), medianWork(counts[0]))
+}
+
 // buildSide builds a commit's dfs, and this bench against that commit's SDK. If the SDK lacks
-// something, it builds the bench without the newer rows, and as a last resort builds the commit's
-// own bench.
+// something, it builds the bench without the newer rows.
 func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	do := func(name string, args ...string) error {
 		cmd := interruptOnCancel(exec.CommandContext(ctx, name, args...))
@@ -174,8 +190,7 @@ func buildSide(ctx context.Context, commit, dir string) (side, error) {
 			return s, ctx.Err()
 		}
 	}
-	fmt.Fprintf(os.Stderr, "bench: measuring %s with its own version of bench: %v\n", commit, err)
-	return s, do("go", "build", "-o", s.bench, "./bench")
+	return side{}, err
 }
 
 // interruptOnCancel makes cancellation send SIGINT, so that the command cleans up after itself.
@@ -215,8 +230,8 @@ func (m *measurer) once() (sample, error) {
 		err = m.out.Decode(&one)
 	}
 	switch {
-	case one.NoGateway:
-		err = errNoGateway
+	case one.Skipped != "":
+		err = fmt.Errorf("%w: %s", errSkipped, one.Skipped)
 	case one.Error != "":
 		err = errors.New(one.Error)
 	}
@@ -229,7 +244,7 @@ func (m *measurer) stop() error { return errors.Join(m.in.Close(), m.cmd.Wait())
 // measureBoth measures a row rounds times in each build, alternating between them.
 func measureBoth(ctx context.Context, sides [2]side, r row, rounds int, flags []string) (runs [2][]sample, err error) {
 	if r.rounds != 1 {
-		err = measureAlternating(ctx, sides, r, flags, 0, 2*cmp.Or(r.rounds, rounds), &runs)
+		err = measureAlternating(ctx, sides, r, flags, 0, 2*min(rounds, cmp.Or(r.rounds, rounds)), &runs)
 		return runs, err
 	}
 	// A single run shows no spread, and a process does a shared run only once. So measure twice,

@@ -69,7 +69,7 @@ func lockUncontended(ctx context.Context, e *env) (float64, error) {
 func lockHandoff(ctx context.Context, e *env) (_ float64, err error) {
 	path, clients := "/"+e.fresh("lock"), make([]*client.Client, 16)
 	for i := range clients {
-		if clients[i], err = client.Dial(ctx, client.Config{Masters: e.cluster.Masters(), Name: "bench"}); err != nil {
+		if clients[i], err = e.newClient(ctx); err != nil {
 			return 0, err
 		}
 		defer func() { err = errors.Join(err, clients[i].Close()) }()

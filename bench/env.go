@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -19,6 +20,23 @@ import (
 // servers is the number of chunkservers in the measured cluster.
 const servers = 4
 
+// setup is a kind of cluster. The zero value has one master and no TLS.
+type setup struct{ threeMasters, tls bool }
+
+// recommended is the cluster that the manual recommends for production.
+var recommended = setup{threeMasters: true, tls: true}
+
+// flags returns the flags of `dfs local up`.
+func (s setup) flags() (flags []string) {
+	if s.threeMasters {
+		flags = append(flags, "--masters", "3")
+	}
+	if s.tls {
+		flags = append(flags, "--encrypted")
+	}
+	return flags
+}
+
 // env is the cluster under measurement and what the rows share.
 type env struct {
 	bin         string // the dfs binary
@@ -28,14 +46,15 @@ type env struct {
 	files       int           // of the memory row
 	changes     int           // of the rows about the master's disk
 	window      time.Duration // how long a rate is measured
+	setup       setup
 	cluster     *testcluster.Processes
 	c           *client.Client
-	serial      int       // makes names unique between rounds
-	inodes      int64     // before the round
-	cpuPerGiB   []float64 // of the stream row being measured
-	mount       string    // the mount point; "" until mounted
-	cpuPerCall  []float64 // microseconds, of the row of calls being measured
-	encrypted   *env      // the encrypted cluster; nil until started
+	serial      int         // makes names unique between rounds
+	inodes      int64       // before the round
+	cpuPerGiB   []float64   // of the stream row being measured
+	mount       string      // the mount point; "" until mounted
+	cpuPerCall  []float64   // microseconds, of the row of calls being measured
+	perFile     *masterWork // of the last run, if its row counts that
 }
 
 func (e *env) start(ctx context.Context) error {
@@ -50,9 +69,12 @@ func (e *env) start(ctx context.Context) error {
 	if e.dir, err = filepath.Abs(e.dir); err != nil {
 		return err
 	}
-	// The allocation row reads the chunkservers' heap profiles.
-	if err := os.Setenv("DFS_CHUNKSERVER_PPROF", "127.0.0.1:0"); err != nil {
-		return err
+	// The allocation row reads the chunkservers' heap profiles, and other rows the masters'
+	// metrics.
+	for _, name := range []string{"DFS_CHUNKSERVER_PPROF", "DFS_MASTER_HTTP_LISTEN"} {
+		if err := os.Setenv(name, "127.0.0.1:0"); err != nil {
+			return err
+		}
 	}
 	if err = e.up(ctx); err == nil {
 		err = e.dial(ctx)
@@ -66,8 +88,8 @@ func (e *env) start(ctx context.Context) error {
 // up starts the cluster's processes. It honors an interrupt only after they have all started,
 // because only then does it know them all and can stop them.
 func (e *env) up(ctx context.Context) error {
-	dir := filepath.Join(e.dir, "cluster")
-	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, servers)
+	dir := e.inCluster()
+	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, servers, e.setup.flags()...)
 	if err != nil {
 		_ = exec.Command(e.bin, "local", "down", "--dir", dir).Run() // there may be nothing to stop
 		return err
@@ -81,14 +103,35 @@ func (e *env) dial(ctx context.Context) (err error) {
 	if e.c != nil {
 		e.c.Close()
 	}
-	e.c, err = e.cluster.Client(ctx, "bench")
+	e.c, err = e.newClient(ctx)
 	return err
 }
 
-func (e *env) stop() {
-	if e.encrypted != nil {
-		e.encrypted.stop()
+// inCluster returns a path in the cluster's directory.
+func (e *env) inCluster(names ...string) string {
+	return filepath.Join(e.dir, "cluster", filepath.Join(names...))
+}
+
+// newClient returns a client that has the cluster's login and reads through sockets.
+func (e *env) newClient(ctx context.Context) (*client.Client, error) {
+	return client.Dial(ctx, client.Config{
+		Masters: e.cluster.Masters(), Name: "bench", NoLocalReads: true,
+		LoginDir: e.inCluster("config", "dfs", "login"), MachineDir: e.inCluster("run"),
+	})
+}
+
+// dfs runs a command of the binary under test with the cluster's login.
+func (e *env) dfs(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, e.bin, args...)
+	cmd.Env = append(os.Environ(), "DFS_MASTERS="+strings.Join(e.cluster.Masters(), ","),
+		"XDG_CONFIG_HOME="+e.inCluster("config"), "DFS_RUN_DIR="+e.inCluster("run"))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("dfs %s: %w: %s", args[0], err, bytes.TrimSpace(out))
 	}
+	return nil
+}
+
+func (e *env) stop() {
 	if err := e.unmount(); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 	}
@@ -128,18 +171,23 @@ func (e *env) pids() []int {
 func (e *env) cpuSeconds() float64 {
 	total := time.Duration(0)
 	for _, pid := range e.pids() {
-		var used unix.Timespec
-		// The clock of another process (clock_getcpuclockid(3)): /proc counts in hundredths of a
-		// second, which is too coarse.
-		if unix.ClockGettime(int32(^pid<<3|2), &used) == nil {
-			total += time.Duration(used.Nano())
-		}
+		total += cpuTime(pid)
 	}
 	var waited unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_CHILDREN, &waited) == nil {
 		total += time.Duration(waited.Utime.Nano() + waited.Stime.Nano())
 	}
 	return total.Seconds()
+}
+
+// cpuTime returns the user and system time of a process, or 0 if it has exited. It reads the
+// process's clock (clock_getcpuclockid(3)), because /proc counts only hundredths of a second.
+func cpuTime(pid int) time.Duration {
+	var used unix.Timespec
+	if unix.ClockGettime(int32(^pid<<3|2), &used) != nil {
+		return 0
+	}
+	return time.Duration(used.Nano())
 }
 
 // streamed runs a transfer of the stream's bytes, records its CPU time, and returns MiB/s.

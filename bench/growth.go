@@ -98,7 +98,7 @@ func (g *growth) grow(ctx context.Context, changes int, fresh, old *testcluster.
 // withNewCluster runs f with a temporary cluster of the given number of chunkservers.
 func (e *env) withNewCluster(ctx context.Context, name string, servers int, f func(*testcluster.Processes, *client.Client) error) (err error) {
 	dir := filepath.Join(e.dir, name)
-	c, err := testcluster.StartProcesses(ctx, e.bin, dir, servers)
+	c, err := testcluster.StartProcesses(ctx, e.bin, dir, servers, e.setup.flags()...)
 	if err != nil {
 		return err
 	}

@@ -39,10 +39,16 @@ func mountRows() []row {
 	seconds := func(name string, target float64, absolute bool, w work) row {
 		return row{name: "mount: " + name, unit: "s", target: target, absolute: absolute, lower: true, run: onMount(w), base: onDisk(w), rounds: 3}
 	}
+	reading := func(name string, target float64, floor func(loopCosts) float64, w work) row {
+		return row{name: "mount: sequential read 1 GiB, " + name, unit: "MiB/s", target: target, run: onMount(w), base: onDisk(w), floor: floor}
+	}
 	return []row{
-		{name: "mount: sequential write 1 GiB + fsync", unit: "MiB/s", target: 0.5, run: onMount(writeStream), base: baseThreeFiles},
-		{name: "mount: sequential read 1 GiB, caches dropped", unit: "MiB/s", target: 0.6, run: onMount(readStreamCold), base: onDisk(readStreamCold)},
-		{name: "mount: sequential read 1 GiB, warm", unit: "MiB/s", target: 0.9, run: onMount(readStreamWarm), base: onDisk(readStreamWarm)},
+		{name: "mount: sequential write 1 GiB + fsync", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(1)), base: baseThreeFiles, floor: writeFloor},
+		{name: "mount: sequential write 1 GiB + fsync, 4 streams", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(4)), base: baseThreeFiles, floor: writeFloor},
+		reading("caches dropped", 0.6, readFloor, readStreams(1, uncached)),
+		reading("caches dropped, 4 streams", 0.6, readFloor, readStreams(4, uncached)),
+		reading("warm on the chunkservers", 0, readFloor, readStreams(1, cachedOnServers)),
+		reading("warm", 0.9, nil, readStreams(1, cachedEverywhere)),
 		figure("random read 4 KiB, 8 threads, cold", 5000, randomReads),
 		figure("random write 4 KiB, 8 threads, one fsync", 5000, randomWrites),
 		{name: "mount: append 4 KiB + fsync", unit: "/s", target: 0.25, run: onMount(appendFsync), base: onDisk(appendFsync)},
@@ -58,7 +64,6 @@ func mountRows() []row {
 		seconds("ls -lR of Go's src/cmd", 1, true, after("cp -r $TREE/src/cmd .", "ls -lR >/dev/null")),
 		seconds("git status in Go's src/cmd", 1, true,
 			after("cp -r $TREE/src/cmd .; cd cmd; git init -q; git add -A; sleep 1; git status", "cd cmd; git status")),
-		seconds("initdb", 10, true, after("", initDB)),
 		seconds("tar x of 20,000 small files", 30, true, untar),
 		seconds("rm -r of 20,000 older files", 5, true, removeOlder),
 		seconds("git add + commit + gc + clone of Go's src/cmd", 20, true, gitWork),
@@ -84,13 +89,21 @@ func (e *env) ensureMount(ctx context.Context) error {
 	if e.mount != "" {
 		return nil
 	}
+	return e.mountWith(ctx, "")
+}
+
+// mountWith mounts the cluster with additional options. The mount reads through sockets.
+func (e *env) mountWith(ctx context.Context, options string) error {
 	dir := filepath.Join(e.dir, "mnt")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, e.bin, "mount", "-d", strings.Join(e.cluster.Masters(), ","), dir)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("dfs mount: %w: %s", err, bytes.TrimSpace(out))
+	all := strings.TrimSuffix("no_local_reads,"+options, ",")
+	if err := e.dfs(ctx, "mount", "-d", "-o", all, strings.Join(e.cluster.Masters(), ","), dir); err != nil {
+		if options != "" && strings.Contains(err.Error(), "unknown option") {
+			return fmt.Errorf("%w: this version of dfs has no mount option %s", errSkipped, options)
+		}
+		return err
 	}
 	e.mount = dir
 	return nil
@@ -120,8 +133,8 @@ func (e *env) unmount() error {
 	if e.mount == "" {
 		return nil
 	}
-	if out, err := exec.Command(e.bin, "umount", e.mount).CombinedOutput(); err != nil {
-		return fmt.Errorf("dfs umount: %w: %s", err, bytes.TrimSpace(out))
+	if err := e.dfs(context.Background(), "umount", e.mount); err != nil {
+		return err
 	}
 	e.mount = ""
 	return nil
@@ -139,10 +152,6 @@ func (e *env) mountPID() int {
 	return pid
 }
 
-func writeStream(_ context.Context, e *env, dir string) (float64, error) {
-	return e.streamed(func() error { return writeLocal(filepath.Join(dir, "stream"), e.streamBytes) })
-}
-
 // readFileWhole reads a file from begin to end, 1 MiB at a time.
 func readFileWhole(name string, want int64) error {
 	f, err := os.Open(name)
@@ -155,25 +164,6 @@ func readFileWhole(name string, want int64) error {
 		err = fmt.Errorf("read %d bytes of %d", n, want)
 	}
 	return err
-}
-
-func readStream(e *env, dir string, between func() error) (float64, error) {
-	name := filepath.Join(dir, "stream")
-	if err := writeLocal(name, e.streamBytes); err != nil {
-		return 0, err
-	}
-	if err := between(); err != nil {
-		return 0, err
-	}
-	return e.streamed(func() error { return readFileWhole(name, e.streamBytes) })
-}
-
-func readStreamCold(_ context.Context, e *env, dir string) (float64, error) {
-	return readStream(e, dir, dropCaches)
-}
-
-func readStreamWarm(_ context.Context, e *env, dir string) (float64, error) {
-	return readStream(e, dir, func() error { return readFileWhole(filepath.Join(dir, "stream"), e.streamBytes) })
 }
 
 // randomOnFile runs concurrent 4 KiB operations at random aligned offsets of a file of the stream's

@@ -9,7 +9,6 @@ import (
 
 // These are left out for a base whose SDK lacks what they measure (compare.go).
 
-func encryptedRows() []row    { return nil }
 func coordinationRows() []row { return nil }
 
 func stalls(context.Context, *env, string, int) error {

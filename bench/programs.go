@@ -39,10 +39,12 @@ func after(first, timed string) work {
 	}
 }
 
+const initDBProgram = "/usr/lib/postgresql/*/bin/initdb"
+
 // initDB creates a PostgreSQL database, which root may not do. The unprivileged user may be unable
 // to traverse the parent directories, so the script bind-mounts the directory on /mnt.
 const initDB = `chown nobody .; unshare -m sh -ec 'mount --no-canonicalize --bind . /mnt; cd /mnt
-setpriv --reuid nobody --regid nogroup --clear-groups /usr/lib/postgresql/*/bin/initdb -N -A trust /mnt/db'`
+setpriv --reuid nobody --regid nogroup --clear-groups ` + initDBProgram + ` -N -A trust /mnt/tree'`
 
 // smallArchive returns an archive of 1,000 directories with 20 files each. Half of the files have
 // less than 2 KB, three in ten more than 4 KiB.

@@ -13,15 +13,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// rows returns the measurements, in the order in which bench prints them.
-func rows() []row {
+// rows returns the measurements, in the order in which bench prints them. plain adds those that
+// connect without a certificate.
+func rows(plain bool) []row {
 	const smallBytes = 4 * dfs.KiB
-	return slices.Concat([]row{
-		{name: "SDK write 1 GiB + Sync", unit: "MiB/s", target: 0.9, run: streamWrite, base: baseThreeFiles},
-		{name: "SDK read 1 GiB, caches dropped", unit: "MiB/s", target: 0.8, run: streamReadCold(false), base: baseLocalRead},
-		{name: "SDK read 1 GiB, caches dropped, through sockets", unit: "MiB/s", target: 0.8, run: streamReadCold(true), base: baseLocalRead},
-		{name: "SDK read 1 GiB, warm", unit: "MiB/s", target: 0.5, run: streamReadWarm(false), base: baseTCP},
-		{name: "SDK read 1 GiB, warm, through sockets", unit: "MiB/s", target: 0.5, run: streamReadWarm(true), base: baseTCP},
+	all := slices.Concat([]row{
+		{name: "SDK write 1 GiB + Sync", unit: "MiB/s", target: 0.9, run: streamWrite, base: baseThreeFiles, floor: writeFloor},
+		{name: "SDK read 1 GiB, caches dropped", unit: "MiB/s", target: 0.8, run: streamReadCold, base: baseLocalRead, floor: readFloor},
+		{name: "SDK read 1 GiB, warm", unit: "MiB/s", target: 0.5, run: streamReadWarm, base: baseTCP, floor: readFloor},
 		{name: "random read 4 KiB, 16 callers on one file", unit: "/s", target: 0.5, run: randomRead, base: baseUnary(16, smallBytes)},
 		{name: "append 4 KiB, one at a time", unit: "/s", target: 0.3, run: appendOne, base: baseUnary(1, 0)},
 		{name: "append 4 KiB + Sync, one at a time", unit: "/s", target: 0.35, run: appendSync, base: baseAppendSync},
@@ -37,15 +36,20 @@ func rows() []row {
 		{name: "put of the Go tree", unit: "s", target: 5, lower: true, run: putTree, base: baseCopyTree, rounds: 3},
 		{name: "cold start, 20,000 files, until the first read", unit: "s", target: 2, lower: true, run: coldStart, rounds: 3},
 		{name: "chunkserver heap allocated per GiB streamed", unit: "MiB", target: 32, lower: true, run: heapPerGiB, rounds: 1},
+	}, growthRows(), smallFileRows(), removalRows(), coordinationRows(), mountRows(), perFileRows())
+	if !plain {
+		return all
+	}
+	return slices.Concat(all, webhdfsRows(), []row{
 		{name: "master memory, 1 M files of one chunk", unit: "MiB", target: 600, lower: true, run: masterMemory, rounds: 1},
-	}, encryptedRows(), growthRows(), smallFileRows(), removalRows(), coordinationRows(), webhdfsRows(), mountRows())
+	})
 }
 
 const streamPath = "/bench-stream"
 
 // streamWrite writes the stream through the SDK's buffered writer, syncs it, and returns MiB/s.
 func streamWrite(ctx context.Context, e *env) (float64, error) {
-	return e.streamed(func() error {
+	return e.streamedWrite(func() error {
 		f, err := e.c.Create(ctx, streamPath, 0o644)
 		if err != nil {
 			return err
@@ -77,46 +81,33 @@ func ensureStream(ctx context.Context, e *env) error {
 	return err
 }
 
-// streamReadCold reads the stream from the disk, in MiB/s. With sockets set, the client makes no
-// local reads.
-func streamReadCold(sockets bool) func(context.Context, *env) (float64, error) {
-	return func(ctx context.Context, e *env) (float64, error) {
-		if err := ensureStream(ctx, e); err != nil {
-			return 0, err
-		}
-		if err := dropCaches(); err != nil {
-			return 0, err
-		}
-		return streamRead(ctx, e, sockets)
+// streamReadCold reads the stream from the disk. MiB/s.
+func streamReadCold(ctx context.Context, e *env) (float64, error) {
+	if err := ensureStream(ctx, e); err != nil {
+		return 0, err
 	}
+	if err := dropCaches(); err != nil {
+		return 0, err
+	}
+	return streamRead(ctx, e)
 }
 
-// streamReadWarm reads the stream from the page cache. MiB/s.
-func streamReadWarm(sockets bool) func(context.Context, *env) (float64, error) {
-	return func(ctx context.Context, e *env) (float64, error) {
-		if err := ensureStream(ctx, e); err != nil {
-			return 0, err
-		}
-		if len(e.cpuPerGiB) == 0 {
-			if _, err := streamRead(ctx, e, sockets); err != nil { // fills the page cache
-				return 0, err
-			}
-			e.cpuPerGiB = nil
-		}
-		return streamRead(ctx, e, sockets)
+// streamReadWarm reads the stream from the chunkservers' page cache. MiB/s.
+func streamReadWarm(ctx context.Context, e *env) (float64, error) {
+	if err := ensureStream(ctx, e); err != nil {
+		return 0, err
 	}
+	earlier := e.cpuPerGiB
+	if _, err := streamRead(ctx, e); err != nil { // fills the page cache
+		return 0, err
+	}
+	e.cpuPerGiB = earlier
+	return streamRead(ctx, e)
 }
 
-func streamRead(ctx context.Context, e *env, sockets bool) (_ float64, err error) {
-	c := e.c
-	if sockets {
-		if c, err = client.Dial(ctx, client.Config{Masters: e.cluster.Masters(), Name: "bench", NoLocalReads: true}); err != nil {
-			return 0, err
-		}
-		defer func() { err = errors.Join(err, c.Close()) }()
-	}
+func streamRead(ctx context.Context, e *env) (float64, error) {
 	return e.streamed(func() error {
-		f, err := c.Open(ctx, streamPath)
+		f, err := e.c.Open(ctx, streamPath)
 		if err != nil {
 			return err
 		}

@@ -24,21 +24,23 @@ func stalls(ctx context.Context, e *env, match string, trials int) error {
 	if !chunkservers && !masters {
 		return fmt.Errorf("-rows %q: stalls are measured for chunkserver and master", match)
 	}
-	return e.withCluster(ctx, func() error {
-		if chunkservers {
+	if chunkservers {
+		e := *e
+		e.setup = setup{}
+		if err := e.withCluster(ctx, func() error {
 			rows, err := testcluster.MeasureStalls(ctx, e.cluster, testcluster.StallOptions{Trials: trials})
-			if err := errors.Join(err, testcluster.PrintStalls(os.Stdout, rows)); err != nil || !masters {
-				return err
-			}
+			return errors.Join(err, testcluster.PrintStalls(os.Stdout, rows))
+		}); err != nil || !masters {
+			return err
 		}
-		_, err := encrypted(func(ctx context.Context, e *env) (float64, error) { return 0, failovers(ctx, e, trials) })(ctx, e)
-		return err
-	})
+	}
+	e.setup = recommended
+	return e.withCluster(ctx, func() error { return failovers(ctx, e, trials) })
 }
 
 // failovers measures the recommended cluster: three masters, with TLS.
 func failovers(ctx context.Context, e *env, trials int) error {
-	if err := errors.Join(e.cluster.AddMasters(ctx), e.ensureMount(ctx)); err != nil {
+	if err := e.ensureMount(ctx); err != nil {
 		return err
 	}
 	rows, err := testcluster.MeasureFailovers(ctx, e.cluster, e.mount, trials)

@@ -10,7 +10,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"time"
@@ -26,10 +25,8 @@ import (
 func putTree(ctx context.Context, e *env) (float64, error) {
 	dst := e.fresh("tree")
 	began := time.Now()
-	cmd := exec.CommandContext(ctx, e.bin, "put", "-r", e.tree, dst)
-	cmd.Env = append(os.Environ(), "DFS_MASTERS="+strings.Join(e.cluster.Masters(), ","))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("dfs put -r: %w: %s", err, bytes.TrimSpace(out))
+	if err := e.dfs(ctx, "put", "-r", e.tree, dst); err != nil {
+		return 0, err
 	}
 	took := time.Since(began).Seconds()
 	return took, e.c.RemoveAll(ctx, dst)
@@ -86,7 +83,7 @@ func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 		if _, err := streamWrite(ctx, e); err != nil {
 			return err
 		}
-		_, err := streamRead(ctx, e, true)
+		_, err := streamRead(ctx, e)
 		return err
 	}
 	defer func() { e.cpuPerGiB = nil }()
@@ -109,24 +106,12 @@ func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 func (e *env) allocated(ctx context.Context) (float64, error) {
 	total := 0.0
 	for _, n := range e.cluster.Nodes("chunkserver") {
-		address, err := profileAddress(n.LogFile)
+		text, err := fetch(ctx, n.LogFile, "pprof", "/debug/pprof/heap?debug=1")
 		if err != nil {
-			return 0, err
-		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/debug/pprof/heap?debug=1", nil)
-		if err != nil {
-			return 0, err
-		}
-		reply, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return 0, err
-		}
-		text, err := io.ReadAll(reply.Body)
-		if err = errors.Join(err, reply.Body.Close()); err != nil {
 			return 0, err
 		}
 		const mark = "# TotalAlloc = "
-		_, rest, _ := strings.Cut(string(text), mark)
+		_, rest, _ := strings.Cut(text, mark)
 		line, _, _ := strings.Cut(rest, "\n")
 		bytes, err := strconv.ParseFloat(line, 64)
 		if err != nil {
@@ -137,8 +122,26 @@ func (e *env) allocated(ctx context.Context) (float64, error) {
 	return total, nil
 }
 
-// profileAddress finds in a daemon's log where its latest process serves profiles.
-func profileAddress(logFile string) (string, error) {
+// fetch gets a page from an HTTP endpoint of a daemon. key is the endpoint's configuration key.
+func fetch(ctx context.Context, logFile, key, path string) (string, error) {
+	address, err := httpAddress(logFile, key)
+	if err != nil {
+		return "", err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
+	if err != nil {
+		return "", err
+	}
+	reply, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return "", err
+	}
+	text, err := io.ReadAll(reply.Body)
+	return string(text), errors.Join(err, reply.Body.Close())
+}
+
+// httpAddress finds in a daemon's log where its latest process serves an endpoint.
+func httpAddress(logFile, key string) (string, error) {
 	text, err := os.ReadFile(logFile)
 	if err != nil {
 		return "", err
@@ -150,12 +153,12 @@ func profileAddress(logFile string) (string, error) {
 			For     string `json:"for"`
 			Address string `json:"address"`
 		}
-		if json.Unmarshal([]byte(line), &entry) == nil && entry.Message == "serving HTTP" && entry.For == "pprof" {
+		if json.Unmarshal([]byte(line), &entry) == nil && entry.Message == "serving HTTP" && entry.For == key {
 			address = entry.Address
 		}
 	}
 	if address == "" {
-		return "", fmt.Errorf("log %s does not say where profiles are served", logFile)
+		return "", fmt.Errorf("log %s does not say where %s is served", logFile, key)
 	}
 	return address, nil
 }

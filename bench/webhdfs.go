@@ -1,16 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 
 	"dfs/internal/dfs"
@@ -19,13 +15,13 @@ import (
 // webhdfsRows measure the overhead of a gateway. The target is at most 1.5 times the direct time.
 func webhdfsRows() []row {
 	return []row{
-		{name: "WebHDFS GET 1 GiB, warm", unit: "MiB/s", target: 1 / 1.5, run: webhdfsGet, base: streamReadWarm(true)},
+		{name: "WebHDFS GET 1 GiB, warm", unit: "MiB/s", target: 1 / 1.5, run: webhdfsGet, base: streamReadWarm},
 		{name: "WebHDFS PUT 1 GiB", unit: "MiB/s", target: 1 / 1.5, run: upload(webhdfsPut), base: upload(shellPut)},
 	}
 }
 
 // errNoGateway is a row's error for a build that predates the gateway.
-var errNoGateway = errors.New("this version of dfs has no gateway")
+var errNoGateway = fmt.Errorf("%w: this version of dfs has no gateway", errSkipped)
 
 // webhdfs sends a request that needs no redirect, as the current user, and reads the response.
 func (e *env) webhdfs(ctx context.Context, method, target string, body io.Reader, size int64) (answered int64, _ error) {
@@ -75,7 +71,7 @@ func upload(put func(ctx context.Context, e *env, local, path string) error) fun
 			}
 		}
 		syscall.Sync() // dfs put leaves dirty pages, whose writeback must not slow the next run
-		rate, err := e.streamed(func() error { return put(ctx, e, local, path) })
+		rate, err := e.streamedWrite(func() error { return put(ctx, e, local, path) })
 		if err != nil {
 			return 0, err
 		}
@@ -94,10 +90,5 @@ func webhdfsPut(ctx context.Context, e *env, local, path string) error {
 }
 
 func shellPut(ctx context.Context, e *env, local, path string) error {
-	cmd := exec.CommandContext(ctx, e.bin, "put", local, path)
-	cmd.Env = append(os.Environ(), "DFS_MASTERS="+strings.Join(e.cluster.Masters(), ","))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("dfs put: %w: %s", err, bytes.TrimSpace(out))
-	}
-	return nil
+	return e.dfs(ctx, "put", local, path)
 }

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"hash/crc32"
+	"io"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfs"
+)
+
+// A floor is the CPU time per GiB that streaming cannot go below. It is the sum of small loops that
+// do the unavoidable work without dfs, on this machine and in the same run.
+
+// floorMiB is how much data each loop moves.
+const floorMiB = 64
+
+// loopCosts holds the CPU seconds per GiB of each loop.
+type loopCosts struct {
+	hop      float64 // both ends of a loopback connection, with TLS if the cluster has it
+	checksum float64 // CRC32C of each 4 KiB block
+	append   float64 // to a local file, with fdatasync
+	pread    float64 // from the page cache
+}
+
+// writeFloor counts a hop, a checksum and an append for each replica, and the client's checksum.
+func writeFloor(c loopCosts) float64 { return replicas*(c.hop+c.checksum+c.append) + c.checksum }
+
+// readFloor counts a read from the page cache, one hop, and a checksum at each end.
+func readFloor(c loopCosts) float64 { return c.pread + c.hop + 2*c.checksum }
+
+// measureLoops runs each loop once.
+func (e *env) measureLoops() (c loopCosts, err error) {
+	src, dst := randomBytes(dfs.MiB, 11), randomBytes(dfs.MiB, 12)
+	f, err := os.Create(filepath.Join(e.dir, "floor"))
+	if err != nil {
+		return c, err
+	}
+	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	if err := freeMemory(2 * floorMiB * dfs.MiB); err != nil {
+		return c, err
+	}
+	table := crc32.MakeTable(crc32.Castagnoli)
+	var errs [4]error
+	c.append, errs[0] = loopCost(func(i int) error {
+		if _, err := f.Write(src); err != nil || i < floorMiB-1 {
+			return err
+		}
+		return unix.Fdatasync(int(f.Fd()))
+	})
+	c.pread, errs[1] = loopCost(func(i int) error {
+		_, err := f.ReadAt(dst, int64(i)*dfs.MiB)
+		return err
+	})
+	c.checksum, errs[2] = loopCost(func(int) error {
+		for block := range slices.Chunk(src, 4*dfs.KiB) {
+			crc32.Checksum(block, table)
+		}
+		return nil
+	})
+	c.hop, errs[3] = hopCost(e.setup.tls, src, dst)
+	return c, errors.Join(errs[:]...)
+}
+
+// loopCost calls step for each MiB, and returns this process's CPU seconds per GiB.
+func loopCost(step func(i int) error) (float64, error) {
+	before := cpuTime(os.Getpid())
+	for i := range floorMiB {
+		if err := step(i); err != nil {
+			return 0, err
+		}
+	}
+	return (cpuTime(os.Getpid()) - before).Seconds() * 1024 / floorMiB, nil
+}
+
+// hopCost sends src through a loopback connection again and again, and receives it into dst.
+func hopCost(encrypt bool, src, dst []byte) (float64, error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return 0, err
+	}
+	defer l.Close()
+	sender, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		return 0, err
+	}
+	defer sender.Close()
+	receiver, err := l.Accept()
+	if err != nil {
+		return 0, err
+	}
+	defer receiver.Close()
+	if encrypt {
+		config, err := selfSigned()
+		if err != nil {
+			return 0, err
+		}
+		sender, receiver = tls.Client(sender, config), tls.Server(receiver, config)
+	}
+	go func() {
+		for range floorMiB {
+			if _, err := sender.Write(src); err != nil {
+				sender.Close() // the receiver fails, and reports it
+				return
+			}
+		}
+	}()
+	return loopCost(func(int) error {
+		_, err := io.ReadFull(receiver, dst)
+		return err
+	})
+}
+
+// selfSigned returns a TLS configuration for both ends of a connection.
+func selfSigned() (*tls.Config, error) {
+	public, key, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"bench"}, NotAfter: time.Now().Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+	if err != nil {
+		return nil, err
+	}
+	certificate, err := x509.ParseCertificate(der)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(certificate)
+	return &tls.Config{
+		RootCAs: roots, ServerName: "bench", SessionTicketsDisabled: true,
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
+	}, nil
+}
