@@ -40,8 +40,18 @@ func writeFloor(c loopCosts) float64 { return replicas*(c.hop+c.checksum+c.appen
 // readFloor counts a read from the page cache, one hop, and a checksum at each end.
 func readFloor(c loopCosts) float64 { return c.pread + c.hop + 2*c.checksum }
 
-// measureLoops runs each loop once.
-func (e *env) measureLoops() (c loopCosts, err error) {
+// measureLoops returns the lowest cost of each loop in three runs, because noise only adds to it.
+func (e *env) measureLoops() (loopCosts, error) {
+	best, err := e.runLoops()
+	for i := 1; i < 3 && err == nil; i++ {
+		var c loopCosts
+		c, err = e.runLoops()
+		best = loopCosts{min(best.hop, c.hop), min(best.checksum, c.checksum), min(best.append, c.append), min(best.pread, c.pread)}
+	}
+	return best, err
+}
+
+func (e *env) runLoops() (c loopCosts, err error) {
 	src, dst := randomBytes(dfs.MiB, 11), randomBytes(dfs.MiB, 12)
 	f, err := os.Create(filepath.Join(e.dir, "floor"))
 	if err != nil {
