@@ -107,6 +107,9 @@ fuzz: ## every fuzz target for FUZZTIME
 bench: build ## measure three masters with TLS; with BASE=commit: what is slower than there. ROWS=regexp, ROUNDS and MIB shorten it
 	$(GO) run ./bench -dfs bin/dfs $(if $(BASE),-base $(BASE),-json out/bench.json) $(BENCH) $(if $(PLAIN),-plain)
 
+bench-peers: build ## mounts of dfs beside MooseFS and SeaweedFS, if they are in PATH; ROWS=stream or small, ROUNDS, MIB (needs root)
+	$(GO) run ./bench -dfs bin/dfs -peers -mib 256 -rounds 3 $(BENCH)
+
 stalls: build ## how long a frozen or killed server holds programs up, TRIALS times each; ROWS=chunkserver or master picks one table
 	$(GO) run ./bench -dfs bin/dfs -stalls $(TRIALS) $(if $(ROWS),-rows '$(ROWS)')
 
@@ -164,4 +167,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean

@@ -84,12 +84,13 @@ func main() {
 		"instead of the rows, freeze and kill each server this many times, and print how long clients stall; -rows selects chunkserver or master")
 	serve := flag.String("serve", "", "used by -base: measure this row once for each line of input, and print the result")
 	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
+	peers := flag.Bool("peers", false, "compare mounts of dfs with MooseFS and SeaweedFS, if their programs are in PATH")
 	flag.Parse()
 	if *rounds < 1 || *mib < 4 || *mib%4 != 0 {
 		fmt.Fprintln(os.Stderr, "bench: -rounds must be positive, and -mib a positive multiple of 4")
 		os.Exit(2)
 	}
-	e := &env{bin: *dfsBin, dir: *dir, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
+	e := &env{bin: *dfsBin, dir: *dir, servers: defaultServers, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
 	if !*plain {
 		e.setup = recommended
 	}
@@ -100,10 +101,16 @@ func main() {
 		if *trials > 0 {
 			return stalls(ctx, e, *match, *trials)
 		}
-		chosen, err := choose(rows(*plain), *match, *serve)
+		all := rows(*plain)
+		if *peers {
+			all = peerRows()
+		}
+		chosen, err := choose(all, *match, *serve)
 		switch {
 		case err != nil:
 			return err
+		case *peers:
+			return comparePeers(ctx, e, chosen, *rounds)
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{
 				"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files),

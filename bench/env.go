@@ -17,8 +17,8 @@ import (
 	"dfs/testcluster"
 )
 
-// servers is the number of chunkservers in the measured cluster.
-const servers = 4
+// defaultServers is the number of chunkservers in the measured cluster.
+const defaultServers = 4
 
 // setup is a kind of cluster. The zero value has one master and no TLS.
 type setup struct{ threeMasters, tls bool }
@@ -47,6 +47,7 @@ type env struct {
 	changes     int           // of the rows about the master's disk
 	window      time.Duration // how long a rate is measured
 	setup       setup
+	servers     int // chunkservers
 	cluster     *testcluster.Processes
 	c           *client.Client
 	serial      int         // makes names unique between rounds
@@ -55,6 +56,10 @@ type env struct {
 	mount       string      // the mount point; "" until mounted
 	cpuPerCall  []float64   // microseconds, of the row of calls being measured
 	perFile     *masterWork // of the last run, if its row counts that
+
+	// These are used only with -peers.
+	root    string      // the directory in which workloads run
+	spawned []*exec.Cmd // the processes of another file system
 }
 
 func (e *env) start(ctx context.Context) error {
@@ -89,7 +94,7 @@ func (e *env) start(ctx context.Context) error {
 // because only then does it know them all and can stop them.
 func (e *env) up(ctx context.Context) error {
 	dir := e.inCluster()
-	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, servers, e.setup.flags()...)
+	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, e.servers, e.setup.flags()...)
 	if err != nil {
 		_ = exec.Command(e.bin, "local", "down", "--dir", dir).Run() // there may be nothing to stop
 		return err
@@ -132,6 +137,7 @@ func (e *env) dfs(ctx context.Context, args ...string) error {
 }
 
 func (e *env) stop() {
+	e.stopSpawned()
 	if err := e.unmount(); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 	}
@@ -155,6 +161,12 @@ func (e *env) fresh(prefix string) string {
 // pids returns every process of the cluster, and this one.
 func (e *env) pids() []int {
 	pids := []int{os.Getpid()}
+	for _, cmd := range e.spawned {
+		pids = append(pids, cmd.Process.Pid)
+	}
+	if e.cluster == nil {
+		return pids
+	}
 	for _, role := range []string{"master", "chunkserver", "gateway"} {
 		for _, n := range e.cluster.Nodes(role) {
 			pids = append(pids, n.PID)

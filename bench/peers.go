@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"text/tabwriter"
+
+	"dfs/internal/dfs"
+)
+
+// With -peers, bench compares mounts of dfs with those of other file systems. Each system has three
+// chunkservers and three replicas on the same disk, and the systems take turns in every round.
+
+// contender is a file system in the comparison.
+type contender struct {
+	name     string
+	peer     bool     // dfs is compared with it
+	programs []string // that must be in PATH
+	// start starts the system in e.dir, and returns the directory in which workloads run.
+	start func(ctx context.Context, e *env) (string, error)
+
+	env *env
+}
+
+func contenders() []*contender {
+	return []*contender{
+		{name: "dfs", start: startDFS(recommended)},
+		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true})},
+		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS},
+		{name: "SeaweedFS", peer: true, programs: []string{"weed"}, start: startSeaweedFS},
+		{name: "local disk", start: func(_ context.Context, e *env) (string, error) { return e.dir, nil }},
+	}
+}
+
+func startDFS(s setup) func(context.Context, *env) (string, error) {
+	return func(ctx context.Context, e *env) (string, error) {
+		e.setup, e.servers = s, replicas
+		if err := e.start(ctx); err != nil {
+			return "", err
+		}
+		err := e.ensureMount(ctx)
+		return e.mount, err
+	}
+}
+
+// peerRows returns the rows of the comparison. Higher values are better in all of them.
+func peerRows() []row {
+	of := func(name, unit string, w work) row {
+		return row{name: name, unit: unit, run: func(ctx context.Context, e *env) (float64, error) { return in(ctx, e, e.root, w) }}
+	}
+	return []row{
+		of("stream: write", "MiB/s", writeAndSync(1)),
+		of("stream: write, 4 streams", "MiB/s", writeAndSync(4)),
+		of("stream: read, cold", "MiB/s", readStreams(1, uncached)),
+		of("stream: read, warm", "MiB/s", readStreams(1, cachedOnServers)),
+		of("stream: read, cold, 4 streams", "MiB/s", readStreams(4, uncached)),
+		of("small: random read 4 KiB", "/s", randomReads),
+		of("small: random write 4 KiB", "/s", randomWrites),
+		of("small: append 4 KiB + fsync", "/s", appendFsync),
+		of("small: create", "/s", creating(0)),
+		of("small: rename", "/s", renaming),
+		of("small: unlink", "/s", unlinking),
+		of("small: stat, cold", "/s", statCold),
+		of("small: readdir, cold", "/s", listingCold),
+		of("small: write a 4 KiB file", "/s", creating(4*dfs.KiB)),
+		of("small: read a 4 KiB file, cold", "/s", readingCold),
+	}
+}
+
+// writeAndSync is like writeStreams, and also waits for sync(2), because the fsync of some systems
+// returns before the data is on disk.
+func writeAndSync(n int) work {
+	return func(_ context.Context, e *env, dir string) (float64, error) {
+		syscall.Sync()
+		return e.streamedWrite(func() error {
+			defer syscall.Sync()
+			return e.eachStream(dir, n, writeLocal)
+		})
+	}
+}
+
+// comparePeers measures the rows on every system that is installed, and prints a table.
+func comparePeers(ctx context.Context, e *env, chosen []row, rounds int) (err error) {
+	if os.Getenv(isolatedVariable) == "" {
+		return rerunIsolated(ctx)
+	}
+	if err := setUpNetwork(ctx); err != nil {
+		return err
+	}
+	if err := makeWorkDir(e.dir); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(e.dir, "_peers-")
+	if err != nil {
+		return err
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var running []*contender
+	for i, c := range contenders() {
+		if missing := slices.IndexFunc(c.programs, notInPath); missing >= 0 {
+			fmt.Fprintf(os.Stderr, "%s is skipped: %s is not in PATH\n", c.name, c.programs[missing])
+			continue
+		}
+		c.env = &env{bin: e.bin, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window}
+		if err := os.Mkdir(c.env.dir, 0o755); err != nil {
+			return err
+		}
+		defer c.env.stop()
+		if c.env.root, err = c.start(ctx, c.env); err != nil {
+			return fmt.Errorf("starting %s: %w", c.name, err)
+		}
+		running = append(running, c)
+	}
+	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	defer w.Flush()
+	for _, c := range running {
+		fmt.Fprintf(w, "\t%s", c.name)
+	}
+	fmt.Fprintln(w, "\tdfs / best peer\twithout TLS")
+	for _, r := range chosen {
+		cells, err := measureInTurns(ctx, running, r, rounds)
+		if err != nil {
+			return fmt.Errorf("%s: %w", r.name, err)
+		}
+		fmt.Fprintf(w, "%s, %s\t%s\n", r.name, r.unit, strings.Join(cells, "\t"))
+		fmt.Fprintf(os.Stderr, "%-32s %s\n", r.name, strings.Join(cells, " | "))
+	}
+	return nil
+}
+
+func notInPath(program string) bool {
+	_, err := exec.LookPath(program)
+	return err != nil
+}
+
+// measureInTurns returns a row's cells: each system's median, and the ratios of the first two
+// systems to the best peer. Each round begins with another system.
+func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (cells []string, _ error) {
+	values := make([][]float64, len(all))
+	for _, c := range all {
+		c.env.cpuPerGiB = nil
+	}
+	for round := range rounds {
+		for turn := range all {
+			i := (round + turn) % len(all)
+			value, err := r.run(ctx, all[i].env)
+			if err = errors.Join(err, ctx.Err()); err != nil {
+				return nil, fmt.Errorf("%s: %w", all[i].name, all[i].env.withOutput(err))
+			}
+			values[i] = append(values[i], value)
+		}
+	}
+	best := 0.0
+	for i, c := range all {
+		cell := fmt.Sprintf("%.0f", median(values[i]))
+		if cpu := median(c.env.cpuPerGiB); cpu > 0 {
+			cell += fmt.Sprintf(" (%.1f CPU s/GiB)", cpu)
+		}
+		cells = append(cells, cell)
+		if c.peer {
+			best = max(best, median(values[i]))
+		}
+	}
+	if best == 0 {
+		return append(cells, "–", "–"), nil
+	}
+	return append(cells, fmt.Sprintf("%.2f", median(values[0])/best), fmt.Sprintf("%.2f", median(values[1])/best)), nil
+}
