@@ -100,8 +100,10 @@ func (e *env) mountWith(ctx context.Context, options string) error {
 	}
 	all := strings.TrimSuffix("no_local_reads,"+options, ",")
 	if err := e.dfs(ctx, "mount", "-d", "-o", all, strings.Join(e.cluster.Masters(), ","), dir); err != nil {
-		if options != "" && strings.Contains(err.Error(), "unknown option") {
-			return fmt.Errorf("%w: this version of dfs has no mount option %s", errSkipped, options)
+		const usageError = 2
+		var exit *exec.ExitError
+		if options != "" && errors.As(err, &exit) && exit.ExitCode() == usageError {
+			return fmt.Errorf("%w: this version of dfs refuses the mount option %s", errSkipped, options)
 		}
 		return err
 	}
