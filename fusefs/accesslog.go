@@ -178,7 +178,7 @@ func describe(kind opKind, r fuse.Request) string {
 	case *wire.LseekRequest:
 		return fmt.Sprintf("%s (%d, %d, %d)", name, node, r.Offset, r.Whence)
 	case *fuse.OpenRequest:
-		return fmt.Sprintf("%s (%d, %#x)", name, node, uint32(r.Flags))
+		return fmt.Sprintf("%s (%d, %#x)", name, node, uint32(r.Flags&^wire.OpenKillPriv))
 	case *fuse.CreateRequest:
 		return fmt.Sprintf("%s (%d, %q, %#x, %#o)", name, node, r.Name, uint32(r.Flags), namespace.PermBits(r.Mode))
 	case *fuse.ReadRequest:

@@ -57,7 +57,7 @@ func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
 	s.moved.Absent(r)
 	s.show.apply(a)
 	node, out := s.dentries.RefStandIn(kcache.Location{Parent: r.Node, Name: r.Name}, a.Inode), wire.NewReply(wire.EntrySize)
-	out.EntryAs(node, a.raw(), 0, 0, blksize)
+	out.EntryAs(node, a.raw(), 0, 0)
 	if !s.send(&r.Header, out) {
 		s.forgetNode(node, 1)
 	}

@@ -127,12 +127,12 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 	case <-s.begun:
 		return true
 	case <-refusal.given:
-		r.RespondError(errno(refusal.why))
+		s.sendError(r, errno(refusal.why))
 		return false
 	case <-ctx.Done():
 	case <-s.attrs.Done():
 	}
-	r.RespondError(wire.Interrupted)
+	s.sendError(r, wire.Interrupted)
 	return false
 }
 
@@ -144,7 +144,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 	}
 	switch r := r.(type) {
 	case *fuse.UnrecognizedRequest: // as with a backend
-		r.RespondError(wire.NotImplemented)
+		s.sendError(r, wire.NotImplemented)
 	case *fuse.OpenRequest: // df(1) opens a mount point before it calls statfs
 		s.openDir(r)
 	case *fuse.ReleaseRequest:
@@ -153,18 +153,18 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
-		respondStatfs(r, s.lastKnown.totals.Load())
+		s.sendStatfs(r, s.lastKnown.totals.Load())
 	case *fuse.GetxattrRequest:
 		if r.Name == flushName { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
 		if s.acl && namespace.IsACLName(r.Name) {
-			r.RespondError(errno(dfserr.ErrNoAttr))
+			s.sendError(r, errno(dfserr.ErrNoAttr))
 			return true
 		}
 		ok, err := s.statusXattr(r)
 		if err != nil {
-			r.RespondError(errno(err))
+			s.sendError(r, errno(err))
 		}
 		return ok
 	default:

@@ -22,7 +22,7 @@ const maxFastWrite = 16 * dfs.KiB
 // do while the access log is open.
 func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 	if i, ok := r.(*wire.IoctlRequest); ok && (!aboutFlags(i) || dfs.InodeID(i.Node) >= virtualDir) { // Python checks whether each file that it opens is a terminal
-		r.RespondError(wire.NoIoctl)
+		s.sendError(r, wire.NoIoctl)
 		return true
 	}
 	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir {
@@ -43,7 +43,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		if absent {
 			s.moved.Absent(r)
 			err = dfserr.ErrNotExist
-			r.RespondError(errno(err))
+			s.sendError(r, errno(err))
 		} else {
 			s.sendFound(r, &a)
 		}
@@ -66,7 +66,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		} else if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {
 			return false
 		}
-		r.RespondError(errno(err))
+		s.sendError(r, errno(err))
 	case *fuse.WriteRequest:
 		h, err := s.file(r.Handle)
 		if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
@@ -99,7 +99,7 @@ func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun ti
 			s.wrote(r)
 		} else {
 			s.discardWritten(r)
-			r.RespondError(errno(err))
+			s.sendError(r, errno(err))
 		}
 		s.stats.count(opWrite, time.Since(begun), err)
 	})

@@ -50,7 +50,7 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	s.pages.RecordAttr(a.raw())
 	s.show.apply(&a)
 	out := wire.NewReply(wire.EntrySize)
-	out.Entry(a.raw(), 0, 0, blksize) // no validity: there is no name, and no lease was recorded
+	out.Entry(a.raw(), 0, 0) // no validity: there is no name, and no lease was recorded
 	s.sendReference(&r.Header, a.Inode, out)
 	return nil
 }

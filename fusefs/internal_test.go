@@ -19,29 +19,19 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestInitFlags checks that bazil's types have the fields that are set here.
-func TestInitFlags(t *testing.T) {
-	config := reflect.TypeOf(fuse.MountOption(nil)).In(0).Elem()
+// TestBazilFields checks that bazil's types have the fields that are set here.
+func TestBazilFields(t *testing.T) {
 	check := func(of reflect.Type, name string, want reflect.Type) {
 		if f, ok := of.FieldByName(name); !ok || f.Type != want {
 			t.Errorf("bazil's %v: field %s is %v, want %v", of, name, f.Type, want)
 		}
 	}
-	check(config, "initFlags", reflect.TypeFor[fuse.InitFlags]())
 	message, _ := reflect.TypeFor[fuse.Header]().FieldByName("msg")
 	check(message.Type.Elem(), "buf", reflect.TypeFor[[]byte]())
 	conn := reflect.TypeFor[fuse.Conn]()
 	check(conn, "dev", reflect.TypeFor[*os.File]())
 	check(conn, "proto", reflect.TypeFor[fuse.Protocol]())
 	check(conn, "flags", reflect.TypeFor[fuse.InitFlags]())
-	value := reflect.New(config)
-	out := reflect.ValueOf(initFlags(fuse.InitAtomicTrunc)).Call([]reflect.Value{value})
-	if !out[0].IsNil() {
-		t.Fatal(out[0])
-	}
-	if got := value.Elem().FieldByName("initFlags").Uint(); got != uint64(fuse.InitAtomicTrunc) {
-		t.Errorf("flags %#x", got)
-	}
 }
 
 // TestAbortConnectionLate aborts the connection of a mount that has just stopped serving. That is

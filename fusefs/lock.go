@@ -9,6 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/fusefs/internal/guard"
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -236,7 +237,7 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	if err != nil || !unchanged && !s.pages.UpToDate(a.raw(), shared, lease) {
 		s.dropPages(r.Node, h.inode)
 	}
-	r.Respond()
+	s.sendBytes(r, nil)
 	return nil
 }
 
@@ -274,7 +275,7 @@ func (s *Server) unlock(ctx context.Context, r *fuse.LockRequest) error {
 	if err != nil {
 		return err
 	}
-	r.Respond()
+	s.sendBytes(r, nil)
 	return nil
 }
 
@@ -298,7 +299,7 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 			out.Type = fuse.LockWrite
 		}
 	}
-	r.Respond(&fuse.QueryLockResponse{Lock: out})
+	s.send(&r.Header, wire.LockReply(out))
 	return nil
 }
 

@@ -34,7 +34,7 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 	if a.Inode != 0 {
 		s.attrs.MarkRemoved(wire.Attr(a))
 	}
-	r.Respond()
+	s.sendBytes(r, nil)
 	return nil
 }
 

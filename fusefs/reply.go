@@ -1,7 +1,6 @@
 package fusefs
 
 import (
-	"encoding/binary"
 	"syscall"
 
 	"bazil.org/fuse"
@@ -10,20 +9,17 @@ import (
 	"dfs/internal/dfs"
 )
 
-// recycle returns the request's buffer without a reply, as bazil does for FORGET, the one request
-// that has none.
-func recycle(h *fuse.Header) { (&fuse.ForgetRequest{Header: *h}).Respond() }
+// All replies go through send. The Respond methods of bazil cannot answer a request that has given
+// up its buffer (wire.Detach).
 
 // send writes the reply to request h and returns the request's buffer to bazil. It reports whether
 // the kernel has accepted the reply.
 func (s *Server) send(h *fuse.Header, r *wire.Reply) bool {
-	binary.NativeEndian.PutUint32(r.Bytes[0:], uint32(len(r.Bytes)))
-	binary.NativeEndian.PutUint64(r.Bytes[8:], uint64(h.ID))
-	_, err := syscall.Write(s.fd, r.Bytes)
+	_, err := syscall.Write(s.fd, r.Finish(h.ID))
 	if err != nil && !wire.RequestGone(err) {
 		s.log.Debug("reply refused by the kernel", "error", err)
 	}
-	recycle(h)
+	wire.Release(h)
 	return err == nil
 }
 
@@ -32,4 +28,21 @@ func (s *Server) sendReference(h *fuse.Header, inode dfs.InodeID, r *wire.Reply)
 	if !s.send(h, r) {
 		s.attrs.Unref(inode, 1)
 	}
+}
+
+// sendBytes sends a successful reply whose body is data, which may be empty.
+func (s *Server) sendBytes(r fuse.Request, data []byte) {
+	out := wire.NewReply(len(data))
+	out.Bytes = append(out.Bytes, data...)
+	s.send(r.Hdr(), out)
+}
+
+// sendError fails a request with the errno in err.
+func (s *Server) sendError(r fuse.Request, err error) { s.send(r.Hdr(), wire.ErrorReply(err)) }
+
+// sendOpened answers an OPEN or OPENDIR.
+func (s *Server) sendOpened(r fuse.Request, handle fuse.HandleID, flags fuse.OpenResponseFlags) {
+	out := wire.NewReply(16)
+	out.OpenOut(uint64(handle), uint32(flags))
+	s.send(r.Hdr(), out)
 }

@@ -2,7 +2,6 @@ package fusefs
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"syscall"
@@ -11,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -22,13 +20,7 @@ import (
 const (
 	writeKillPriv   fuse.WriteFlags   = 1 << 2  // FUSE_WRITE_KILL_SUIDGID
 	setattrKillPriv fuse.SetattrValid = 1 << 11 // FATTR_KILL_SUIDGID
-	openKillPriv                      = 1 << 0  // FUSE_OPEN_KILL_SUIDGID
 )
-
-// openKillsPriv reports whether an OPEN has openKillPriv, in a field that bazil does not decode.
-func openKillsPriv(r *fuse.OpenRequest) bool {
-	return binary.NativeEndian.Uint32(wire.BodyOf(&r.Header)[4:])&openKillPriv != 0
-}
 
 // killPriv clears the bits for such a request.
 func (s *Server) killPriv(ctx context.Context, h *fuse.Header, inode dfs.InodeID) error {

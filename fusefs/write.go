@@ -6,6 +6,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -115,7 +116,7 @@ func (s *Server) awaitEarlierParts(ctx context.Context, r *fuse.WriteRequest) er
 // wrote replies to a successful write.
 func (s *Server) wrote(r *fuse.WriteRequest) {
 	s.stats.writtenBytes.Add(int64(len(r.Data)))
-	r.Respond(&fuse.WriteResponse{Size: len(r.Data)})
+	s.send(&r.Header, wire.WriteReply(len(r.Data)))
 }
 
 // discardWritten is called before the reply to a write that has failed, or whose bytes went to

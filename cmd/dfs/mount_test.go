@@ -434,9 +434,12 @@ func TestMountAsUser(t *testing.T) {
 	out, err := inNamespace(`
 mknod fuse c 10 229; chmod 666 fuse; mount --bind fuse /dev/fuse
 cat > script <<'END'
-./dfs mount -d $MASTERS own
+./dfs mount -d -o noexec $MASTERS own
+grep -q "$PWD/own fuse.dfs .*noexec" /proc/self/mounts
 echo hello > own/file 2>/dev/null || { ls -ld own; ./dfs umount own; exit 7; }
 [ "$(cat own/file)" = hello ]; rm own/file
+[ "$(dd if=/dev/zero of=own/file bs=1M count=1 2>/dev/null; stat -c %o own/file)" = 1048576 ]; rm own/file
+grep '^dfs_fuse_ops_total{op="write"}' own/.dfs/stats
 if ./dfs mount -d $MASTERS own; then exit 8; fi
 ./dfs umount own
 if ./dfs umount own; then exit 9; fi
@@ -449,7 +452,7 @@ setpriv --reuid=65534 --regid=65534 --clear-groups sh -eu script`)
 	if err != nil {
 		t.Errorf("as an ordinary user: %v\n%s", err, out)
 	}
-	for _, want := range []string{"already mounted", "own: nothing is mounted there", "user_allow_other", "no write access", "end"} {
+	for _, want := range []string{"already mounted", "own: nothing is mounted there", "user_allow_other", "no write access", `{op="write"} 2`, "end"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("nobody said %q in\n%s", want, out)
 		}

@@ -58,13 +58,21 @@ func (r *LseekRequest) String() string { return fmt.Sprintf("Lseek [%v]", &r.Hea
 // time. Only the format of the reply differs.
 const GetattrStatx fuse.GetattrFlags = 1 << 31
 
-// Decode decodes a request with one of the opcodes above, and returns any other unchanged.
+// OpenKillPriv marks an OPEN with FUSE_OPEN_KILL_SUIDGID, which is in a field that bazil does not
+// decode. No flag of open(2) uses this bit.
+const OpenKillPriv fuse.OpenFlags = 1 << 31
+
+// Decode decodes a request with one of the opcodes above, adds OpenKillPriv to an OPEN, and returns
+// any other request unchanged.
 func Decode(request fuse.Request) fuse.Request {
+	if r, ok := request.(*fuse.OpenRequest); ok && r.Flags&fuse.OpenTruncate != 0 && binary.NativeEndian.Uint32(bodyOf(&r.Header)[4:])&1 != 0 {
+		r.Flags |= OpenKillPriv
+	}
 	r, ok := request.(*fuse.UnrecognizedRequest)
 	if !ok {
 		return request
 	}
-	in, ne := BodyOf(&r.Header), binary.NativeEndian
+	in, ne := bodyOf(&r.Header), binary.NativeEndian
 	switch {
 	case r.Opcode == codeIoctl && len(in) >= 32:
 		return &IoctlRequest{r.Header, ne.Uint32(in[12:]), ne.Uint32(in[28:]), in[32:]}
@@ -84,8 +92,8 @@ func Decode(request fuse.Request) fuse.Request {
 	return request
 }
 
-// BodyOf returns what follows the header of a request. TestInitFlags in fusefs checks the fields'
+// bodyOf returns what follows the header of a request. TestBazilFields in fusefs checks the fields'
 // names.
-func BodyOf(h *fuse.Header) []byte {
+func bodyOf(h *fuse.Header) []byte {
 	return reflect.ValueOf(h).Elem().FieldByName("msg").Elem().FieldByName("buf").Bytes()[InHeaderSize:]
 }

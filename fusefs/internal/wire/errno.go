@@ -2,6 +2,7 @@ package wire
 
 import (
 	"errors"
+	"io"
 	"syscall"
 )
 
@@ -32,6 +33,10 @@ func NoRequest(err error) bool { return errors.Is(err, syscall.EAGAIN) }
 func ReadAgain(err error) bool {
 	return errors.Is(err, syscall.EINTR) || errors.Is(err, syscall.ENOENT)
 }
+
+// Unmounted reports whether reading a request failed because the connection has ended. The kernel
+// returns ECONNABORTED if that happens while it copies a request.
+func Unmounted(err error) bool { return err == io.EOF || errors.Is(err, syscall.ECONNABORTED) }
 
 // RequestGone reports whether the kernel refused a reply because the request had been interrupted.
 func RequestGone(err error) bool { return errors.Is(err, syscall.ENOENT) }

@@ -30,12 +30,23 @@ func NewReply(size int) *Reply {
 
 // readReplies recycles the buffers of READ replies. Fresh memory dominated the cost of reading: it
 // must be cleared and collected, and is never in the CPU cache.
-var readReplies = sync.Pool{New: func() any { return NewReply(BlockSize) }}
+var readReplies = [...]sync.Pool{
+	{New: func() any { return NewReply(smallBlockSize) }},
+	{New: func() any { return NewReply(MaxData) }},
+}
+
+// readRepliesFor returns the pool of the replies that hold size bytes.
+func readRepliesFor(size int) *sync.Pool {
+	if size <= smallBlockSize {
+		return &readReplies[0]
+	}
+	return &readReplies[1]
+}
 
 // NewReadReply returns a reply with size uninitialized bytes. The caller calls Recycle after
 // sending it.
 func NewReadReply(size int) *Reply {
-	r := readReplies.Get().(*Reply)
+	r := readRepliesFor(size).Get().(*Reply)
 	if cap(r.Bytes) < OutHeaderSize+size {
 		r = NewReply(size)
 	}
@@ -45,7 +56,7 @@ func NewReadReply(size int) *Reply {
 }
 
 // Recycle releases a reply from NewReadReply.
-func (r *Reply) Recycle() { readReplies.Put(r) }
+func (r *Reply) Recycle() { readRepliesFor(cap(r.Bytes) - OutHeaderSize).Put(r) }
 
 // U32 appends a 32-bit integer.
 func (r *Reply) U32(v uint32) { r.Bytes = binary.NativeEndian.AppendUint32(r.Bytes, v) }
@@ -54,7 +65,7 @@ func (r *Reply) U32(v uint32) { r.Bytes = binary.NativeEndian.AppendUint32(r.Byt
 func (r *Reply) U64(v uint64) { r.Bytes = binary.NativeEndian.AppendUint64(r.Bytes, v) }
 
 // attr appends struct fuse_attr.
-func (r *Reply) attr(a *Attr, blksize uint32) {
+func (r *Reply) attr(a *Attr) {
 	r.U64(uint64(a.Inode))
 	r.U64(uint64(a.Length))
 	r.U64(uint64(a.Allocated+511) / 512)
@@ -71,37 +82,37 @@ func (r *Reply) attr(a *Attr, blksize uint32) {
 	r.U32(a.UID)
 	r.U32(a.GID)
 	r.U32(a.Rdev)
-	r.U32(blksize)
+	r.U32(a.blockSize())
 	r.U32(0) // flags
 }
 
 // Entry appends struct fuse_entry_out. name and valid are how long the kernel may cache the name
 // and the attributes.
-func (r *Reply) Entry(a *Attr, name, valid time.Duration, blksize uint32) {
-	r.EntryAs(fuse.NodeID(a.Inode), a, name, valid, blksize)
+func (r *Reply) Entry(a *Attr, name, valid time.Duration) {
+	r.EntryAs(fuse.NodeID(a.Inode), a, name, valid)
 }
 
 // EntryAs is entry with a node id that need not be the inode number.
-func (r *Reply) EntryAs(node fuse.NodeID, a *Attr, name, valid time.Duration, blksize uint32) {
+func (r *Reply) EntryAs(node fuse.NodeID, a *Attr, name, valid time.Duration) {
 	r.U64(uint64(node))
 	r.U64(0) // generation: inode numbers are never reused
 	r.U64(uint64(name / time.Second))
 	r.U64(uint64(valid / time.Second))
 	r.U32(uint32(name % time.Second))
 	r.U32(uint32(valid % time.Second))
-	r.attr(a, blksize)
+	r.attr(a)
 }
 
 // AttrOut appends struct fuse_attr_out.
-func (r *Reply) AttrOut(a *Attr, valid time.Duration, blksize uint32) {
+func (r *Reply) AttrOut(a *Attr, valid time.Duration) {
 	r.U64(uint64(valid / time.Second))
 	r.U32(uint32(valid % time.Second))
 	r.U32(0)
-	r.attr(a, blksize)
+	r.attr(a)
 }
 
 // StatxOut appends struct fuse_statx_out.
-func (r *Reply) StatxOut(a *Attr, valid time.Duration, blksize uint32) {
+func (r *Reply) StatxOut(a *Attr, valid time.Duration) {
 	r.U64(uint64(valid / time.Second))
 	r.U32(uint32(valid % time.Second))
 	r.Bytes = append(r.Bytes, make([]byte, 20)...)
@@ -110,7 +121,7 @@ func (r *Reply) StatxOut(a *Attr, valid time.Duration, blksize uint32) {
 		mask |= unix.STATX_BTIME
 	}
 	r.U32(mask)
-	r.U32(blksize)
+	r.U32(a.blockSize())
 	r.U64(0) // attributes
 	r.U32(a.Nlink)
 	r.U32(a.UID)
@@ -136,6 +147,51 @@ func (r *Reply) OpenOut(handle uint64, flags uint32) {
 	r.U64(handle)
 	r.U32(flags)
 	r.U32(0)
+}
+
+// ErrorReply returns the reply that fails a request with the errno in err, or EIO if it has none.
+func ErrorReply(err error) *Reply {
+	r := NewReply(0)
+	binary.NativeEndian.PutUint32(r.Bytes[4:], uint32(-int32(fuse.ToErrno(err))))
+	return r
+}
+
+// WriteReply returns the reply to a WRITE of size bytes.
+func WriteReply(size int) *Reply {
+	r := NewReply(8)
+	r.U32(uint32(size))
+	r.U32(0)
+	return r
+}
+
+// LockReply returns the reply to a GETLK.
+func LockReply(l fuse.FileLock) *Reply {
+	r := NewReply(24)
+	r.U64(l.Start)
+	r.U64(l.End)
+	r.U32(uint32(l.Type))
+	r.U32(uint32(l.PID))
+	return r
+}
+
+// StatfsReply returns the reply to a STATFS.
+func StatfsReply(st *fuse.StatfsResponse) *Reply {
+	r := NewReply(80)
+	for _, n := range []uint64{st.Blocks, st.Bfree, st.Bavail, st.Files, st.Ffree} {
+		r.U64(n)
+	}
+	r.U32(st.Bsize)
+	r.U32(st.Namelen)
+	r.U32(st.Frsize)
+	r.Bytes = append(r.Bytes, make([]byte, 28)...)
+	return r
+}
+
+// Finish fills in the header of the reply to a request, and returns the whole message.
+func (r *Reply) Finish(id fuse.RequestID) []byte {
+	binary.NativeEndian.PutUint32(r.Bytes[0:], uint32(len(r.Bytes)))
+	binary.NativeEndian.PutUint64(r.Bytes[8:], uint64(id))
+	return r.Bytes
 }
 
 // splitNS splits nanoseconds since the epoch into seconds, rounded down, and the remainder.

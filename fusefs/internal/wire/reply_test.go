@@ -22,7 +22,7 @@ func TestReplyLayout(t *testing.T) {
 		}
 	}
 	r := NewReply(EntrySize + 16)
-	r.Entry(&a, 2250*time.Millisecond, 1500*time.Millisecond, 4096)
+	r.Entry(&a, 2250*time.Millisecond, 1500*time.Millisecond)
 	r.OpenOut(77, 1)
 	b := r.Bytes[OutHeaderSize:]
 	check("size", uint64(len(b)), 128+16)
@@ -47,12 +47,12 @@ func TestReplyLayout(t *testing.T) {
 	check("uid", u32(at, 68), 11)
 	check("gid", u32(at, 72), 12)
 	check("rdev", u32(at, 76), 14)
-	check("blksize", u32(at, 80), 4096)
+	check("blksize", u32(at, 80), 128<<10)
 	check("fh", u64(b, 128), 77)
 	check("open_flags", u32(b, 136), 1)
 
 	r = NewReply(16 + AttrSize)
-	r.AttrOut(&a, 0, 512)
+	r.AttrOut(&a, 0)
 	check("attr_out size", uint64(len(r.Bytes)-OutHeaderSize), 104)
 	check("attr_out ino", u64(r.Bytes[OutHeaderSize:], 16), uint64(a.Inode))
 
@@ -67,6 +67,26 @@ func TestReplyLayout(t *testing.T) {
 		check("dirent type", u32(d, 20), syscall.DT_LNK)
 		if string(d[24:24+len(name)]) != name {
 			t.Errorf("dirent name %q", d[24:])
+		}
+	}
+}
+
+func TestBlockSize(t *testing.T) {
+	const small, large = 128 << 10, 1 << 20
+	for _, c := range []struct {
+		mode   uint32
+		length int64
+		want   uint32
+	}{
+		{syscall.S_IFREG, 0, large},
+		{syscall.S_IFREG, 1, small},
+		{syscall.S_IFREG, large - 1, small},
+		{syscall.S_IFREG, large, large},
+		{syscall.S_IFDIR, 0, small},
+		{syscall.S_IFSOCK, 0, small},
+	} {
+		if got := (&Attr{Mode: c.mode | 0o644, Length: c.length}).blockSize(); got != c.want {
+			t.Errorf("mode %#o and length %d: got %d, want %d", c.mode, c.length, got, c.want)
 		}
 	}
 }

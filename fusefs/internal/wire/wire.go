@@ -11,9 +11,6 @@ import (
 	"dfs/internal/namespace"
 )
 
-// BlockSize is st_blksize, the preferred I/O size in bytes.
-const BlockSize = 128 * dfs.KiB
-
 // Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type
 // bits.
 type Attr struct {
@@ -29,6 +26,19 @@ type Attr struct {
 	Flags                     namespace.Flags
 	Xattrs                    int    // number of extended attributes, not counting ACLs
 	Version                   uint64 // changes with every attribute change that the backend knows of
+}
+
+// smallBlockSize is st_blksize where large blocks gain nothing.
+const smallBlockSize = 128 * dfs.KiB
+
+// blockSize returns st_blksize, from which programs size their buffers. It is MaxData for a large
+// file, and for an empty one, because a program that creates a file asks before it writes. Small
+// files and directories do not make their readers allocate that much.
+func (a *Attr) blockSize() uint32 {
+	if a.Mode&unix.S_IFMT == unix.S_IFREG && (a.Length == 0 || a.Length >= MaxData) {
+		return MaxData
+	}
+	return smallBlockSize
 }
 
 // DeviceOf returns st_dev of a path relative to a descriptor, or of the descriptor itself if the

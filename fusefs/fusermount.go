@@ -1,0 +1,68 @@
+package fusefs
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfserr"
+)
+
+// mountAsUser has the setuid program HelperName mount the file system, and returns the descriptor
+// of /dev/fuse that the helper passes back over a socket.
+func mountAsUser(dir string, opts *Options) (int, error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return -1, fmt.Errorf("creating a socket for %s: %w", HelperName, err)
+	}
+	defer unix.Close(pair[0])
+	theirs := os.NewFile(uintptr(pair[1]), "socket")
+	defer theirs.Close()
+	cmd := exec.Command(HelperName, "-o", helperOptions(opts), "--", dir)
+	cmd.Env, cmd.ExtraFiles = append(os.Environ(), "_FUSE_COMMFD=3"), []*os.File{theirs}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		if words := strings.TrimSpace(string(out)); words != "" {
+			err = dfserr.Errorf(dfserr.ErrPermission, "%s", words)
+		}
+		return -1, fmt.Errorf("%w; to mount without root, you need the fuse3 package, access to /dev/fuse and a mount point that you own; -o allow_other also requires user_allow_other in /etc/fuse.conf", err)
+	}
+	fd, err := receiveDescriptor(pair[0])
+	if err != nil {
+		return -1, errors.Join(fmt.Errorf("receiving /dev/fuse from %s: %w", HelperName, err), Unmount(dir, true))
+	}
+	return fd, nil
+}
+
+// helperOptions returns the argument of the helper's -o. The helper adds nosuid and nodev itself.
+func helperOptions(opts *Options) string {
+	list := "subtype=dfs," + kernelOptions(opts)
+	if opts.Source != "" {
+		list += ",fsname=" + strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace(opts.Source)
+	}
+	if opts.ReadOnly {
+		list += ",ro"
+	}
+	if opts.NoExec {
+		list += ",noexec"
+	}
+	return list
+}
+
+// receiveDescriptor returns the one descriptor that is queued on a socket.
+func receiveDescriptor(socket int) (int, error) {
+	control := make([]byte, unix.CmsgSpace(4))
+	_, n, _, _, err := unix.Recvmsg(socket, make([]byte, 1), control, unix.MSG_CMSG_CLOEXEC|unix.MSG_DONTWAIT)
+	if err != nil {
+		return -1, err
+	}
+	if messages, err := unix.ParseSocketControlMessage(control[:n]); err == nil && len(messages) == 1 {
+		if fds, err := unix.ParseUnixRights(&messages[0]); err == nil && len(fds) == 1 {
+			return fds[0], nil
+		}
+	}
+	return -1, dfserr.Errorf(dfserr.ErrUnsupported, "the message has no descriptor")
+}
