@@ -20,8 +20,6 @@ import (
 // that asks about such a directory waits until they are committed.
 
 const (
-	// changesDelay is how long a change waits for its batch to fill, unless a call waits for it.
-	changesDelay = 5 * time.Millisecond
 	// batchChanges and batchBytes bound the changes and the approximate bytes in one message. They
 	// are below the leader's limits.
 	batchChanges = 200
@@ -49,6 +47,9 @@ type change struct {
 	handle uint64            // the handle that creates the file or records its length
 	closed bool              // that handle is closed
 	again  func(closed bool) // fallback that records the length if the leader refuses the change
+
+	queuedAt time.Time
+	urgent   bool // it never waits for longDelay
 
 	sent    bool
 	void    bool  // not to be sent, because a Move replaces it
@@ -123,11 +124,7 @@ func (l *Log) sendLocked() {
 // send commits the queued changes in order and reserves inode numbers, until nothing is left to do.
 func (l *Log) send() {
 	for {
-		select { // let the batch fill, unless a call is waiting
-		case <-l.hurry:
-		case <-time.After(changesDelay):
-		case <-l.cfg.Tasks.Life.Done():
-		}
+		l.awaitBatch()
 		l.mu.Lock()
 		req, batch, sent := l.batchLocked()
 		l.sending = len(batch) > 0 || req.GetReserve()

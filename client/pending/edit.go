@@ -88,7 +88,8 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 		return nil, nil
 	}
 	l.seq++
-	ch.seq, ch.delegations = l.seq, e.delegations
+	ch.seq, ch.delegations, ch.queuedAt = l.seq, e.delegations, time.Now()
+	ch.urgent = l.homes[ch.inodes[0]].older // another client may be opening the file
 	ch.msg.Caller, ch.msg.TimeNs, ch.msg.Number = who, e.at.UnixNano(), ch.seq
 	l.cfg.Masters.Permits.AttachToChange(ch.msg)
 	for _, r := range ch.delegations {

@@ -1,0 +1,53 @@
+package pending
+
+import (
+	"slices"
+	"time"
+)
+
+// This file decides how long queued changes wait for their batch to fill. Each batch costs a Raft
+// entry, and so a sync on every master.
+
+const (
+	// changesDelay is how long a change waits, unless a call waits for it.
+	changesDelay = 5 * time.Millisecond
+	// longDelay replaces changesDelay for the changes that mayWaitLocked selects. It is well below
+	// the half second within which intents must be durable.
+	longDelay = 100 * time.Millisecond
+)
+
+// awaitBatch returns when the next batch is due.
+func (l *Log) awaitBatch() {
+	for wait := changesDelay; wait > 0; {
+		select {
+		case <-l.hurry:
+			return
+		case <-l.cfg.Tasks.Life.Done():
+			return
+		case <-time.After(wait):
+		}
+		l.mu.Lock()
+		wait = l.delayLocked(time.Now())
+		l.mu.Unlock()
+	}
+}
+
+// delayLocked returns how much longer the queue may wait after its first changesDelay. The result
+// is at most changesDelay, so that a change that arrives meanwhile is not late.
+func (l *Log) delayLocked(now time.Time) time.Duration {
+	if len(l.queue) == 0 || len(l.queue) >= batchChanges || !l.mayWaitLocked(l.queue[0]) {
+		return 0
+	}
+	wait := min(changesDelay, longDelay-now.Sub(l.queue[0].queuedAt))
+	if i := slices.IndexFunc(l.queue, func(ch *change) bool { return !l.mayWaitLocked(ch) }); i >= 0 {
+		wait = min(wait, changesDelay-now.Sub(l.queue[i].queuedAt))
+	}
+	return max(wait, 0)
+}
+
+// mayWaitLocked reports whether a change may wait for longDelay. The leader must have it as an
+// intent, and no other session may be waiting for its delegations.
+func (l *Log) mayWaitLocked(ch *change) bool {
+	ending := slices.ContainsFunc(ch.delegations, func(r *delegation) bool { return r.recalled })
+	return !ch.urgent && !ending && ch.seq <= l.intents.logged
+}
