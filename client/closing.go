@@ -29,6 +29,8 @@ type Pending struct {
 	Err     error // why no master answered the latest call; nil if one did, or the call is in flight
 	Lost    int   // directories with lost changes that Inodes.SyncDir has not reported
 	Bytes   int64 // bytes in flight to chunkservers
+
+	LostFiles int // files that have ever been lost after their close, with Config.AsyncClose
 }
 
 // None reports whether no write-back is pending.
@@ -63,7 +65,7 @@ func count(n int, what string) string {
 // Pending returns the client's pending write-back, which proceeds in the background.
 func (c *Client) Pending() Pending {
 	s := c.pending.Status()
-	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes}
+	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes, LostFiles: s.LostFiles}
 }
 
 // Flush returns when all earlier changes of this client are on stable storage, as syncfs(2) does.

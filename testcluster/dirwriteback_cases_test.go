@@ -21,8 +21,9 @@ import (
 // millisecond, so an operation that takes no time used write-back.
 type homeCluster struct {
 	*cached
-	home  dfs.InodeID
-	fault atomic.Pointer[fault]
+	clientA *client.Client
+	home    dfs.InodeID
+	fault   atomic.Pointer[fault]
 }
 
 // fault is what happens to the calls of one method of the master.
@@ -40,7 +41,7 @@ func withHomeAt(t *testing.T, masters int, opTimeout time.Duration, f func(w *ho
 	withHomeIn(t, Config{MasterCount: masters}, opTimeout, f)
 }
 
-// withHomeIn is withHome on a cluster with the given masters and chunkservers.
+// withHomeIn is withHome on a cluster with the given masters, chunkservers and clients.
 func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *homeCluster)) {
 	w := &homeCluster{}
 	cfg := Config{
@@ -54,7 +55,12 @@ func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *ho
 			}
 			return rpc.Fault{}
 		},
-		Client: func(c *client.Config) { c.CacheNames, c.OpTimeout = true, opTimeout },
+		Client: func(c *client.Config) {
+			c.CacheNames, c.OpTimeout = true, opTimeout
+			if base.Client != nil {
+				base.Client(c)
+			}
+		},
 	}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		w.cached = &cached{t: t, ctx: ctx, cl: cl, hostA: ClientHost(0)}
@@ -62,7 +68,7 @@ func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *ho
 		w.must(err)
 		b, err := cl.Client(ctx, "b")
 		w.must(err)
-		w.a, w.b, w.clientB = a.Inodes(), b.Inodes(), b
+		w.a, w.b, w.clientA, w.clientB = a.Inodes(), b.Inodes(), a, b
 		time.Sleep(time.Second) // of virtual time, as everywhere here: the caches are trusted
 		w.home = w.mkdir(w.a, dfs.RootInode, "home")
 		time.Sleep(time.Second) // the client has reserved inode numbers by then

@@ -28,8 +28,13 @@ import (
 // withFillingDisks is withHomeAt on three chunkservers. After setFull(true) their disks refuse
 // every write with ENOSPC, although they still report free space.
 func withFillingDisks(t *testing.T, masters int, f func(w *homeCluster, setFull func(bool))) {
+	withFillingDisksIn(t, Config{MasterCount: masters}, f)
+}
+
+// withFillingDisksIn is withFillingDisks with the masters and clients of base.
+func withFillingDisksIn(t *testing.T, base Config, f func(w *homeCluster, setFull func(bool))) {
 	var full atomic.Bool
-	cfg := Config{MasterCount: masters, Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
+	cfg := Config{MasterCount: base.MasterCount, Client: base.Client, Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
 		disk := vfstest.NewInject(c.Disks[0].FS)
 		disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
 			if full.Load() && op.Kind == vfstest.OpWrite {

@@ -63,6 +63,11 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.t.Pending.Await(ctx, masters.Logged, f.id); err != nil {
 		return err
 	}
+	return f.record(ctx, modifiedAt)
+}
+
+// record is Record without its barrier.
+func (f *File) record(ctx context.Context, modifiedAt func() time.Time) error {
 	defer f.Locks.Fence(ctx)
 	modified, needed, err := f.beginRecord(ctx, false) // a later change of the mtime must follow any record in progress
 	if !needed {

@@ -10,7 +10,7 @@
 // All types but Stream are safe for concurrent use. The lock order is inode.grow, inode.mu,
 // chunkio.Writer.mu, pending.Log.mu. inode.grow is held across RPCs to the leader. Background
 // goroutines belong to Config.Tasks: one per write-back frame, one per file that is being synced or
-// is leaving its inode, and one for an automatic flush.
+// is leaving its inode, one per asynchronous close, and one for an automatic flush.
 package files
 
 import (

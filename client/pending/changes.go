@@ -209,7 +209,7 @@ func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations [
 
 // call sends a batch, and retries for as long as the client lives: changes that have returned to
 // the application are not dropped because no master answers. Nor is a closed file dropped because
-// the leader's disk has filled since the leader accepted the file as an intent.
+// the leader's disk has filled since the close.
 func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
@@ -227,7 +227,7 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 			reply, err = c.ChangeNames(ctx, req)
 			return err
 		})
-		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeIntent(sent[0]) {
+		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeClosed(sent[0]) {
 			break
 		}
 		select {
@@ -285,6 +285,7 @@ func (l *Log) lose(ch *change, err error) {
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)
+		l.loseClosed(ch.file, err)
 	}
 }
 

@@ -17,6 +17,7 @@ func TestBatchDelay(t *testing.T) {
 		name    string
 		queue   []*change
 		intents uint64 // how many of the changes the leader has
+		async   bool
 		want    time.Duration
 	}{
 		{name: "no changes"},
@@ -28,9 +29,11 @@ func TestBatchDelay(t *testing.T) {
 		{name: "a due change after an intent", queue: []*change{aged(50 * ms), aged(5 * ms)}, intents: 1},
 		{name: "an urgent intent", queue: []*change{{queuedAt: now, urgent: true}}, intents: 1},
 		{name: "a recall", queue: []*change{{queuedAt: now, delegations: []*delegation{{recalled: true}}}}, intents: 1},
+		{name: "asynchronous close", queue: []*change{aged(50 * ms)}, async: true, want: 5 * ms},
+		{name: "asynchronous close, due", queue: []*change{aged(100 * ms)}, async: true},
 		{name: "a full batch", queue: full, intents: batchChanges},
 	} {
-		l := New(Config{})
+		l := New(Config{AsyncClose: c.async})
 		l.queue, l.intents.logged = c.queue, c.intents
 		for i, ch := range c.queue {
 			ch.seq = uint64(i + 1)

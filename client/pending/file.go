@@ -31,6 +31,9 @@ type File struct {
 	awaited   uint64  // seq of the latest inline write that a barrier has begun to wait for
 	creation  *change // the write-back change that created the file, or nil
 	recording *change // the latest change that records the length, or nil
+
+	closedEarly bool // a close has returned without waiting for the cluster
+	lostClosed  bool // some of the file was lost after that
 }
 
 // User is the rest of the client's state for an open inode.

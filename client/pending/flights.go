@@ -33,6 +33,7 @@ type Flight struct {
 	delegations []*delegation // the file's; for a Move, at first those that keep the file private
 	sparse      bool          // it may leave a hole before it
 	awaited     bool          // Accept refused it: its writer waits, and alone gets the error
+	closes      bool          // it is no write, but the rest of a close (see Close)
 	done        chan struct{}
 	err         error // valid once done is closed
 
@@ -172,7 +173,7 @@ func (f *File) InFlight(sparse bool) bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	for fl := range f.flights {
-		if fl.sparse || !sparse {
+		if !fl.closes && (fl.sparse || !sparse) {
 			return true
 		}
 	}
@@ -216,6 +217,11 @@ func (l *Log) awaitFlights(ctx context.Context, list []*Flight) error {
 		l.Hurry() // an uncommitted change may create their chunk
 	}
 	hurry(list)
+	return awaitDone(ctx, list)
+}
+
+// awaitDone is awaitFlights without hurrying them.
+func awaitDone(ctx context.Context, list []*Flight) error {
 	for _, fl := range list {
 		select {
 		case <-fl.done:

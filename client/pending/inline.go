@@ -145,7 +145,7 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 		f.chunked()
 		l.cfg.Tree.Accepted(f.inode, int64(len(m.Held)))
 	}
-	f.creation.urgent = true // bytes wait for the chunk, and no intent covers them
+	f.creation.urgent = !l.cfg.AsyncClose // bytes wait for the chunk, and no intent covers them
 	var stream uint64
 	stream, m.asked = f.askLocked(writeBack)
 	if f.moving = true; !f.creation.sent { // otherwise the chunk is added once the file exists

@@ -53,12 +53,12 @@ func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 	}
 }
 
-// mayBeIntent reports whether the master has accepted a change as an intent, or may be doing so
-// now. A close may then have succeeded that depends on the change.
-func (l *Log) mayBeIntent(ch *change) bool {
+// mayBeClosed reports whether a close that depends on an uncommitted change may have succeeded: the
+// close did not wait, or the master has accepted the change as an intent, or may be doing so now.
+func (l *Log) mayBeClosed(ch *change) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ch.seq <= l.intents.logged || l.intents.logging != nil
+	return ch.seq <= max(l.intents.logged, l.closes.seq) || l.intents.logging != nil
 }
 
 // sendIntents logs the changes up to seq at the leader, and reports whether that succeeded.

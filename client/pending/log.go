@@ -53,8 +53,9 @@ type Config struct {
 	Tasks   *task.Group
 	Logger  hclog.Logger
 
-	Caches    bool // if false, the client asks for no delegations
-	SyncNames bool // if true, it asks for no directory delegations
+	Caches     bool // if false, the client asks for no delegations
+	SyncNames  bool // if true, it asks for no directory delegations
+	AsyncClose bool // if true, the close of a new private file may return early
 }
 
 // Copies stands for attributes and names that are cached outside the Tree, by a kernel.
@@ -104,6 +105,7 @@ type Log struct {
 	answer     chan struct{}          // closed and replaced when doneSeq grows
 	last       map[dfs.InodeID]uint64 // seq of each inode's latest uncommitted change
 	intents    intents
+	closes     asyncCloses
 	lost       map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
 }
 
@@ -113,7 +115,7 @@ func New(cfg Config) *Log {
 		cfg: cfg, hurry: make(chan struct{}, 1), changed: make(chan struct{}), answer: make(chan struct{}),
 		delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
 		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*delegation{},
-		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{},
+		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{}, closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
 	}
 }
 
@@ -169,10 +171,11 @@ func (l *Log) pinWrites(inodes []dfs.InodeID) {
 
 // Status describes the pending write-back.
 type Status struct {
-	Changes int                   // uncommitted changes of names and small files
-	Files   []dfs.InodeID         // files with writes in flight
-	Bytes   int64                 // bytes in flight
-	Lost    map[dfs.InodeID]error // directories with lost changes that SyncDir has not reported
+	Changes   int                   // uncommitted changes of names and small files
+	Files     []dfs.InodeID         // files with writes in flight
+	Bytes     int64                 // bytes in flight
+	Lost      map[dfs.InodeID]error // directories with lost changes that SyncDir has not reported
+	LostFiles int                   // files that have ever been lost after their close had returned early
 }
 
 // Status returns the current Status.
@@ -180,7 +183,7 @@ func (l *Log) Status() Status {
 	files := l.Written()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Status{Changes: int(l.uncommitted.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost)}
+	return Status{Changes: int(l.uncommitted.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost), LostFiles: l.closes.lost}
 }
 
 // Written returns the files with writes in flight.
@@ -201,6 +204,9 @@ func (l *Log) Written() (files []dfs.InodeID) {
 // SyncDir waits until a directory's entries are durable. If write-back changes in the directory
 // were lost, it returns their error, once.
 func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
+	if err := l.awaitCloses(ctx); err != nil {
+		return err
+	}
 	if err := l.Await(ctx, masters.Committed); err != nil {
 		return err
 	}

@@ -238,13 +238,24 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	dirs := []dfs.InodeID{inodeOf(r.GetOldParent())}
 	if to := inodeOf(r.GetNewParent()); to != dirs[0] {
 		dirs = append(dirs, to)
+		if err := l.awaitCloses(ctx); err != nil { // other sessions can find the file in its new directory
+			return err
+		}
 	}
 	if done, err := l.outcome(ctx, l.renameWriteBack(ctx, who, r, dirs)); done {
+		return err
+	}
+	if err := l.awaitCloses(ctx); err != nil { // a closed file must be whole before it replaces another
 		return err
 	}
 	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
 	moved, _ := e.name(l.cfg.Tree, r.GetOldParent(), r.GetOldName())
 	other, known := e.name(l.cfg.Tree, r.GetNewParent(), r.GetNewName())
+	if other != 0 || !known {
+		if err := l.TakeLoss(moved); err != nil {
+			return err
+		}
+	}
 	if e.names[0] == e.names[1] || moved != 0 && moved == other { // both names of one inode stay
 		e.attrs, e.names = nil, nil // the request covers nothing, so the leader recalls what changes
 	}

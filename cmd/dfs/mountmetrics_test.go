@@ -33,6 +33,20 @@ func TestMountLimitOptions(t *testing.T) {
 	}
 }
 
+func TestMountCloseOption(t *testing.T) {
+	for options, want := range map[string]bool{"": false, "async": false, "close=async": true, "close=async,close=sync": false} {
+		m := mount.NewArgs()
+		if err := m.SetOptions(options); err != nil || m.Opts.AsyncClose != want {
+			t.Errorf("-o %s: asynchronous close is %v, %v", options, m.Opts.AsyncClose, err)
+		}
+	}
+	for _, option := range []string{"close", "close=", "close=fast"} {
+		if err := mount.NewArgs().SetOptions(option); err == nil || !strings.Contains(err.Error(), "expected close=sync or close=async") {
+			t.Errorf("-o %s: %v", option, err)
+		}
+	}
+}
+
 // TestMountMetricsAndFirstACL mounts with bg before the master starts.
 func TestMountMetricsAndFirstACL(t *testing.T) {
 	needMount(t)

@@ -49,7 +49,8 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"no_local_reads", "disable local (short-circuit) reads, and use sockets even for chunkservers on this machine"},
 	{"rack=NAME", "set the rack of a machine that runs no chunkserver; reads and writes prefer chunkservers in that rack"},
 	{"sync", "disable write-back of data, so that each write waits for the replicas; implies dirsync; by default, the mount waits at fsync, at close, and when another client accesses the file"},
-	{"dirsync", "disable write-back of directory changes, so that each create, rename and remove is committed before it returns; by default, they are committed a few milliseconds later or at fsync"},
+	{"dirsync", "disable write-back of directory changes, so that each create, rename and remove is committed before it returns; by default, they are committed up to 100 ms later or at fsync"},
+	{"close=MODE", "with sync, the default, a closed file survives the loss of this machine; with async, close does not wait for a new file, which speeds up builds and unpacking, but a mount that dies or is disconnected can lose files that were closed and not synced; async has no effect with the options sync and dirsync"},
 	{"attr_timeout=TIME", "cache attributes and names for this long without revalidation, which delays changes from other clients by up to the same time; the default is 0"},
 	{"max_readahead=SIZE", "set the kernel's maximum readahead, from 4k to 1g; the default is 16m"},
 	{"max_inodes=N", "ask the kernel to evict unused inodes when it caches more than N, which limits the mount's memory use; the minimum is 1000 and the default is 500000"},
@@ -163,6 +164,11 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		m.Opts.Sync = name == "sync"
 	case "dirsync":
 		m.syncNames = true
+	case "close":
+		if value != "sync" && value != "async" {
+			return errors.New("expected close=sync or close=async")
+		}
+		m.Opts.AsyncClose = value == "async"
 	case "nonempty":
 		m.Opts.NonEmpty = true
 	case "noexec":
@@ -303,11 +309,15 @@ func UmountCommand(env *cli.Env) *cobra.Command {
 		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount a dfs file system",
 		Long: `Write all pending changes to the cluster, and then unmount DIR.
 
-If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.`,
+If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.
+
+If a mount with close=async has lost closed files, the command unmounts it, prints their number, and fails.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			var last mountStatus
 			if !lazy {
-				if err := awaitWriteBack(cmd.Context(), env, args[0]); err != nil {
+				var err error
+				if last, err = awaitWriteBack(cmd.Context(), env, args[0]); err != nil {
 					return err
 				}
 			}
@@ -317,6 +327,9 @@ If masters or chunkservers are unreachable, the command waits and prints what is
 			}
 			if fusefs.IsNotMounted(err) {
 				return fmt.Errorf("%s: nothing is mounted there", args[0])
+			}
+			if err == nil && last.LostFiles > 0 {
+				return fmt.Errorf("%s is unmounted, but %d of the files that were closed on it are lost or incomplete (the mount's log lists them)", args[0], last.LostFiles)
 			}
 			return err
 		},
@@ -330,6 +343,8 @@ If masters or chunkservers are unreachable, the command waits and prints what is
 type mountStatus struct {
 	Pending string `json:"pending"` // write-back that the cluster does not have yet; empty if none
 	Lost    int    `json:"lost"`    // the number of directories in which write-back changes were lost
+
+	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async
 }
 
 // status implements fusefs.Options.Status.
@@ -337,7 +352,7 @@ func (a *ActiveMount) status() []byte {
 	var s mountStatus
 	if c := a.c.Load(); c != nil {
 		p := c.Pending()
-		s.Lost = p.Lost
+		s.Lost, s.LostFiles = p.Lost, p.LostFiles
 		if !p.None() {
 			s.Pending = p.String()
 		}
@@ -355,10 +370,10 @@ const (
 	pendingReportInterval = 10 * time.Second      // between later messages
 )
 
-// awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster. It
-// returns at once if the status query fails. Such a mount is dead, is not a dfs mount, or is of an
+// awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster, and
+// returns its last status. It returns at once if the status query fails. Such a mount is dead, is not a dfs mount, or is of an
 // earlier release, which waits before it rejects the query.
-func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) error {
+func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) (last mountStatus, _ error) {
 	type answer struct {
 		mountStatus
 		err error
@@ -382,17 +397,18 @@ func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) error {
 	}
 	first, err := ask()
 	if err != nil || first.err != nil {
-		return err
+		return last, err
 	}
 	tick := time.NewTicker(pendingPollInterval)
 	defer tick.Stop()
 	sayAt := time.Now().Add(pendingReportDelay)
 	for now := first; now.err == nil; {
+		last = now.mountStatus
 		if now.Lost > first.Lost {
-			return fmt.Errorf("%s: some write-back directory changes failed and are lost (the mount's log lists them); %s is still mounted", dir, dir)
+			return last, fmt.Errorf("%s: some write-back directory changes failed and are lost (the mount's log lists them); %s is still mounted", dir, dir)
 		}
 		if now.Pending == "" {
-			return nil
+			return last, nil
 		}
 		if time.Now().After(sayAt) {
 			sayAt = time.Now().Add(pendingReportInterval)
@@ -403,10 +419,10 @@ func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) error {
 		case <-ctx.Done(): // ask returns the error
 		}
 		if now, err = ask(); err != nil {
-			return err
+			return last, err
 		}
 	}
-	return nil
+	return last, nil
 }
 
 // readyVariable is the environment variable that gives a background mount the descriptor on which
@@ -535,6 +551,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		CacheNames: true,
 		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync,
+		AsyncClose: m.Opts.AsyncClose,
 	})
 	if err != nil {
 		return nil, 0, where.DialError(err)

@@ -1,0 +1,119 @@
+package pending
+
+import (
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+)
+
+// With Config.AsyncClose, the close of a new private file returns before the cluster has the file
+// (docs/design/delegations.md). If writes are in flight, the rest of the close runs in the
+// background, as a Flight without bytes. Every barrier that waits for the file's writes therefore
+// waits for its close too. That flight holds the delegation on the file's directory, so no other
+// session finds the file before its length and modification time are committed.
+
+const (
+	// closesMax bounds the closes that run in the background. Further closes wait.
+	closesMax = 1024
+	// lostFilesMax bounds the lost files whose next sync fails. The loss of further files is only
+	// counted, logged and reported by their directory.
+	lostFilesMax = 1 << 16
+)
+
+// asyncCloses is the state of the closes that have returned early.
+type asyncCloses struct {
+	running    int                   // in the background
+	seq        uint64                // changes up to this seq may belong to closed files
+	lost       int                   // closed files that have ever been lost
+	unreported map[dfs.InodeID]error // those of them that TakeLoss has not returned
+}
+
+// Close is the part of a close that runs in the background.
+type Close struct {
+	flight *Flight
+	after  []*Flight // the file's earlier writes and closes
+}
+
+// BeginClose reports whether a close of the file may return early. It also returns a Close if
+// writes are in flight. The caller must then call Wait, record the length, and call Finish.
+func (f *File) BeginClose() (c *Close, ok bool) {
+	l := f.l
+	if !l.cfg.AsyncClose {
+		return nil, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	home := l.homeLocked(f.inode)
+	if f.creation == nil || !l.usableLocked(home) || len(f.flights) > 0 && l.closes.running >= closesMax {
+		return nil, false
+	}
+	f.closedEarly, l.closes.seq = true, l.seq
+	if len(f.flights) == 0 {
+		return nil, true
+	}
+	c = &Close{}
+	for fl := range f.flights {
+		c.after = append(c.after, fl)
+	}
+	c.flight = f.flightLocked(0, 0, home)
+	c.flight.closes, c.flight.awaited = true, true
+	l.closes.running++
+	return c, true
+}
+
+// Wait waits for the writes that preceded the close. Unlike a barrier, it lets their batch fill.
+func (c *Close) Wait(ctx context.Context) error { return awaitDone(ctx, c.after) }
+
+// Finish ends the close. err is the error that it would have returned if it had waited.
+func (c *Close) Finish(err error) {
+	f, l := c.flight.f, c.flight.f.l
+	if err != nil {
+		l.loseClosed(f, err)
+	}
+	l.mu.Lock()
+	l.closes.running--
+	l.mu.Unlock()
+	c.flight.Finish(err)
+}
+
+// awaitCloses waits for the closes that run in the background.
+func (l *Log) awaitCloses(ctx context.Context) error {
+	if !l.cfg.AsyncClose {
+		return nil
+	}
+	return l.awaitFlights(ctx, slices.DeleteFunc(l.flightsOf(nil), func(fl *Flight) bool { return !fl.closes }))
+}
+
+// loseClosed records that some of a file is lost, if its close has returned early. No handle may be
+// left to report that.
+func (l *Log) loseClosed(f *File, err error) {
+	l.mu.Lock()
+	if !f.closedEarly || f.lostClosed {
+		l.mu.Unlock()
+		return
+	}
+	f.lostClosed = true
+	dir, name := f.creation.delegations[0].inode, string(f.creation.msg.GetCreate().GetName())
+	if l.closes.lost++; len(l.closes.unreported) < lostFilesMax {
+		l.closes.unreported[f.inode] = err
+	}
+	if len(l.lost) < changesMax {
+		l.lost[dir] = err
+	}
+	l.mu.Unlock()
+	l.cfg.Logger.Error("a closed file is lost or incomplete", "name", name, "directory", dir, "inode", f.inode, "error", err)
+}
+
+// TakeLoss returns the error by which a file was lost after its close had returned, once. It
+// returns nil for all other files.
+func (l *Log) TakeLoss(inode dfs.InodeID) error {
+	if !l.cfg.AsyncClose {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	err := l.closes.unreported[inode]
+	delete(l.closes.unreported, inode)
+	return err
+}
