@@ -196,7 +196,7 @@ func TestAsyncCloseOutlastsFullMaster(t *testing.T) {
 	withHomeIn(t, cfg, time.Minute, func(w *homeCluster) {
 		w.closeNew("f", 100)
 		used.Store(tib)
-		time.Sleep(2 * time.Second)
+		time.Sleep(10 * time.Second)
 		used.Store(0)
 		w.wantFile("f", pattern(100, 3))
 	})

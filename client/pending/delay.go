@@ -46,8 +46,8 @@ func (l *Log) delayLocked(now time.Time) time.Duration {
 }
 
 // mayWaitLocked reports whether a change may wait for longDelay. The leader must have it as an
-// intent, unless the user has accepted its loss with AsyncClose. No other session may be waiting for
-// its delegations.
+// intent, unless the user has accepted its loss with AsyncClose. No other session may be waiting
+// for its delegations.
 func (l *Log) mayWaitLocked(ch *change) bool {
 	recalled := slices.ContainsFunc(ch.delegations, func(r *delegation) bool { return r.recalled })
 	return !ch.urgent && !recalled && (ch.seq <= l.intents.logged || l.cfg.AsyncClose)

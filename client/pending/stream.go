@@ -155,9 +155,11 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 	}
 }
 
-// UsedSince implements masters.Cache. Writes in flight count as use.
+// UsedSince implements masters.Cache. Writes in flight count as use. With AsyncClose, so do
+// uncommitted changes: the leader would revoke the delegations of an idle client without waiting
+// for its closed files.
 func (l *Log) UsedSince(at boottime.Instant) bool {
-	return l.flights.Load() > 0 || l.cfg.Tree.UsedSince(at)
+	return l.flights.Load() > 0 || l.cfg.AsyncClose && l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }
 
 // Permit implements masters.Cache.
