@@ -20,8 +20,6 @@ import (
 // that asks about such a directory waits until they are committed.
 
 const (
-	// changesDelay is how long a change waits for its batch to fill, unless a call waits for it.
-	changesDelay = 5 * time.Millisecond
 	// batchChanges and batchBytes bound the changes and the approximate bytes in one message. They
 	// are below the leader's limits.
 	batchChanges = 200
@@ -49,6 +47,9 @@ type change struct {
 	handle uint64            // the handle that creates the file or records its length
 	closed bool              // that handle is closed
 	again  func(closed bool) // fallback that records the length if the leader refuses the change
+
+	queuedAt time.Time
+	urgent   bool // it never waits for longDelay
 
 	sent    bool
 	void    bool  // not to be sent, because a Move replaces it
@@ -123,11 +124,7 @@ func (l *Log) sendLocked() {
 // send commits the queued changes in order and reserves inode numbers, until nothing is left to do.
 func (l *Log) send() {
 	for {
-		select { // let the batch fill, unless a call is waiting
-		case <-l.hurry:
-		case <-time.After(changesDelay):
-		case <-l.cfg.Tasks.Life.Done():
-		}
+		l.awaitBatch()
 		l.mu.Lock()
 		req, batch, sent := l.batchLocked()
 		l.sending = len(batch) > 0 || req.GetReserve()
@@ -212,12 +209,15 @@ func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations [
 
 // call sends a batch, and retries for as long as the client lives: changes that have returned to
 // the application are not dropped because no master answers. Nor is a closed file dropped because
-// the leader's disk has filled since the leader accepted the file as an intent.
+// the leader's disk has filled since the close.
 func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
 	m := l.cfg.Masters
+	if l.cfg.AsyncClose {
+		m.Wake() // see UsedSince
+	}
 	notice := time.AfterFunc(changesNotice, func() {
 		l.cfg.Logger.Warn("no master has accepted the pending metadata changes yet; retrying",
 			"changes", l.uncommitted.Load(), "error", m.LastFailure())
@@ -230,7 +230,7 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 			reply, err = c.ChangeNames(ctx, req)
 			return err
 		})
-		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeIntent(sent[0]) {
+		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeClosed(sent[0]) {
 			break
 		}
 		select {
@@ -288,6 +288,7 @@ func (l *Log) lose(ch *change, err error) {
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)
+		l.loseClosed(ch.file, err)
 	}
 }
 
