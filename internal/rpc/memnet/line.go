@@ -30,6 +30,13 @@ func (l *line) bytes() int64 {
 	return l.carried
 }
 
+// bytesIn returns how many bytes the line transmits in d, or 0 if it has no limit.
+func (l *line) bytesIn(d time.Duration) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return int(float64(l.rate) * d.Seconds())
+}
+
 // carry queues n bytes that arrive at the given time, and returns when their transmission ends. The
 // zero time means now, in both the argument and the result.
 func (l *line) carry(n int, at time.Time) time.Time {

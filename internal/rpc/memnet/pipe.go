@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// pipeWindow is how many bytes one direction of a connection holds before its writer waits.
+// pipeWindow is how many bytes one direction of a connection holds before its writer waits, besides
+// those that fill the path (windowLocked).
 const pipeWindow = 256 * dfs.KiB
 
 // pipe is one direction of a connection.
@@ -111,7 +112,7 @@ func (p *pipe) read(b []byte) (int, error) {
 			return 0, p.errReset("read")
 		case len(p.segs) > 0:
 			due = p.carryLocked(&p.segs[0])
-			if due.IsZero() || !time.Now().Before(due) {
+			if p.segs[0].carried && !time.Now().Before(due) {
 				return p.takeLocked(b), nil
 			}
 		case p.closed:
@@ -137,8 +138,10 @@ func (p *pipe) waitLocked(due time.Time) {
 
 // carryLocked queues the first segment on the lines, unless it is already queued, and returns its
 // arrival time. Queueing one segment at a time makes connections share a line fairly, as TCP does.
+// A segment is queued only after its delay, because the lines would stand idle until then; before
+// that, carryLocked returns the end of the delay.
 func (p *pipe) carryLocked(s *segment) time.Time {
-	if !s.carried {
+	if !s.carried && !time.Now().Before(s.readyAt) {
 		s.carried = true
 		for _, l := range p.lines {
 			s.readyAt = l.carry(len(s.data), s.readyAt)
@@ -153,7 +156,7 @@ func (p *pipe) takeLocked(b []byte) int {
 	now := time.Now()
 	for n < len(b) && len(p.segs) > 0 {
 		s := &p.segs[0]
-		if due := p.carryLocked(s); !due.IsZero() && now.Before(due) {
+		if due := p.carryLocked(s); !s.carried || now.Before(due) {
 			break
 		}
 		c := copy(b[n:], s.data)
@@ -175,7 +178,7 @@ func (p *pipe) write(b []byte) (int, error) {
 	defer p.mu.Unlock()
 	n := 0
 	for {
-		switch {
+		switch window := p.windowLocked(); {
 		case p.closed:
 			return n, net.ErrClosed
 		case (p.broken || p.abandoned) && !p.stalled: // a stalled path does not deliver the reset
@@ -184,14 +187,23 @@ func (p *pipe) write(b []byte) (int, error) {
 			return n, os.ErrDeadlineExceeded
 		case n == len(b):
 			return n, nil
-		case p.size < pipeWindow:
-			c := min(len(b)-n, pipeWindow-p.size, packet)
+		case p.size < window:
+			c := min(len(b)-n, window-p.size, packet)
 			p.putLocked(b[n : n+c])
 			n += c
 		default:
 			p.cond.Wait()
 		}
 	}
+}
+
+// windowLocked returns how many bytes the pipe holds. On a path with a rate and a delay it grows by
+// their product, as the buffers of TCP do, so that one connection can fill the path.
+func (p *pipe) windowLocked() int {
+	if p.delay == 0 {
+		return pipeWindow
+	}
+	return pipeWindow + max(p.lines[0].bytesIn(p.delay), p.lines[1].bytesIn(p.delay))
 }
 
 // putLocked appends a copy of b.
