@@ -170,12 +170,15 @@ func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 }
 
 // order returns the replicas to read from, best first.
-func (x *IO) order(l *Location) []Replica {
+func (x *IO) order(l *Location) []Replica { return x.orderFor(l, 0) }
+
+// orderFor is like order. Successive stripes rotate the replicas that are equally good.
+func (x *IO) orderFor(l *Location, stripe int64) []Replica {
 	n := len(l.Replicas)
 	out := make([]Replica, 0, n)
 	start := 0
 	if n > 1 {
-		start = int(mix(x.seed^uint64(l.Chunk)) % uint64(n))
+		start = int((mix(x.seed^uint64(l.Chunk)) + uint64(stripe)) % uint64(n))
 	}
 	var far, later []Replica
 	near, rack := x.cfg.Near()

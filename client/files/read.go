@@ -259,6 +259,13 @@ func (f *File) locate(ctx context.Context, parts []part, fresh bool) (map[int64]
 	return found, nil
 }
 
+// LocateAhead caches the locations of the chunks that hold n bytes from off on, so that reads of
+// them need not wait for the leader.
+func (f *File) LocateAhead(ctx context.Context, off, n int64) {
+	first, last := off/f.chunkSize, (off+n-1)/f.chunkSize
+	_, _ = f.t.Locate(ctx, f.id, first, uint32(min(last-first+1, ChunksPage)), false) // after a failure, the reads ask again
+}
+
 // locateTimeout is how long a read waits for the leader if it could use expired locations.
 const locateTimeout = 100 * time.Millisecond
 
