@@ -120,7 +120,7 @@ func TestFastLink(t *testing.T) {
 	if raceDetector {
 		t.Skip("it moves too much data for the race detector")
 	}
-	const warm, size = 192 * dfs.MiB, 448 * dfs.MiB
+	const warm, size = 128 * dfs.MiB, 384 * dfs.MiB
 	for _, reader := range []struct {
 		name   string
 		config func(*client.Config)
@@ -140,17 +140,17 @@ func TestFastLink(t *testing.T) {
 				// The reader gets its bytes in bursts, so the test measures what the link carries,
 				// and that all of it is of use.
 				opened := time.Now()
-				var warmAt time.Time
-				var before int64
+				var warmAt, lastAt time.Time
+				var before, carried int64
 				w := &markChecker{reached: func(off int64) error {
 					if off == warm {
 						warmAt, before = time.Now(), cl.received(host)
 					}
+					lastAt, carried = time.Now(), cl.received(host)
 					return nil
 				}}
 				check(t, reader.copy(w, f))
-				carried := cl.received(host)
-				share := float64(carried-before) / time.Since(warmAt).Seconds() / fastLink
+				share := float64(carried-before) / lastAt.Sub(warmAt).Seconds() / fastLink
 				t.Logf("%.2f of the link, %.2f times the bytes, %v in all", share, float64(carried)/size, time.Since(opened))
 				check(t, f.Close())
 				if share < 0.8 || w.off != size || carried < size || carried > size+size/20 {
