@@ -15,7 +15,7 @@ const (
 	aheadFirst  = 256 * dfs.KiB // fetched with the first sequential read; doubles with each read
 	aheadBase   = 8 * dfs.MiB   // what any sequential reader may have
 	aheadMost   = 128 * dfs.MiB // what one reader may have if its link needs it
-	aheadBudget = 256 * dfs.MiB // what all readers of a client may have beyond aheadBase, or ahead of ReadAt
+	aheadBudget = 128 * dfs.MiB // what all readers of a client may have beyond aheadBase, or ahead of ReadAt
 
 	// aheadGain is the window in multiples of the bandwidth-delay product. The surplus lets the
 	// rate grow, and keeps the link busy while one reply is late.
