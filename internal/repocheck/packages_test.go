@@ -77,6 +77,9 @@ func checkGlobals(files []*source) (found []finding) {
 			}
 			for _, spec := range decl.Specs {
 				v := spec.(*ast.ValueSpec)
+				if linked(decl) {
+					continue
+				}
 				top[v] = true
 				if why := s.mutableVar(decl, v); why != "" {
 					found = append(found, finding{s.at(v), v.Names[0].Name + ": " + why})
@@ -107,6 +110,12 @@ func checkGlobals(files []*source) (found []finding) {
 		})
 	}
 	return found
+}
+
+// linked reports whether a declaration only names a library's variable, and so adds no state.
+func linked(decl *ast.GenDecl) bool {
+	return len(decl.Specs) == 1 && decl.Doc != nil &&
+		slices.ContainsFunc(decl.Doc.List, func(c *ast.Comment) bool { return strings.HasPrefix(c.Text, "//go:linkname ") })
 }
 
 // mutableVar says why a package-level declaration is mutable state, "" when it is not.
@@ -282,6 +291,7 @@ func TestPackageRulesFire(t *testing.T) {
 		found int
 	}{
 		{`package a; var (ErrX = errors.New("x"); table = []int{1}; p = &row{}; f = func() {}; _ I = (*t)(nil); re = regexp.MustCompile("x"); b = []byte("x"); z [9]byte; Full = errFull; q = func() int { return 1 }())`, 0},
+		{"package a\n//go:linkname n library.n\nvar n int\nvar m int\nfunc init() { n = 1 }", 1},
 		{`package a; var _ I = 1; func f() { _ = 1 }`, 0},
 		{"package a; import \"sync\"; var pool sync.Pool\n//go:embed x\nvar files embed.FS", 0},
 		{"package main\n// version is set by the linker.\nvar version = \"x\"", 0},

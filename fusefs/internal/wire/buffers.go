@@ -44,13 +44,16 @@ func Detach(request fuse.Request) {
 	Release(request.Hdr())
 }
 
-// bufferField is the field of a request's header that points to its buffer. TestBazilFields in
-// fusefs checks its name.
-var bufferField, _ = reflect.TypeFor[fuse.Header]().FieldByName("msg")
+// bufferOffset locates the field of a request's header that points to its buffer. TestBazilFields
+// in fusefs checks its name.
+var bufferOffset = func() uintptr {
+	f, _ := reflect.TypeFor[fuse.Header]().FieldByName("msg")
+	return f.Offset
+}()
 
 // Release returns a request's buffer to bazil, if the request still has one.
 func Release(h *fuse.Header) {
-	if buffer := (*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(h), bufferField.Offset)); *buffer != nil {
+	if buffer := (*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(h), bufferOffset)); *buffer != nil {
 		(&fuse.ForgetRequest{Header: *h}).Respond() // FORGET has no reply, so this only releases the buffer
 		*buffer = nil
 	}
