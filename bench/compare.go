@@ -66,6 +66,18 @@ type side struct {
 	bench, dfs string // paths of the binaries
 }
 
+// makeRunDir creates a new directory in the work directory, and returns its absolute path.
+func makeRunDir(work, prefix string) (string, error) {
+	if err := makeWorkDir(work); err != nil {
+		return "", err
+	}
+	dir, err := os.MkdirTemp(work, prefix)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Abs(dir)
+}
+
 // compare measures the rows in this build and in a commit, and prints the differences. It returns
 // errSlower if a row has become slower.
 func compare(ctx context.Context, e *env, commit string, chosen []row, rounds int, flags []string) (err error) {
@@ -73,14 +85,8 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	if err != nil {
 		return err
 	}
-	if err := makeWorkDir(e.dir); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(e.dir, "_base-")
+	dir, err := makeRunDir(e.dir, "_base-")
 	if err != nil {
-		return err
-	}
-	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()

@@ -94,14 +94,8 @@ func comparePeers(ctx context.Context, e *env, chosen []row, rounds int) (err er
 	if err := setUpNetwork(ctx); err != nil {
 		return err
 	}
-	if err := makeWorkDir(e.dir); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(e.dir, "_peers-")
+	dir, err := makeRunDir(e.dir, "_peers-")
 	if err != nil {
-		return err
-	}
-	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
