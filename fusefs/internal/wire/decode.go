@@ -65,7 +65,8 @@ const OpenKillPriv fuse.OpenFlags = 1 << 31
 // Decode decodes a request with one of the opcodes above, adds OpenKillPriv to an OPEN, and returns
 // any other request unchanged.
 func Decode(request fuse.Request) fuse.Request {
-	if r, ok := request.(*fuse.OpenRequest); ok && r.Flags&fuse.OpenTruncate != 0 && binary.NativeEndian.Uint32(bodyOf(&r.Header)[4:])&1 != 0 {
+	const killSuidgid = 1 << 0 // FUSE_OPEN_KILL_SUIDGID
+	if r, ok := request.(*fuse.OpenRequest); ok && r.Flags&fuse.OpenTruncate != 0 && binary.NativeEndian.Uint32(bodyOf(&r.Header)[4:])&killSuidgid != 0 {
 		r.Flags |= OpenKillPriv
 	}
 	r, ok := request.(*fuse.UnrecognizedRequest)

@@ -15,23 +15,27 @@ type InitFlags uint64
 
 // The features that a mount may request.
 const (
-	InitAsyncRead        InitFlags = 1 << 0
-	InitPOSIXLocks       InitFlags = 1 << 1
-	InitAtomicTrunc      InitFlags = 1 << 3
-	InitExportSupport    InitFlags = 1 << 4
-	InitBigWrites        InitFlags = 1 << 5
-	InitDontMask         InitFlags = 1 << 6
-	InitFlockLocks       InitFlags = 1 << 10
-	InitAutoInvalData    InitFlags = 1 << 12
-	InitAsyncDIO         InitFlags = 1 << 15
-	InitParallelDirOps   InitFlags = 1 << 18
-	InitPosixACL         InitFlags = 1 << 20
-	initMaxPages         InitFlags = 1 << 22 // Linux 4.20
-	InitHandleKillPrivV2 InitFlags = 1 << 28
-	InitSetxattrExt      InitFlags = 1 << 29
-	initExt              InitFlags = 1 << 30 // the upper 32 flags follow in a second word
-	InitDirectMmap       InitFlags = 1 << 36 // Linux 6.6
-	InitAllowIDMap       InitFlags = 1 << 40 // Linux 6.12
+	InitAsyncRead        = InitFlags(fuse.InitAsyncRead)
+	InitPOSIXLocks       = InitFlags(fuse.InitPOSIXLocks)
+	InitAtomicTrunc      = InitFlags(fuse.InitAtomicTrunc)
+	InitExportSupport    = InitFlags(fuse.InitExportSupport)
+	InitBigWrites        = InitFlags(fuse.InitBigWrites)
+	InitDontMask         = InitFlags(fuse.InitDontMask)
+	InitFlockLocks       = InitFlags(fuse.InitFlockLocks)
+	InitAutoInvalData    = InitFlags(fuse.InitAutoInvalData)
+	InitAsyncDIO         = InitFlags(fuse.InitAsyncDIO)
+	InitParallelDirOps   = InitFlags(fuse.InitParallelDirOps)
+	InitPosixACL         = InitFlags(fuse.InitPosixACL)
+	InitHandleKillPrivV2 = InitFlags(fuse.InitHandleKillPrivV2)
+	InitSetxattrExt      = InitFlags(fuse.InitSetxattrExt)
+)
+
+// The features that bazil cannot negotiate.
+const (
+	initMaxPages   InitFlags = 1 << 22 // Linux 4.20
+	initExt        InitFlags = 1 << 30 // the upper 32 flags follow in a second word
+	InitDirectMmap InitFlags = 1 << 36 // Linux 6.6
+	InitAllowIDMap InitFlags = 1 << 40 // Linux 6.12
 )
 
 // The minor versions of protocol 7 that this package speaks.
