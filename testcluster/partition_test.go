@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 )
@@ -49,6 +50,7 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 					if took := time.Since(began); round > 0 && took > time.Second {
 						t.Errorf("writes have taken %v", took)
 					}
+					writeUntilPartitionIsKnown(ctx, t, c)
 					time.Sleep(time.Minute) // for what is lacking now
 					before := copies.Load()
 					time.Sleep(10 * time.Minute)
@@ -69,4 +71,19 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 			})
 		})
 	}
+}
+
+// writeUntilPartitionIsKnown creates files until the report names a partitioned pair. The leader
+// learns of a pair only when the two are neighbors in a chain, and placement decides that at random.
+func writeUntilPartitionIsKnown(ctx context.Context, t *testing.T, c *client.Client) {
+	t.Helper()
+	for i := range 200 {
+		r, err := c.ClusterReport(ctx)
+		check(t, err)
+		if len(r.Apart) > 0 {
+			return
+		}
+		mustWriteFile(ctx, t, c, fmt.Sprint("/more", i), pattern(5000, 1))
+	}
+	t.Fatal("after 200 new files the report names no partitioned pair")
 }
