@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -36,10 +37,15 @@ func TestUnmountWaits(t *testing.T) {
 			dir, mount := mountOf(t, masters)
 			own := freshDir(t, dir)
 			renamed, thaw := "", (*time.Timer)(nil)
-			for files := 50; ; files *= 2 { // until the mount has a delegation on the directory, and inode numbers for new files
-				old := ""
-				for i := range files {
-					old = filepath.Join(own, fmt.Sprint(files+i))
+			// The rename needs a delegation, and the knowledge that its new name is free. A freeze
+			// empties the mount's cache, so each attempt has a new directory.
+			for attempt := 0; ; attempt++ {
+				old, sub := "", filepath.Join(own, fmt.Sprint(attempt))
+				if err := os.Mkdir(sub, 0o755); err != nil {
+					t.Fatal(err)
+				}
+				for i := range 50 {
+					old = filepath.Join(sub, fmt.Sprint(i))
 					if err := os.WriteFile(old, nil, 0o644); err != nil {
 						t.Fatal(err)
 					}
@@ -56,8 +62,8 @@ func TestUnmountWaits(t *testing.T) {
 					thaw.Reset(20 * time.Second)
 					break
 				}
-				if files > 1000 {
-					t.Fatal("no rename is ever made behind")
+				if attempt == 10 {
+					t.Fatal("every rename has waited for the cluster")
 				}
 			}
 			if err := end(dir, mount); err != nil {
@@ -69,7 +75,7 @@ func TestUnmountWaits(t *testing.T) {
 			if err := mount.wait(); err != nil {
 				t.Errorf("the mount ended: %v", err)
 			}
-			if _, err := os.Stat(filepath.Join(other, filepath.Base(own), filepath.Base(renamed))); err != nil {
+			if _, err := os.Stat(filepath.Join(other, strings.TrimPrefix(renamed, dir))); err != nil {
 				t.Error(err)
 			}
 		})
