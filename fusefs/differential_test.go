@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -60,7 +61,7 @@ func TestDifferential(t *testing.T) {
 	d := newDifferential(t)
 	calls, seed := *differentialCalls, *differentialSeed
 	if calls == 0 {
-		if calls = 1000; raceEnabled {
+		if calls = 1000; race.Enabled {
 			calls /= 4
 		}
 	}

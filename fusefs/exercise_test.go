@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"testing"
 
+	"dfs/internal/race"
 	"dfs/internal/suite"
 
 	"golang.org/x/sys/unix"
@@ -362,7 +363,7 @@ func TestExercise(t *testing.T) {
 	needFuse(t)
 	if *exerciseOps == 0 {
 		*exerciseOps = 10_000
-		if raceEnabled {
+		if race.Enabled {
 			*exerciseOps = 2_500
 		}
 	}

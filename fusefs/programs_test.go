@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -130,7 +131,7 @@ diff -r $SOURCE/internal internal && diff -r $SOURCE/internal $OTHER/src/interna
 
 func TestPrograms(t *testing.T) {
 	suite.Long(t)
-	if raceEnabled {
+	if race.Enabled {
 		t.Skip("make programs runs them, without the race detector")
 	}
 	source := projectSource(t)

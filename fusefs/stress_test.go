@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"dfs/internal/race"
 	"dfs/internal/suite"
 
 	"golang.org/x/sys/unix"
@@ -233,7 +234,7 @@ func TestDirectoryStress(t *testing.T) {
 	suite.Long(t)
 	if *stressOps == 0 {
 		*stressOps = 100
-		if raceEnabled {
+		if race.Enabled {
 			*stressOps = 30
 		}
 	}

@@ -25,6 +25,7 @@ func mayImport() map[string][]string {
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
+		"internal/race":         {},
 		"internal/boottime":     {"internal/planted"},
 		"internal/rpc":          {"internal/dfs", "internal/dfserr"},
 		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},

@@ -19,6 +19,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
+	"dfs/internal/race"
 	"dfs/internal/rpc"
 	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
@@ -486,7 +487,7 @@ func TestStreamAllocations(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		perGiB := float64(after.TotalAlloc-before.TotalAlloc) / total * 1024
 		t.Logf("%s: %.0f MiB/s, %.1f MiB allocated per GiB", name, total/float64(1<<20)/d.Seconds(), perGiB)
-		if perGiB > 32 && !raceEnabled {
+		if perGiB > 32 && !race.Enabled {
 			t.Errorf("%s: %.1f MiB allocated per GiB, the limit is 32", name, perGiB)
 		}
 	}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package fusefs_test
-
-const raceEnabled = false

@@ -1,6 +1,0 @@
-//go:build race
-
-package rpc_test
-
-// raceEnabled says that pools drop at random, as they do under the race detector.
-const raceEnabled = true
