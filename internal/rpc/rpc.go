@@ -68,6 +68,9 @@ const (
 	// copied through both, so they should fit in the CPU cache. 32 KiB needs more system calls, and
 	// 256 KiB or more measured slower than 64 KiB.
 	ioBufferSize = 64 * dfs.KiB
+	// noReadBuffer turns gRPC's read buffer off. Package tls already holds a decrypted record, so a
+	// second buffer above it would only add a copy.
+	noReadBuffer = 0
 
 	// DataPingTimeout is the keepalive timeout on connections that carry data. On a slow link the
 	// answer queues behind all data in flight.
