@@ -27,7 +27,7 @@ func mayImport() map[string][]string {
 		"internal/suite":        {},
 		"internal/race":         {},
 		"internal/boottime":     {"internal/planted"},
-		"internal/rpc":          {"internal/dfs", "internal/dfserr"},
+		"internal/rpc":          {"internal/dfs", "internal/dfserr", "internal/race"},
 		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},

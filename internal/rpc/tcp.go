@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -24,15 +25,32 @@ func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 	if err := CheckListenAddr(addr); err != nil && !n.anywhere {
 		return nil, err
 	}
-	var lc net.ListenConfig
-	return lc.Listen(ctx, "tcp", addr)
+	// Accepted connections inherit the timeout. gRPC would set it, but not on a wrapped connection.
+	lc := net.ListenConfig{Control: setUserTimeout(DataPingTimeout)}
+	lc.SetMultipathTCP(false) // it has no such timeout
+	lis, err := lc.Listen(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return socketListener{lis}, nil
+}
+
+// socketListener passes the connections that it accepts through newSocket.
+type socketListener struct{ net.Listener }
+
+func (l socketListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return newSocket(conn), nil
 }
 
 func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{Control: setUserTimeout}
+	d := net.Dialer{Control: setUserTimeout(unackedTimeout)}
 	conn, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {
-		return conn, nil
+		return newSocket(conn), nil
 	}
 	if dfserr.IsRefused(err) {
 		return nil, dfserr.Errorf(dfserr.ErrRefused, "dial %s", addr)
@@ -43,12 +61,14 @@ func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "dial %s: %v", addr, err)
 }
 
-// setUserTimeout makes the kernel close a connection whose data the peer has not acknowledged for
-// unackedTimeout.
-func setUserTimeout(_, _ string, c syscall.RawConn) error {
-	var failed error
-	err := c.Control(func(fd uintptr) {
-		failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unackedTimeout.Milliseconds()))
-	})
-	return errors.Join(err, failed)
+// setUserTimeout returns a hook that makes the kernel close a connection whose data the peer has not
+// acknowledged for the given time.
+func setUserTimeout(timeout time.Duration) func(network, address string, c syscall.RawConn) error {
+	return func(_, _ string, c syscall.RawConn) error {
+		var failed error
+		err := c.Control(func(fd uintptr) {
+			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
+		})
+		return errors.Join(err, failed)
+	}
 }
