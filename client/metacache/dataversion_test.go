@@ -59,6 +59,8 @@ func TestDataVersion(t *testing.T) {
 		change = tree.Begin([]dfs.InodeID{7})
 		change.Cancel()
 		step("a truncation that was refused", true)
+		edit(t, tree, func(e Edit[string]) { e.Set(7, cut) })
+		step("a write-back change", true)
 
 		tree.BeginWrite(7, 10)
 		tree.EndWrite(7, 10, Unknown)

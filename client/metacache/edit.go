@@ -39,6 +39,7 @@ func (e Edit[A]) Set(inode dfs.InodeID, attr A) {
 		e.t.resizedLocked(inode)
 	}
 	n.attr, n.known, n.noXattrs = attr, true, e.t.kind.NoXattrs(attr)
+	e.t.bumpDataVersionLocked(inode) // the change may be a write of inline bytes
 	e.t.touchLocked(inode)
 }
 
