@@ -100,6 +100,11 @@ const (
 	// InlineMax is the largest file whose bytes live in its inode.
 	InlineMax = 4 * KiB
 
+	// PrefetchMax bounds the further files or chunks that one call to the leader looks up, and
+	// PrefetchBytes the size of their answers.
+	PrefetchMax   = 64
+	PrefetchBytes = 512 * KiB
+
 	// InodeSpan is how many inode numbers a session reserves at a time, for files that it creates
 	// in write-back mode.
 	InodeSpan = 4096

@@ -72,6 +72,13 @@ func accessedInodes(r *dfsv1.AccessedRequest, fn InodeFunc) {
 	}
 }
 
+func getChunksInodes(r *dfsv1.GetChunksRequest, fn InodeFunc) {
+	fn(r.Inode, &r.Permit)
+	for _, f := range r.GetPrefetch() {
+		fn(f.Inode, &f.Permit)
+	}
+}
+
 func commitLengthInodes(r *dfsv1.CommitLengthRequest, fn InodeFunc) {
 	fn(r.Inode, &r.Permit)
 	refs(fn, r.GetRename().GetOldParent(), r.GetRename().GetNewParent())

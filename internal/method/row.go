@@ -168,6 +168,11 @@ func InlineBytes(req, reply any) (written, read int64) {
 	if r, ok := reply.(interface{ GetInlineData() []byte }); ok && !row.echoes {
 		read = int64(len(r.GetInlineData()))
 	}
+	if r, ok := reply.(*dfsv1.GetChunksReply); ok {
+		for _, file := range r.GetPrefetched() {
+			read += int64(len(file.GetInlineData()))
+		}
+	}
 	return int64(cell(row.written, req)), read
 }
 

@@ -83,7 +83,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_GetChunks_FullMethodName: {
 			roles: clients, needs: writesIf((*dfsv1.GetChunksRequest).GetForWrite),
 			openFile: toWriteIf((*dfsv1.GetChunksRequest).GetForWrite),
-			inodes:   walks(func(r *dfsv1.GetChunksRequest, fn InodeFunc) { fn(r.Inode, &r.Permit) }),
+			inodes:   walks(getChunksInodes),
 		},
 		dfsv1.Master_AddChunk_FullMethodName: {
 			roles: clients, mutates: always, grows: always, openFile: toWrite,

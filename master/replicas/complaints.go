@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -147,6 +149,9 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 			return nil, err
 		}
 	}
+	if r.GetServer() == 0 && reporter != 0 {
+		return rs.lookupReply(id, r.GetPrefetch(), reporter)
+	}
 	if r.GetServer() == 0 || reporter != 0 && !rs.hasReplica(id, reporter) {
 		return rs.failureReply(id, reporter)
 	}
@@ -173,6 +178,23 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 func (rs *Replicas) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
 	r, err := rs.chunkRecord(id)
 	return err == nil && slices.Contains(r.Replicas, server)
+}
+
+// lookupReply is failureReply with the configurations of further chunks.
+func (rs *Replicas) lookupReply(id dfs.ChunkID, prefetch []uint64, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
+	reply, err := rs.failureReply(id, reporter)
+	if err != nil {
+		return nil, err
+	}
+	free := dfs.PrefetchBytes
+	for _, other := range prefetch[:min(len(prefetch), dfs.PrefetchMax)] {
+		found, err := rs.failureReply(dfs.ChunkID(other), reporter)
+		if size := proto.Size(found); err == nil && size <= free {
+			free -= size
+			reply.Prefetched = append(reply.Prefetched, found.GetConfig())
+		}
+	}
+	return reply, nil
 }
 
 func (rs *Replicas) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
