@@ -3,6 +3,7 @@ package client
 import (
 	"io"
 
+	"dfs/client/files"
 	"dfs/client/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
@@ -39,8 +40,28 @@ func (f fetcher) Size(inode dfs.InodeID) int64 {
 	return 0
 }
 
-func (f fetcher) Read(inode dfs.InodeID, size int64) (data []byte, ok bool) {
+// open opens a file for reading. It returns nil if that takes a call to the leader.
+func (f fetcher) open(inode dfs.InodeID) *files.File {
 	file, _ := f.c.files.OpenLeased(inode, func(a *metacache.Attr) bool { return f.c.permits(Caller{}, a, namespace.Read) })
+	return file
+}
+
+func (f fetcher) Locate(inodes []dfs.InodeID) (inline map[dfs.InodeID][]byte) {
+	var opened []*files.File
+	for _, inode := range inodes {
+		if file := f.open(inode); file != nil {
+			opened = append(opened, file)
+		}
+	}
+	inline = f.c.files.LocateMany(f.c.tasks.Life, opened)
+	for _, file := range opened {
+		_, _, _ = file.Close(f.c.tasks.Life, true, nil) // it was only read
+	}
+	return inline
+}
+
+func (f fetcher) Read(inode dfs.InodeID, size int64) (data []byte, ok bool) {
+	file := f.open(inode)
 	if file == nil {
 		return nil, false
 	}

@@ -109,6 +109,10 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 	ctx, cancel := t.Tasks.Op(ctx)
 	defer cancel()
 	id := dfs.InodeID(req.GetInode())
+	about := []dfs.InodeID{id}
+	for _, f := range req.GetPrefetch() {
+		about = append(about, dfs.InodeID(f.GetInode()))
+	}
 	for {
 		req.Caller, req.MinIndex, req.Session = t.Caller, t.Masters.Seen(), t.Masters.SessionID()
 		var reply *dfsv1.GetChunksReply
@@ -117,20 +121,28 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 			asked = t.Boot.Now()
 			reply, err = m.GetChunks(ctx, req)
 			return err
-		}, id)
+		}, about...)
 		if err != nil {
 			return nil, err
 		}
 		if !req.GetForWrite() && t.Boot.Since(asked) >= MaxLocationTTL {
 			continue // too old: another client may have write-back in flight that a read would not wait for
 		}
-		if a := reply.GetAttr(); a != nil && !a.GetTailOpen() && !req.GetForWrite() {
-			t.Tree.InDoubt().FinalizedAsOf(asked, id)
-		}
-		for _, k := range reply.GetChunks() {
-			t.located.Put(asked, id, k.GetIndex(), locationOf(k))
+		t.keepLocations(asked, id, reply, req.GetForWrite())
+		for _, other := range reply.GetPrefetched() {
+			t.keepLocations(asked, dfs.InodeID(other.GetAttr().GetInode()), other, false)
 		}
 		return reply, nil
+	}
+}
+
+// keepLocations caches what the leader has said about a file, in reply to a request sent at asked.
+func (t *Table) keepLocations(asked boottime.Instant, id dfs.InodeID, reply *dfsv1.GetChunksReply, write bool) {
+	if a := reply.GetAttr(); a != nil && !a.GetTailOpen() && !write {
+		t.Tree.InDoubt().FinalizedAsOf(asked, id)
+	}
+	for _, k := range reply.GetChunks() {
+		t.located.Put(asked, id, k.GetIndex(), locationOf(k))
 	}
 }
 
