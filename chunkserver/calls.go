@@ -74,21 +74,30 @@ type failure struct {
 
 // reportFailure reports a failed replica to the master and returns the configuration to use next.
 func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (*chunkConfig, error) {
-	reply, err := askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.ReportFailureReply, error) {
-		return dfsv1.NewMasterClient(conn).ReportFailure(ctx, &dfsv1.ReportFailureRequest{
-			Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason,
-			Reporter: uint64(s.ID()), Corrupt: f.corrupt, Full: f.full,
-		})
+	reply, err := s.callReportFailure(ctx, &dfsv1.ReportFailureRequest{
+		Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason, Corrupt: f.corrupt, Full: f.full,
 	})
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := parseConfig(reply.GetConfig())
-	if err != nil {
-		return nil, err
+	return s.learnConfig(reply.GetConfig())
+}
+
+// callReportFailure calls ReportFailure in this server's name.
+func (s *Server) callReportFailure(ctx context.Context, req *dfsv1.ReportFailureRequest) (*dfsv1.ReportFailureReply, error) {
+	req.Reporter = uint64(s.ID())
+	return askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.ReportFailureReply, error) {
+		return dfsv1.NewMasterClient(conn).ReportFailure(ctx, req)
+	})
+}
+
+// learnConfig parses a configuration from the master, and records the addresses of its replicas.
+func (s *Server) learnConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
+	cfg, err := parseConfig(w)
+	if err == nil {
+		s.members.learn(w.GetReplicas())
 	}
-	s.members.learn(reply.GetConfig().GetReplicas())
-	return cfg, nil
+	return cfg, err
 }
 
 // lookupConfig asks the master for a chunk's committed configuration, by a failure report that

@@ -49,6 +49,8 @@ type chunk struct {
 
 	currentIn uint64 // serving period in which the master confirmed that cfg is current; 0: none
 
+	prefetched *prefetchedConfig // requested along with another chunk's, and not used yet; may be nil
+
 	// State of a primary.
 	leaseUntil  boottime.Instant
 	touchedAt   boottime.Instant // last use that needs the lease

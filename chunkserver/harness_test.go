@@ -60,6 +60,8 @@ type fakeMaster struct {
 	refuse   func(method string) error // tests: fails calls
 	frozen   bool                      // reports change nothing
 	index    uint64                    // of its state
+
+	noPrefetch bool // it ignores prefetch, as earlier releases do
 }
 
 // fakeRegistration is a chunkserver's heartbeat stream.
@@ -225,7 +227,13 @@ func (m *fakeMaster) ReportFailure(_ context.Context, req *dfsv1.ReportFailureRe
 	}
 	if req.GetServer() == 0 {
 		m.lookups++
-		return &dfsv1.ReportFailureReply{Config: cfg}, nil
+		reply := &dfsv1.ReportFailureReply{Config: cfg}
+		for _, id := range req.GetPrefetch() {
+			if other := m.chunks[id]; other != nil && !m.noPrefetch {
+				reply.Prefetched = append(reply.Prefetched, other)
+			}
+		}
+		return reply, nil
 	}
 	m.failures = append(m.failures, req)
 	if req.GetVersion() != cfg.GetVersion() || m.frozen {

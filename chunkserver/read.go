@@ -341,7 +341,10 @@ func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := c.srv.lookupConfig(ctx, c.id)
+	if cfg := c.takePrefetched(ctx, period); cfg != nil && (c.confirm(cfg, period) || c.tryBecomeReader(cfg, period)) {
+		return nil
+	}
+	cfg, err := c.srv.lookupAndPrefetch(ctx, c.id, period)
 	if err != nil {
 		return err
 	}

@@ -57,6 +57,13 @@ func (t *chunkTable) release(c *chunk) {
 	}
 }
 
+// crowded reports whether the table has reached its limit.
+func (t *chunkTable) crowded() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.m) >= t.limit
+}
+
 // all returns the chunks that are in the table.
 func (t *chunkTable) all() []*chunk {
 	t.mu.Lock()
