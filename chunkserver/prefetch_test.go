@@ -61,6 +61,7 @@ func TestPrefetchedConfig(t *testing.T) {
 				if _, err := w.writer(w.nodes[0]).put(0, text(1, 100), 1, 1); err != nil {
 					t.Fatal(err)
 				}
+				time.Sleep(2 * time.Second) // the secondary learns of the commit, and so could serve without a role
 				lookups := func() int {
 					w.master.mu.Lock()
 					defer w.master.mu.Unlock()
