@@ -61,17 +61,26 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	if err != nil {
 		return nil, err
 	}
-	reply, record, err := l.replicas.AcquireLease(ctx, r)
+	reply, refusal := l.grantLease(ctx, dfs.ServerID(r.GetServer()), dfs.ChunkID(r.GetChunk()))
+	if _, err := l.ReadBarrier(ctx); err != nil {
+		return nil, l.unlessFailed(err)
+	}
+	if err := s.leads(l); err != nil {
+		return nil, err // a later term would not know of the lease, and may know of further chunks
+	}
+	return reply, refusal
+}
+
+// grantLease grants a chunk's write lease, and says where appends may go.
+func (l *leader) grantLease(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.AcquireLeaseReply, error) {
+	reply, record, err := l.replicas.AcquireLease(ctx, server, chunk)
 	if err != nil {
-		return nil, l.confirmRefusal(ctx, err)
+		return nil, err
 	}
 	if reply.AppendFrom, reply.NoAppend, err = l.meta.AppendsAt(&record); err != nil {
 		return nil, err
 	}
-	if _, err := l.ReadBarrier(ctx); err != nil {
-		return nil, l.unlessFailed(err)
-	}
-	return reply, s.leads(l) // a later term would not know of the lease
+	return reply, nil
 }
 
 func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {

@@ -21,15 +21,14 @@ import (
 // waits until no replica outside the configuration can serve reads, so that no reader can miss a
 // write acknowledged under the lease. The reply does not say where appends may go; the caller adds
 // that, using the returned record.
-func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
-	id, server := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetServer())
+//
+// AcquireLease reads the applied state, which has all that this term has acknowledged. The caller
+// must confirm the leadership afterwards, before it reveals a lease or a refusal.
+func (rs *Replicas) AcquireLease(ctx context.Context, server dfs.ServerID, id dfs.ChunkID) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
 	if err := rs.cfg.CheckCaller(ctx, server); err != nil {
 		return nil, chunks.Record{}, err
 	}
 	for {
-		if _, err := rs.meta.ReadBarrier(ctx); err != nil {
-			return nil, chunks.Record{}, err
-		}
 		rec, err := rs.chunkRecord(id)
 		if err != nil {
 			return nil, rec, err
