@@ -16,6 +16,21 @@ const (
 	longDelay = 100 * time.Millisecond
 )
 
+// enqueueLocked adds a change to the queue. It discards a Hurry that found the queue empty, which
+// would send the change alone: a new file would be committed without its bytes or its chunk.
+func (l *Log) enqueueLocked(ch *change) {
+	if len(l.queue) == 0 {
+		select {
+		case <-l.hurry:
+		default:
+		}
+	}
+	if l.queue = append(l.queue, ch); len(l.queue) >= batchChanges {
+		l.Hurry()
+	}
+	l.sendLocked()
+}
+
 // awaitBatch returns when the next batch is due.
 func (l *Log) awaitBatch() {
 	for wait := changesDelay; wait > 0; {
@@ -32,10 +47,11 @@ func (l *Log) awaitBatch() {
 	}
 }
 
-// delayLocked returns how much longer the queue may wait after its first changesDelay. The result
-// is at most changesDelay, so that a change that arrives meanwhile is not late.
+// delayLocked returns how much longer the queue may wait after its first changesDelay, which may
+// have begun before the oldest change was made. The result is at most changesDelay, so that a change
+// that arrives meanwhile is not late.
 func (l *Log) delayLocked(now time.Time) time.Duration {
-	if len(l.queue) == 0 || len(l.queue) >= batchChanges || !l.mayWaitLocked(l.queue[0]) {
+	if len(l.queue) == 0 || len(l.queue) >= batchChanges {
 		return 0
 	}
 	wait := min(changesDelay, longDelay-now.Sub(l.queue[0].queuedAt))

@@ -21,14 +21,15 @@ func TestBatchDelay(t *testing.T) {
 		want    time.Duration
 	}{
 		{name: "no changes"},
-		{name: "no intent", queue: []*change{aged(ms)}},
+		{name: "a young change", queue: []*change{aged(ms)}, want: 4 * ms},
+		{name: "a due change", queue: []*change{aged(5 * ms), aged(0)}},
 		{name: "a young intent", queue: []*change{aged(5 * ms)}, intents: 1, want: 5 * ms},
 		{name: "an intent that is nearly due", queue: []*change{aged(98 * ms), aged(0)}, intents: 2, want: 2 * ms},
 		{name: "an intent that is due", queue: []*change{aged(101 * ms)}, intents: 1},
 		{name: "a young change after an intent", queue: []*change{aged(50 * ms), aged(2 * ms), aged(0)}, intents: 1, want: 3 * ms},
 		{name: "a due change after an intent", queue: []*change{aged(50 * ms), aged(5 * ms)}, intents: 1},
-		{name: "an urgent intent", queue: []*change{{queuedAt: now, urgent: true}}, intents: 1},
-		{name: "a recall", queue: []*change{{queuedAt: now, delegations: []*delegation{{recalled: true}}}}, intents: 1},
+		{name: "an urgent intent", queue: []*change{{queuedAt: now.Add(-5 * ms), urgent: true}}, intents: 1},
+		{name: "a recall", queue: []*change{{queuedAt: now.Add(-5 * ms), delegations: []*delegation{{recalled: true}}}}, intents: 1},
 		{name: "asynchronous close", queue: []*change{aged(50 * ms)}, async: true, want: 5 * ms},
 		{name: "asynchronous close, due", queue: []*change{aged(100 * ms)}, async: true},
 		{name: "a full batch", queue: full, intents: batchChanges},

@@ -101,10 +101,7 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 	if e.then != nil {
 		e.then(ch)
 	}
-	if l.queue = append(l.queue, ch); len(l.queue) >= batchChanges {
-		l.Hurry()
-	}
-	l.sendLocked()
+	l.enqueueLocked(ch)
 	return ch, nil
 }
 
