@@ -18,6 +18,7 @@ type logCache struct {
 	snaps        *snapshotStore            // nil: there are no snapshots
 	replaced     atomic.Bool               // a leader's snapshot has just replaced the state, and Raft is about to drop the log
 	watch        func(*latch) (end func()) // called at the start of an append that other masters may wait for; may be nil
+	sendEarly    func([]*raft.Log)         // called with the entries of such an append; nil if watch is
 
 	cacheMu   sync.RWMutex
 	newest    []*raft.Log // without gaps. Guarded by cacheMu.
@@ -77,6 +78,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	c.replaced.Store(false)
 	if !c.singleServer.Load() && c.watch != nil {
 		defer c.watch(c.latch)()
+		c.sendEarly(logs)
 	}
 	if err := c.segmentLog.StoreLogs(logs); err != nil {
 		return err

@@ -94,8 +94,9 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.trans = &peerTransport{
 		logger: cfg.Logger, closed: n.ctx.Done(), mayVote: n.mayVote, closeInbound: n.layer.closeInbound,
 		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), acked: make(chan struct{}, 1), acks: make(map[raft.ServerID]ack),
+		tips: make(map[raft.ServerID]logTip), early: make(map[raft.ServerID]*earlyMessage),
 	}
-	n.log.watch = n.trans.watchAppend
+	n.log.watch, n.log.sendEarly = n.trans.watchAppend, n.trans.sendEarly
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,
 		MaxPool:                 4,
@@ -307,6 +308,7 @@ func (n *Node) shut() error {
 	n.wg.Wait()
 	if n.raft != nil {
 		errs = append(errs, n.raft.Shutdown().Error()) // also closes the transport
+		n.trans.senders.Wait()
 	} else if n.trans != nil {
 		errs = append(errs, n.trans.Close())
 	}

@@ -29,9 +29,13 @@ type peerTransport struct {
 	rpcs       chan raft.RPC // to the main loop
 	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
 
-	mu   sync.Mutex
-	sent uint64                // the last sequence number issued. Guarded by mu.
-	acks map[raft.ServerID]ack // Guarded by mu.
+	senders sync.WaitGroup // of early messages
+
+	mu    sync.Mutex
+	sent  uint64                          // the last sequence number issued. Guarded by mu.
+	acks  map[raft.ServerID]ack           // Guarded by mu.
+	tips  map[raft.ServerID]logTip        // Guarded by mu.
+	early map[raft.ServerID]*earlyMessage // those that Raft has not sent yet. Guarded by mu.
 }
 
 // ack records the newest message that a follower acknowledged in the sender's term.
@@ -57,8 +61,7 @@ const (
 func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
-		message := o.next()
-		err := o.NetworkTransport.AppendEntries(id, target, args, resp)
+		message, err := o.exchange(id, target, args, resp)
 		if err == nil {
 			if failed {
 				o.logger.Info("another master is reachable again", "master", id, "addr", target)
@@ -70,6 +73,9 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 					}
 					return min(matched, resp.LastLog)
 				})
+			}
+			if resp.Success {
+				o.recordTip(id, target, args)
 			}
 			return nil
 		}
