@@ -106,7 +106,7 @@ func (c *chunk) activate(ctx context.Context) error {
 		c.mu.Lock()
 		holds := c.end.holds
 		c.mu.Unlock()
-		grant, err := c.srv.acquireLease(ctx, c.id)
+		grant, err := c.acquireLease(ctx)
 		grant.holds = holds
 		if err != nil {
 			if errors.Is(err, dfserr.ErrNotPrimary) || errors.Is(err, dfserr.ErrNotExist) {

@@ -50,6 +50,11 @@ func (s *Server) acquireLease(ctx context.Context, id dfs.ChunkID) (grantReply, 
 	if err != nil {
 		return grantReply{}, err
 	}
+	return s.parseGrant(reply, sentAt)
+}
+
+// parseGrant converts the reply to a request that was sent at sentAt, from when the lease counts.
+func (s *Server) parseGrant(reply *dfsv1.AcquireLeaseReply, sentAt boottime.Instant) (grantReply, error) {
 	cfg, err := parseConfig(reply.GetConfig())
 	if err != nil {
 		return grantReply{}, err

@@ -61,7 +61,7 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	if err != nil {
 		return nil, err
 	}
-	reply, refusal := l.grantLease(ctx, dfs.ServerID(r.GetServer()), dfs.ChunkID(r.GetChunk()))
+	reply, refusal := l.grantLeases(ctx, r)
 	if _, err := l.ReadBarrier(ctx); err != nil {
 		return nil, l.unlessFailed(err)
 	}
@@ -69,6 +69,28 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 		return nil, err // a later term would not know of the lease, and may know of further chunks
 	}
 	return reply, refusal
+}
+
+// grantLeases grants the lease on a request's chunk, or the leases on those of its new chunks that
+// are unused. It leaves out the others, which might keep the whole group waiting.
+func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, error) {
+	server, group := dfs.ServerID(r.GetServer()), r.GetNewChunks()
+	switch {
+	case len(group) == 0:
+		return l.grantLease(ctx, server, dfs.ChunkID(r.GetChunk()))
+	case len(group) > dfs.LeasesPerCall:
+		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a request for %d leases, the limit is %d", len(group), dfs.LeasesPerCall)
+	}
+	reply := &dfsv1.AcquireLeaseReply{}
+	for _, chunk := range group {
+		if !l.replicas.Unused(dfs.ChunkID(chunk)) {
+			continue
+		}
+		if lease, err := l.grantLease(ctx, server, dfs.ChunkID(chunk)); err == nil { // the server gets the error when it asks alone
+			reply.Granted = append(reply.Granted, lease)
+		}
+	}
+	return reply, nil
 }
 
 // grantLease grants a chunk's write lease, and says where appends may go.

@@ -116,6 +116,8 @@ const (
 	// FilesAsked is the most files for which a session may ask in one call whether other sessions
 	// use them.
 	FilesAsked = 1024
+	// LeasesPerCall is the most write leases for which a chunkserver may ask in one call.
+	LeasesPerCall = 256
 
 	// MaxFileLength is the largest length of a file: 2^60 bytes.
 	MaxFileLength = int64(1) << 60

@@ -75,6 +75,16 @@ func (rs *Replicas) AcquireLease(ctx context.Context, server dfs.ServerID, id df
 	}
 }
 
+// Unused reports whether a chunk was created in this term, has never had a lease, and still has its
+// first configuration. Its lease need not wait until a replica is fenced.
+func (rs *Replicas) Unused(id dfs.ChunkID) bool {
+	if fresh, _ := rs.fleet.used(id); !fresh {
+		return false
+	}
+	r, err := rs.chunkRecord(id)
+	return err == nil && r.Version == dfs.Version(r.Birth)
+}
+
 // fencedAt returns the version below which a file's chunks must not be written, or 0 if the file is
 // gone.
 func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {

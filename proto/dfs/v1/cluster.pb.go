@@ -875,9 +875,12 @@ func (*ChunkReportReply) Descriptor() ([]byte, []int) {
 }
 
 type AcquireLeaseRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
-	Chunk         uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Server uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Chunk  uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	// Instead of chunk: at most 256 chunks of which the server has no replica. The reply has only `granted`. A master of
+	// an earlier release answers that chunk 0 does not exist.
+	NewChunks     []uint64 `protobuf:"varint,3,rep,packed,name=new_chunks,json=newChunks,proto3" json:"new_chunks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +929,13 @@ func (x *AcquireLeaseRequest) GetChunk() uint64 {
 	return 0
 }
 
+func (x *AcquireLeaseRequest) GetNewChunks() []uint64 {
+	if x != nil {
+		return x.NewChunks
+	}
+	return nil
+}
+
 type AcquireLeaseReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Config      *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
@@ -934,8 +944,10 @@ type AcquireLeaseReply struct {
 	NoAppend    bool                   `protobuf:"varint,4,opt,name=no_append,json=noAppend,proto3" json:"no_append,omitempty"` // this is not the file's last chunk, or the end of the file is about to move
 	// The lowest offset in the chunk for an append. The file is known to reach this offset. If it is negative, the file
 	// is not known to reach the chunk, and ends before the chunk as long as the chunk is empty.
-	AppendFrom    int64 `protobuf:"varint,5,opt,name=append_from,json=appendFrom,proto3" json:"append_from,omitempty"`
-	First         bool  `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"` // this is the chunk's first lease, so all replicas are empty
+	AppendFrom int64 `protobuf:"varint,5,opt,name=append_from,json=appendFrom,proto3" json:"append_from,omitempty"`
+	First      bool  `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"` // this is the chunk's first lease, so all replicas are empty
+	// The leases on those of new_chunks that the master could grant at once. The server must ask for each other one alone.
+	Granted       []*AcquireLeaseReply `protobuf:"bytes,7,rep,name=granted,proto3" json:"granted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1010,6 +1022,13 @@ func (x *AcquireLeaseReply) GetFirst() bool {
 		return x.First
 	}
 	return false
+}
+
+func (x *AcquireLeaseReply) GetGranted() []*AcquireLeaseReply {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
 }
 
 type ReplicaCopiedRequest struct {
@@ -1220,10 +1239,12 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x03old\x18\x04 \x03(\x04R\x03old\x12\x14\n" +
 	"\x05stuck\x18\x05 \x03(\x04R\x05stuck\x12#\n" +
 	"\rrunning_since\x18\x06 \x01(\x04R\frunningSince\"\x12\n" +
-	"\x10ChunkReportReply\"C\n" +
+	"\x10ChunkReportReply\"b\n" +
 	"\x13AcquireLeaseRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\"\xd2\x01\n" +
+	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x1d\n" +
+	"\n" +
+	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\"\x87\x02\n" +
 	"\x11AcquireLeaseReply\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x03R\aleaseMs\x12!\n" +
@@ -1231,7 +1252,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tno_append\x18\x04 \x01(\bR\bnoAppend\x12\x1f\n" +
 	"\vappend_from\x18\x05 \x01(\x03R\n" +
 	"appendFrom\x12\x14\n" +
-	"\x05first\x18\x06 \x01(\bR\x05first\"\xa9\x01\n" +
+	"\x05first\x18\x06 \x01(\bR\x05first\x123\n" +
+	"\agranted\x18\a \x03(\v2\x19.dfs.v1.AcquireLeaseReplyR\agranted\"\xa9\x01\n" +
 	"\x14ReplicaCopiedRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -1288,21 +1310,22 @@ var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	4,  // 5: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
 	5,  // 6: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
 	16, // 7: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	3,  // 8: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	7,  // 9: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 10: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	11, // 11: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
-	0,  // 12: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
-	6,  // 13: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	8,  // 14: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 15: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	12, // 16: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 17: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	13, // [13:18] is the sub-list for method output_type
-	8,  // [8:13] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	10, // 8: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	3,  // 9: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	7,  // 10: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	9,  // 11: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	11, // 12: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	0,  // 13: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
+	6,  // 14: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	8,  // 15: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	10, // 16: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	12, // 17: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 18: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_cluster_proto_init() }
