@@ -48,8 +48,8 @@ func (l *Log) awaitBatch() {
 }
 
 // delayLocked returns how much longer the queue may wait after its first changesDelay, which may
-// have begun before the oldest change was made. The result is at most changesDelay, so that a change
-// that arrives meanwhile is not late.
+// have begun before the oldest change was made. The result is at most changesDelay, so that a
+// change that arrives meanwhile is not late.
 func (l *Log) delayLocked(now time.Time) time.Duration {
 	if len(l.queue) == 0 || len(l.queue) >= batchChanges {
 		return 0

@@ -66,7 +66,7 @@
 //
 // Open starts Raft's own goroutines, the forwarder of inbound requests, the proposer, the
 // completer, the barrier loop, the leadership loop and the snapshot loop. Each early message has a
-// goroutine too. Close waits for all of them. segmentLog.writing comes before segmentLog.mu, and snapshotStore.finishing before
-// snapshotStore.mu; segmentLog also reads the checkpoint index, which takes snapshotStore.mu, under
-// its own locks. The other locks are leaves.
+// goroutine too. Close waits for all of them. segmentLog.writing comes before segmentLog.mu, and
+// snapshotStore.finishing before snapshotStore.mu; segmentLog also reads the checkpoint index,
+// which takes snapshotStore.mu, under its own locks. The other locks are leaves.
 package raftlog
