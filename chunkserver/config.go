@@ -78,7 +78,7 @@ type Config struct {
 	SpreadBelow int64
 	// ChunkQueue bounds the payload that is queued for one chunk during its activation. It must be
 	// less than a stream's share of memory, so that frames for other chunks can pass. [8 MiB, which
-	// is what a client has in flight for one chunk]
+	// is what a client has in flight for one chunk, except on a wide stream]
 	ChunkQueue int64
 	// MaxChunks is how many chunks the server tracks in memory before it evicts idle ones. [4096]
 	MaxChunks int

@@ -55,7 +55,11 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	if err := rpc.OfferBatching(stream); err != nil {
 		return err
 	}
-	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1)}
+	limit := s.cfg.StreamWindow
+	if rpc.IsWide(stream) { // its client sends more than a chunk's queue holds, and the rest must wait
+		limit = min(limit, s.cfg.ChunkQueue)
+	}
+	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, limit), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(stream.Context())
 	sender := make(chan error, 1)
 	go func() {

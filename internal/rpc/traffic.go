@@ -35,12 +35,15 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Traffic returns the byte counts for the connections of GetServer(addr, id).
-func (p *Pool) Traffic(addr string, id dfs.ServerID) Traffic {
+// Traffic returns the byte counts for the connections of GetServer and GetWide.
+func (p *Pool) Traffic(addr string, id dfs.ServerID) (sum Traffic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if pe := p.peers[peerKey{addr: addr, server: id}]; pe != nil {
-		return Traffic{pe.traffic.sent.Load(), pe.traffic.received.Load()}
+	for _, wide := range []bool{false, true} {
+		if pe := p.peers[peerKey{addr: addr, server: id, wide: wide}]; pe != nil {
+			sum.Sent += pe.traffic.sent.Load()
+			sum.Received += pe.traffic.received.Load()
+		}
 	}
-	return Traffic{}
+	return sum
 }
