@@ -15,9 +15,10 @@ import (
 )
 
 // BufferedWriter writes a stream to a File without waiting for acknowledgements. It fills frames of
-// 1 MiB, and keeps up to 8 MiB per chunk in flight. Data passed to Write or ReadFrom is not
-// guaranteed to be written until Flush, or the File's Sync, Unlock or Close, succeeds. It is safe
-// for concurrent use, but the order of concurrent Writes is undefined.
+// 1 MiB, and keeps up to 8 MiB per chunk in flight, or 64 MiB in total on a fast link with long
+// round trips. Data passed to Write or ReadFrom is not guaranteed to be written until Flush, or the
+// File's Sync, Unlock or Close, succeeds. It is safe for concurrent use, but the order of
+// concurrent Writes is undefined.
 //
 // On a File opened with O_APPEND, each frame is appended and acknowledged before the next one is
 // sent.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/client/chunkio"
 	"dfs/internal/dfs"
 )
 
@@ -17,9 +18,6 @@ const (
 	aheadMost   = 128 * dfs.MiB // what one reader may have if its link needs it
 	aheadBudget = 128 * dfs.MiB // what all readers of a client may have beyond aheadBase, or ahead of ReadAt
 
-	// aheadGain is the window in multiples of the bandwidth-delay product. The surplus lets the
-	// rate grow, and keeps the link busy while one reply is late.
-	aheadGain = 3
 	// paceTrips is the number of round trips over which a wide window is sent.
 	paceTrips = 2
 	// roundTripLife is how long the shortest latency counts as the round-trip time.
@@ -107,18 +105,12 @@ func (m *linkMeter) end(t *fetch, before int64, limit time.Duration) {
 		m.roundTrip, m.since, m.probed = t.took, now, false
 	}
 	m.roundTrip = min(m.roundTrip, t.took)
-	rate := float64(t.came) / float64(max(t.took, 1))
-	want := int64(min(rate*float64(min(aheadGain*m.roundTrip, limit)), aheadMost))
-	switch {
-	case want > aheadBase && !m.probed:
+	want := min(chunkio.WindowFor(t.came, t.took, m.roundTrip, limit), aheadMost)
+	if want > aheadBase && !m.probed {
 		m.wantsProbe = true
-	case want >= m.window:
-		m.window = want
-	default:
-		// Replies come in bursts, and the first of a burst understates the rate. The window
-		// therefore shrinks slowly: by about a fifth of the difference per window received.
-		m.window -= (m.window - want) * int64(t.n) / (4 * max(m.window, int64(t.n)))
+		return
 	}
+	m.window = chunkio.AdjustWindow(m.window, want, int64(t.n))
 }
 
 // state returns the window, whether a probe is due, and whether no fetch is in flight.

@@ -28,13 +28,17 @@
 // failure, the Writer reports it to the leader, fetches the configuration, and resends the
 // unacknowledged mutations in order.
 //
+// If a link holds more than such a stream carries per round trip, Writers send large mutations on a
+// second, wide stream. There they may exceed WindowBytes, within a window that follows the link
+// (link.go).
+//
 // # Goroutines and locks
 //
 // Each stream has goroutines that send, receive and watch for timeouts. There is also one per
 // recovering Writer, hedged read, failure report and slow call to a primary, and one while logs are
-// open. IO.Close joins them all. Writer.mu comes before stream.mu, and logs.mu before IO.mu.
-// planner.mu and planCache.mu are never held with another lock. None of these is held across an
-// RPC.
+// open. IO.Close joins them all. Writer.mu comes before stream.mu, and uplink.mu, and logs.mu
+// before IO.mu. planner.mu and planCache.mu are never held with another lock. None of these is held
+// across an RPC.
 package chunkio
 
 import (
@@ -123,7 +127,7 @@ type Config struct {
 	HedgeAfter time.Duration
 }
 
-// WindowBytes bounds the payload that one Writer has outstanding.
+// WindowBytes bounds the payload that one Writer has outstanding, except on a wide stream.
 const WindowBytes = 8 * dfs.MiB
 
 // windowRequests bounds the requests that one Writer has outstanding, counted from the oldest one.
@@ -141,6 +145,7 @@ type IO struct {
 	planner  planner
 	plans    planCache
 	local    localCounts
+	uplink   uplink
 	detector *rpc.FailureDetector // watches the chunkservers with outstanding requests
 
 	ctx    context.Context // ends with Close

@@ -30,6 +30,7 @@ type server struct {
 	badUntil   atomic.Int64 // Unix nanoseconds
 	asked      atomic.Int64 // bytes requested by reads in flight
 	unreported atomic.Int64 // bytes read locally and not yet reported for the server's metrics
+	roundTrip  atomic.Int64 // nanoseconds: the shortest exchange on a Write stream; 0 if there was none
 	socket     localSocket
 
 	mu      sync.Mutex

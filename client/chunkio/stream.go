@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/mem"
@@ -25,6 +26,9 @@ const slowFactor = 20
 // streamIdle is how long a stream without anything outstanding is kept.
 const streamIdle = time.Minute
 
+// wideStreamIdle replaces streamIdle for a wide stream, because a server has only a few.
+const wideStreamIdle = 3 * time.Second
+
 // sending is one attempt of a mutation on a stream.
 type sending struct {
 	p       *Pending
@@ -39,11 +43,13 @@ type sending struct {
 // stream is a Write call to one chunkserver, shared by all Writers. When it fails, all attempts on
 // it fail, and the next mutation opens a new stream.
 type stream struct {
-	x      *IO
-	to     peer
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	wake   chan struct{} // holds a token while queue may have grown
+	x       *IO
+	to      peer
+	server  *server     // set before the call is opened
+	granted atomic.Bool // the server has given the call a wide connection
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	wake    chan struct{} // holds a token while queue may have grown
 
 	sendMu sync.Mutex // held while taking from queue and sending: keeps the order; taken before mu
 
@@ -61,10 +67,11 @@ type stream struct {
 	bytes     int                     // guarded by mu: payload in out
 }
 
-// peer is a chunkserver at an address.
+// peer is a chunkserver at an address, and the kind of stream to it.
 type peer struct {
 	server dfs.ServerID
 	addr   string
+	wide   bool
 }
 
 // send queues an attempt on the stream to a server, without blocking. The caller must call pump on
@@ -262,8 +269,12 @@ func (st *stream) run() {
 
 // serve opens the call and sends until something ends it.
 func (st *stream) serve() error {
-	st.x.recordAddr(Replica{Server: st.to.server, Addr: st.to.addr})
-	cc, err := st.x.pool.GetServer(st.to.addr, st.to.server)
+	st.server = st.x.recordAddr(Replica{Server: st.to.server, Addr: st.to.addr})
+	get := st.x.pool.GetServer
+	if st.to.wide {
+		get = st.x.pool.GetWide
+	}
+	cc, err := get(st.to.addr, st.to.server)
 	if err != nil {
 		return err
 	}
@@ -275,9 +286,10 @@ func (st *stream) serve() error {
 	if err != nil {
 		return err
 	}
+	openedAt := time.Now()
 	received := make(chan error, 1)
 	wg.Go(func() {
-		err := st.receive(call)
+		err := st.receive(call, openedAt)
 		st.cancel(nil) // unblocks a send
 		received <- err
 	})
@@ -301,8 +313,11 @@ func (st *stream) serve() error {
 }
 
 // receive hands acknowledgements to their Writers.
-func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
+func (st *stream) receive(call dfsv1.Chunk_WriteClient, openedAt time.Time) error {
 	if rpc.AcceptsBatching(call) {
+		// Such a server sends its header at once, and the request was ahead of all data.
+		st.server.recordRoundTrip(time.Since(openedAt))
+		st.granted.Store(rpc.GrantedWide(call))
 		st.mu.Lock()
 		st.batching = true
 		st.mu.Unlock()
@@ -320,7 +335,7 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 		st.x.detector.Heard(st.to.server)
 		if s != nil {
 			s.p.w.ackedAt.Store(time.Now().UnixNano())
-			s.p.w.acked(s, &ack)
+			s.p.w.acked(s, &ack, st.server)
 		}
 	}
 }
@@ -330,6 +345,10 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 func (st *stream) watch() {
 	limit := slowFactor * st.x.cfg.AckTimeout
 	ticker := time.NewTicker(min(limit/4, dfs.AskAfter))
+	idle := streamIdle
+	if st.to.wide {
+		idle = wideStreamIdle
+	}
 	look := primaryMonitor{x: st.x}
 	sent, sentAt := int64(0), time.Now()
 	defer ticker.Stop()
@@ -357,7 +376,7 @@ func (st *stream) watch() {
 				}
 			}
 		}
-		if !busy && now.Sub(st.usedAt) >= streamIdle {
+		if !busy && now.Sub(st.usedAt) >= idle {
 			st.dead = true // under mu, so that put cannot race with it
 		}
 		dead, waiting := st.dead, st.waitingLocked(now)

@@ -75,6 +75,9 @@ type Writer struct {
 	retry      []*Pending    // guarded by mu: those of queue that must be sent again
 	recovering bool          // guarded by mu: recover is running
 	unsynced   unsynced      // guarded by mu
+	// wide selects the stream, and is guarded by mu. It changes only while queue is empty, because
+	// unsynced relies on the order of a server's acknowledgements.
+	wide bool
 }
 
 // Guard decides whether a mutation may be sent or resent. The Writer consults it after learning the
@@ -88,13 +91,15 @@ type Guard interface {
 
 // Pending is a mutation that has been started.
 type Pending struct {
-	w        *Writer
-	m        Mutation
-	request  uint64
-	deadline time.Time
-	done     chan struct{}
-	res      Result // valid once done is closed
-	err      error  // likewise
+	w           *Writer
+	m           Mutation
+	request     uint64
+	startedAt   time.Time
+	ackedBefore int64 // uplink.acked at startedAt
+	deadline    time.Time
+	done        chan struct{}
+	res         Result // valid once done is closed
+	err         error  // likewise
 
 	// The rest is guarded by w.mu.
 	finished  bool
@@ -186,10 +191,18 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 		}
 		w.mu.Lock()
 	}
-	p := &Pending{w: w, m: m, guard: m.Guard, request: w.next, deadline: time.Now().Add(w.x.cfg.OpTimeout), done: make(chan struct{})}
+	if len(w.queue) == 0 {
+		w.wide = w.wantsWideLocked(&m)
+	}
+	now := time.Now()
+	p := &Pending{
+		w: w, m: m, guard: m.Guard, request: w.next, done: make(chan struct{}),
+		startedAt: now, ackedBefore: w.x.uplink.acked.Load(), deadline: now.Add(w.x.cfg.OpTimeout),
+	}
 	w.next++
 	w.queue = append(w.queue, p)
 	w.bytes += int64(m.Data.Len())
+	w.x.uplink.outstanding.Add(int64(m.Data.Len()))
 	if w.recovering {
 		w.retry = append(w.retry, p)
 		w.mu.Unlock()
@@ -208,7 +221,7 @@ func (w *Writer) canSendLocked(m *Mutation) bool {
 	if len(w.queue) == 0 {
 		return true
 	}
-	if w.next-w.queue[0].request >= windowRequests || w.bytes+int64(m.Data.Len()) > WindowBytes {
+	if w.next-w.queue[0].request >= windowRequests || !w.fitsLocked(m) {
 		return false
 	}
 	for _, p := range w.queue {
@@ -294,6 +307,7 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 		p.m.Done(res, err)
 	}
 	w.bytes -= int64(p.m.Data.Len())
+	w.x.uplink.outstanding.Add(-int64(p.m.Data.Len()))
 	p.m.Data.Free()
 	p.m.Data, p.m.CRCs = nil, nil
 	if i := slices.Index(w.queue, p); i >= 0 {
@@ -320,7 +334,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 		Sync: p.m.Sync, Permit: []byte(r.Permit),
 	}
 	p.m.Data.Ref() // the stream's reference, until it has sent the data
-	st := w.x.send(peer{r.Server, r.Addr}, &sending{p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1})
+	st := w.x.send(peer{r.Server, r.Addr, w.wide}, &sending{p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1})
 	p.stream = st
 	if st == nil {
 		p.m.Data.Free()
@@ -330,13 +344,14 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 }
 
 // acked handles the acknowledgement of an attempt.
-func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck) {
+func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck, from *server) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText()); err != nil {
 		w.failLocked(s.p, s.version, err, dfs.ServerID(ack.GetFailedServer()))
 		return
 	}
+	w.measureLocked(s.p, from)
 	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
 		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version,

@@ -4,13 +4,16 @@ import (
 	"context"
 
 	"google.golang.org/grpc/mem"
+
+	"dfs/client/chunkio"
 )
 
 // Stream writes whole buffers to a file without waiting for acknowledgements. It is not safe for
 // concurrent use.
 type Stream struct {
-	f    *File
-	sent []sentFrame // in order
+	f     *File
+	sent  []sentFrame // in order
+	bytes int64       // payload of sent
 }
 
 // sentFrame is a frame in flight, with its data.
@@ -36,7 +39,7 @@ func (s *Stream) Abandon() (some bool) {
 		_, _ = fr.p.Wait(canceled) // a canceled wait abandons the mutation
 		fr.data.Free()
 	}
-	some, s.sent = len(s.sent) > 0, nil
+	some, s.sent, s.bytes = len(s.sent) > 0, nil, 0
 	return some
 }
 
@@ -64,20 +67,22 @@ func (s *Stream) Send(ctx context.Context, buf *[]byte, off int64) error {
 		}
 		data.Ref() // kept in case the frame must be resent to another chunk
 		s.sent = append(s.sent, sentFrame{fr, data})
+		s.bytes += fr.m.Len
 		return nil
 	})
 }
 
-// Reap collects acknowledged frames. With all, it waits for every frame and for the commit of
-// inline writes. lost is true if the error is a frame's. After any other error, Reap may be called
-// again.
+// Reap collects acknowledged frames, and waits for them while there are too many. With all, it
+// waits for every frame and for the commit of inline writes. lost is true if the error is a
+// frame's. After any other error, Reap may be called again.
 func (s *Stream) Reap(ctx context.Context, all bool) (lost bool, err error) {
 	for len(s.sent) > 0 {
 		fr := s.sent[0]
 		select {
 		case <-fr.p.Done():
 		default:
-			if !all {
+			// Without the limit, the frames of all later chunks would pile up behind a stalled one.
+			if !all && s.bytes < chunkio.MaxWriteWindow {
 				return false, nil
 			}
 			select {
@@ -86,7 +91,7 @@ func (s *Stream) Reap(ctx context.Context, all bool) (lost bool, err error) {
 				return false, ctx.Err()
 			}
 		}
-		s.sent = s.sent[1:]
+		s.sent, s.bytes = s.sent[1:], s.bytes-fr.m.Len
 		err := s.f.change(ctx, func(ctx context.Context) error { return s.f.follow(ctx, fr.frame, fr.data.ReadOnlyData()) })
 		fr.data.Free()
 		if err != nil {
