@@ -37,6 +37,11 @@ func (st *openLog) preallocateLocked() error {
 	if st.smallSyncs++; st.smallSyncs < preallocAfterSyncs {
 		return nil
 	}
+	if st.r.allocated.Swap(false) { // those blocks lie beyond the file's length, so they save a sync nothing
+		if err := st.truncateLocked(); err != nil {
+			return d.markFailed("truncate the preallocation of "+chunkFile(st.r.id), err)
+		}
+	}
 	st.r.keepPrealloc()
 	from := max(x.end, st.preallocEnd)
 	if from-x.end >= fresh { // the next append is probably as long as the last
@@ -89,7 +94,7 @@ func (r *Replica) keepPrealloc() {
 	r.preallocTicks = 2
 }
 
-// TrimIdlePrealloc frees the preallocation of logs that have not been synced since the previous
+// TrimIdlePrealloc frees the preallocation of logs that have not used it since the previous
 // call. It may wait for the disks.
 func (s *Store) TrimIdlePrealloc() {
 	var idle []*Replica
@@ -103,7 +108,12 @@ func (s *Store) TrimIdlePrealloc() {
 		}
 	}
 	s.mu.Unlock()
-	for _, r := range idle {
+	s.trimPrealloc(idle)
+}
+
+// trimPrealloc frees the preallocation of the given replicas.
+func (s *Store) trimPrealloc(list []*Replica) {
+	for _, r := range list {
 		if err := r.trimPrealloc(); err != nil {
 			s.logger.Warn("cannot truncate preallocation", "chunk", r.id, "error", err)
 		}

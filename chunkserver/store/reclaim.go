@@ -90,9 +90,13 @@ func beforeDeadline(until *time.Time) bool {
 	return time.Now().Before(*until)
 }
 
-// findSpace moves the replica to another disk after a write found no space, or else waits as
-// awaitSpace does. It reports whether to retry the write.
+// findSpace is called after a write found no space. It frees blocks that were allocated ahead, or
+// moves the replica to another disk, or else waits as awaitSpace does. It reports whether to retry
+// the write.
 func (r *Replica) findSpace(until *time.Time) bool {
+	if r.s.freeAllocated(r.onDisk()) {
+		return true
+	}
 	err := r.move()
 	if errors.Is(err, dfserr.ErrBusy) { // the replica is being compacted or moved
 		return r.s.awaitSpace(until)

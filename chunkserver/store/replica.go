@@ -25,6 +25,8 @@ type Replica struct {
 	// log is closed.
 	disk *disk
 
+	allocated atomic.Bool // the log may have blocks beyond the end of its file (allocate.go)
+
 	bytes atomic.Int64 // size of the log file, as counted in disk.used
 	// overwritten is how many bytes a compaction would save, at least 1; 0: not known, because the
 	// log was not opened since the start.

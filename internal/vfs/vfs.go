@@ -88,6 +88,10 @@ type File interface {
 	// not change; durable after Sync. If the file system cannot punch holes, it does nothing and
 	// wraps errors.ErrUnsupported.
 	Punch(off, n int64) error
+	// Allocate reserves disk blocks for the n bytes at off, and changes neither the length nor the
+	// contents. Truncate frees the blocks beyond the length, also after a failure. If the file
+	// system cannot reserve blocks, Allocate does nothing and wraps errors.ErrUnsupported.
+	Allocate(off, n int64) error
 	// WriteOut starts the kernel's writeback of the n bytes at off, where supported, so that less
 	// is left for Sync. It may wait for the disk's queue, but not for completion. It makes nothing
 	// durable, and Sync reports any error.
