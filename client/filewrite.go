@@ -20,11 +20,12 @@ import (
 func (f *File) WriteAt(p []byte, off int64) (int, error) { return f.writeAt(p, off, f.open.WriteAt) }
 
 // WriteBehindAt is WriteAt with write-back, for a client with Config.CacheNames. It may return
-// while p is still in flight, with up to 8 MiB per file and 32 MiB in total not yet replicated. It
-// does so only while no other session has the file open. Another client that opens or asks about
-// the file waits until the replicas have the data, so write-back is invisible to it. This client's
-// Sync, Record, Close, Truncate, locks and reads also wait. Data in flight is lost if this process
-// dies, or if it cannot reach the leader for three seconds while another client wants the file.
+// while p is still in flight, with up to 8 MiB per file (24 MiB on a fast link with long round
+// trips) and 32 MiB in total not yet replicated. It does so only while no other session has the
+// file open. Another client that opens or asks about the file waits until the replicas have the
+// data, so write-back is invisible to it. This client's Sync, Record, Close, Truncate, locks and
+// reads also wait. Data in flight is lost if this process dies, or if it cannot reach the leader
+// for three seconds while another client wants the file.
 //
 // An error may be that of an earlier write. It is sticky on every File of this client that has the
 // file open for writing: later writes, Sync and Close return it.

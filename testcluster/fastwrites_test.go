@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -155,6 +157,53 @@ func TestWriteWindowStaysSmall(t *testing.T) {
 				f := createLarge(ctx, t, c, "/f", 1)
 				if got, want := cl.mostAhead(t, f.Buffered(), size, tc.roundTrip), int64(chunkio.WindowBytes+dfs.FrameSize); got > want {
 					t.Errorf("the writer was %d bytes ahead, want at most %d", got, want)
+				}
+				check(t, f.Close())
+				checkMarked(ctx, t, c, "/f", size)
+			})
+		})
+	}
+}
+
+// writeBackWriter is a Writer that uses write-back, as a mount does.
+type writeBackWriter struct {
+	f   *client.File
+	off int64
+}
+
+func (w *writeBackWriter) Write(p []byte) (int, error) {
+	n, err := w.f.WriteBehindAt(p, w.off)
+	w.off += int64(n)
+	return n, err
+}
+
+// TestWriteBackWindow: on a long link, a file's write-back widens up to its limit, unless a
+// chunkserver lacks the free space for that.
+func TestWriteBackWindow(t *testing.T) {
+	skipLargeWrites(t)
+	for _, tc := range []struct {
+		name                 string
+		capacity, over, most int64
+	}{
+		{"ample space", 2 * dfs.GiB, 8 * dfs.MiB, 24 * dfs.MiB},
+		{"little space", 700 * dfs.MiB, 4 * dfs.MiB, 8 * dfs.MiB},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			cfg := Config{Chunkservers: 1, Client: cachesNames, Chunkserver: func(_ int, c *chunkserver.Config) {
+				c.Disks[0].FS.(*vfstest.Mem).SetCapacity(tc.capacity)
+			}}
+			inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+				const size = 60 * dfs.MiB
+				c := cl.dial(ctx, t)
+				cl.setLink(ClientHost(0), fastLink, longRoundTrip)
+				// The window widens with the second chunk, whose AddChunk reports the free space.
+				f, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: 32 * dfs.MiB, Replication: 1, Large: true})
+				check(t, err)
+				time.Sleep(time.Second) // the client trusts its cache by then
+				got := cl.mostAhead(t, &writeBackWriter{f: f}, size, longRoundTrip)
+				t.Logf("%d MiB ahead", got/dfs.MiB)
+				if got <= tc.over || got > tc.most {
+					t.Errorf("the writer was %d bytes ahead, want more than %d and at most %d", got, tc.over, tc.most)
 				}
 				check(t, f.Close())
 				checkMarked(ctx, t, c, "/f", size)

@@ -136,6 +136,9 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	if err != nil {
 		return nil, err
 	}
+	if reply.GetAmpleSpace() {
+		f.pending.AllowWideWindow()
+	}
 	f.gotChunk(begun, index, reply.GetChunk(), reply.GetAttr().GetChunks())
 	return reply, nil
 }

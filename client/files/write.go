@@ -134,7 +134,7 @@ func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, e
 // closes.
 func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
 	from := q.index*f.chunkSize + q.off
-	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
+	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)), f.t.Chunks.WriteWindow())
 	if fl == nil {
 		return false, nil, err
 	}

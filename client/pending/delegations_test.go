@@ -77,7 +77,7 @@ func (b *bench) end(inode, number uint64) {
 
 // beginWrite begins a flight. It returns nil if write-back is not permitted.
 func beginWrite(t *testing.T, f *File) *Flight {
-	fl, err := f.Begin(t.Context(), 0, 1)
+	fl, err := f.Begin(t.Context(), 0, 1, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,8 @@ type File struct {
 	delegation *delegation // the newest one; nil before the first
 	askedAt    time.Time
 	flights    map[*Flight]struct{}
-	bytes      int64 // in flight
+	bytes      int64     // in flight
+	ampleUntil time.Time // until then, the chunkservers have free space for a wide window
 
 	held      inodeBytes
 	moving    bool    // the inline bytes are about to move to the first chunk

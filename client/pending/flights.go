@@ -21,6 +21,9 @@ const (
 	// flightsMax bounds the bytes in flight per client, and fileFlightsMax per file.
 	flightsMax     = 32 * dfs.MiB
 	fileFlightsMax = 8 * dfs.MiB
+	// wideFlightsMax replaces fileFlightsMax as far as the link needs it. The leader's margin of
+	// free space grows by the same factor.
+	wideFlightsMax = 3 * fileFlightsMax
 	// fullPause is how long write-back is suspended after a chunkserver ran out of space.
 	fullPause = 30 * time.Second
 )
@@ -40,9 +43,25 @@ type Flight struct {
 	sent atomic.Pointer[chunkio.Pending] // nil until it is sent
 }
 
-// Begin registers a write that is about to be sent, waiting until it fits the in-flight limits. It
-// returns nil if write-back is not permitted. Otherwise the caller must call Finish.
-func (f *File) Begin(ctx context.Context, from, to int64) (*Flight, error) {
+// AllowWideWindow records that the leader has just reported ample free space.
+func (f *File) AllowWideWindow() {
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	f.ampleUntil = time.Now().Add(freeSpaceTTL)
+}
+
+// limitLocked returns how many bytes the file may have in flight on a link that needs window.
+func (f *File) limitLocked(window int64) int64 {
+	if window <= fileFlightsMax || !time.Now().Before(f.ampleUntil) {
+		return fileFlightsMax
+	}
+	return min(window, wideFlightsMax)
+}
+
+// Begin registers a write that is about to be sent, waiting until it fits the in-flight limits.
+// window is how many bytes fill the link. Begin returns nil if write-back is not permitted.
+// Otherwise the caller must call Finish.
+func (f *File) Begin(ctx context.Context, from, to, window int64) (*Flight, error) {
 	l := f.l
 	for {
 		l.mu.Lock()
@@ -50,7 +69,7 @@ func (f *File) Begin(ctx context.Context, from, to int64) (*Flight, error) {
 			l.mu.Unlock()
 			return nil, nil
 		}
-		if n := to - from; f.bytes+n <= fileFlightsMax && l.bytes+n <= flightsMax {
+		if n := to - from; f.bytes+n <= f.limitLocked(window) && l.bytes+n <= flightsMax {
 			defer l.mu.Unlock()
 			return f.flightLocked(from, to, f.delegation), nil
 		}

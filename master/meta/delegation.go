@@ -32,6 +32,10 @@ import (
 // writes are synchronous, so that the write call itself reports a lack of space.
 const writeBackMinFree = 256 * dfs.MiB
 
+// wideWriteBackMinFree is writeBackMinFree for a wide window, which lets a file have three times as
+// much in flight.
+const wideWriteBackMinFree = 3 * writeBackMinFree
+
 // recallWrite waits until no other session holds a write delegation on the file, and suspends new
 // grants for a while. A handler must call it before it returns anything that write-back changes,
 // such as the file's length or chunks. n is the inode as read before the caller began to wait for

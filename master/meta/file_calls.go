@@ -235,7 +235,11 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	if res.GetCreated() && len(config.GetReplicas()) < int(config.GetReplication()) {
 		s.replicas.Check()
 	}
-	return &dfsv1.AddChunkReply{Chunk: config, Attr: res.GetAttr(), Index: res.GetIndex(), Behind: uint64(grant.end(true))}, nil
+	number := grant.end(true)
+	return &dfsv1.AddChunkReply{
+		Chunk: config, Attr: res.GetAttr(), Index: res.GetIndex(), Behind: uint64(number),
+		AmpleSpace: number != 0 && s.replicas.HasFreeSpace(wideWriteBackMinFree),
+	}, nil
 }
 
 // CommitLength records the length that a writer has reached. It finalizes the tail if the only
