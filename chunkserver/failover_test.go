@@ -215,8 +215,8 @@ func TestFencedWhileCatchingUp(t *testing.T) {
 			wr := w.writer(n[0])
 			ch := wr.send(writeHeader(testChunk, uint64(version), 0, text(2, 100), 9, 2), text(2, 100))
 			// The primary's Prepare calls are in flight after 150 ms, and the log copy to the last
-			// replica after 750 ms.
-			time.Sleep(150*time.Millisecond + time.Duration(victim)*300*time.Millisecond)
+			// replica, which must first be connected, after 1050 ms.
+			time.Sleep(150*time.Millisecond + time.Duration(victim)*450*time.Millisecond)
 			c, err := n[victim].srv().chunks.acquire(testChunk)
 			if err != nil {
 				t.Fatal(err)
