@@ -12,6 +12,7 @@ import (
 	"dfs/client"
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
+	"dfs/internal/race"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
@@ -61,7 +62,7 @@ func createLarge(ctx context.Context, t *testing.T, c *client.Client, path strin
 func skipLargeWrites(t *testing.T) {
 	t.Helper()
 	suite.Long(t)
-	if raceDetector {
+	if race.Enabled {
 		t.Skip("it moves too much data for the race detector")
 	}
 }
