@@ -10,7 +10,7 @@ import (
 // Otherwise it records the length after the writes in flight, in the background if there are any,
 // and then calls recorded.
 func (f *File) RecordAsync(ctx context.Context, modifiedAt func() time.Time, recorded func()) (ok bool, err error) {
-	if !f.writes || !f.Locks.None() || f.Failure() != nil {
+	if !f.isWriter() || !f.Locks.None() || f.Failure() != nil {
 		return false, nil
 	}
 	c, ok := f.pending.BeginClose()

@@ -21,10 +21,11 @@ type File struct {
 	Locks  locks.Handle
 	Caller *dfsv1.Caller // the user that writes; set before first use
 
-	handle         uint64      // the leader's id for the handle; 0 if the leader does not count it
-	writes         bool        // counted as a write handle
-	wantsWriteBack atomic.Bool // it has been used for write-back
-	err            error       // guarded by mu: sticky error of a failed write
+	handle         uint64        // the leader's id for the handle; 0 if the leader does not count it
+	writes         bool          // open for writing
+	deferred       *deferredOpen // nil unless it was opened for writing without the leader
+	wantsWriteBack atomic.Bool   // it has been used for write-back
+	err            error         // guarded by mu: sticky error of a failed write
 }
 
 // Opening is an open whose RPC is in flight.
@@ -40,24 +41,39 @@ func (t *Table) Begin(writes bool) Opening { return Opening{task.ID(), writes, t
 
 // Open waits for the Flushed barrier on the given inodes, and then opens a file at the leader.
 func (t *Table) Open(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.InodeID) (*File, *dfsv1.OpenReply, error) {
-	o := t.Begin(req.GetWrite())
-	var reply *dfsv1.OpenReply
-	err := t.Masters.InSession(ctx, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, session uint64) (err error) {
+	o, reply, err := t.askOpen(ctx, req, about...)
+	if err != nil {
+		return nil, nil, err
+	}
+	return t.Opened(o, reply), reply, nil
+}
+
+// askOpen makes the RPC of Open.
+func (t *Table) askOpen(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.InodeID) (o Opening, reply *dfsv1.OpenReply, err error) {
+	o = t.Begin(req.GetWrite())
+	err = t.Masters.InSession(ctx, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, session uint64) (err error) {
 		req.Session, req.MinIndex, req.Handle = session, t.Masters.Seen(), o.Handle
 		reply, err = m.Open(ctx, req)
 		return err
 	}, about...)
 	if err != nil {
 		t.Masters.Handles.Abandon(o.Handle, err)
-		return nil, nil, err
 	}
-	return t.Opened(o, reply), reply, nil
+	return o, reply, err
 }
 
 // Opened creates a handle from the leader's reply.
 func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 	a := metacache.AttrOf(reply.GetAttr())
 	f := t.open(o, &a)
+	f.takeReply(o, reply)
+	return f
+}
+
+// takeReply counts the handle that the leader has opened, and caches what the reply says of the
+// file's content.
+func (f *File) takeReply(o Opening, reply *dfsv1.OpenReply) {
+	t := f.t
 	if o.Handle != 0 {
 		t.Masters.Handles.Opened(f.id)
 	}
@@ -68,7 +84,6 @@ func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 		f.keepWriter(0, k[0])
 	}
 	f.keepBytes(reply.GetAttr(), reply.GetInlineData())
-	return f
 }
 
 // OpenLeased opens a regular file for reading under its cache lease, without an RPC, if may accepts
@@ -78,7 +93,7 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 	leased := func() (metacache.Attr, bool) {
 		a, ok := t.Tree.Attr(id)
 		// The leader does not keep an orphan just because it is being read.
-		return a, ok && a.IsRegular() && a.Nlink > 0 && !a.TailOpen && !a.LengthIsBound && may(&a)
+		return a, ok && a.IsRegular() && a.Nlink > 0 && (!a.TailOpen || t.Pending.Private(id)) && !a.LengthIsBound && may(&a)
 	}
 	if a, ok := leased(); !ok || t.Masters.Handles.Full() {
 		return nil, a
@@ -156,10 +171,15 @@ func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.Locks = f.t.Locks.Open(f.id, &f.abandoned)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.handles[f] = struct{}{}
+	f.learnLayoutLocked(a)
+}
+
+// learnLayoutLocked updates the inode's shared state from the attributes that an open has found.
+func (f *File) learnLayoutLocked(a *metacache.Attr) {
 	if f.writes && f.chunks == nil {
 		f.chunks = map[int64]*openChunk{}
 	}
-	f.handles[f] = struct{}{}
 	f.inline, f.known = a.InInode(), max(f.known, a.Chunks)
 }
 
@@ -196,6 +216,9 @@ func (f *File) Await(ctx context.Context, p masters.Barrier) error {
 
 // change runs a change of the file's bytes, guarded by any locks that the client holds on it.
 func (f *File) change(ctx context.Context, do func(context.Context) error) error {
+	if err := f.completeOpen(ctx); err != nil {
+		return err
+	}
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
 	return f.Locks.Change(ctx, do)
@@ -212,7 +235,8 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 		f.pending.Close()
 	}()
 	f.t.Contents.Closed(f.id, f, ok)
-	if !f.writes {
+	f.cancelOpen()
+	if !f.isWriter() {
 		f.release(ctx)
 		return false, nil, nil
 	}
@@ -222,6 +246,6 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 // release reports the close to the leader.
 func (f *File) release(ctx context.Context) {
 	if f.handle != 0 {
-		f.pending.Release(ctx, f.handle, f.writes)
+		f.pending.Release(ctx, f.handle, f.isWriter())
 	}
 }

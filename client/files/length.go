@@ -223,7 +223,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		f.t.Tree.InDoubt().Add(f.id)
 	}
 	f.mu.Lock()
-	end := f.maxWritten
+	end, handle := f.maxWritten, f.handle // completeOpen may replace the handle
 	f.mu.Unlock()
 	closing := last.finalizes && !f.t.Tree.InDoubt().Has(f.id)
 	counts, err := f.reportCounts(ctx)
@@ -240,7 +240,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
 					Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk),
 					Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
-					Closing: closing, Release: last.release, Rename: last.rename, Handle: f.handle, Counts: counts,
+					Closing: closing, Release: last.release, Rename: last.rename, Handle: handle, Counts: counts,
 				})
 				if err == nil {
 					f.mu.Lock()

@@ -76,7 +76,7 @@ const syncsAtOnce = 32
 // sync makes the chunks durable that this client has written, concurrently. With all, it also syncs
 // those that other clients have written.
 func (f *File) sync(ctx context.Context, all bool) error {
-	lease, private := f.t.Tree.Serial(f.id), f.pending.Private() // before any RPC
+	lease, private := f.t.Tree.Serial(f.id), f.t.Pending.Private(f.id) // before any RPC
 	f.mu.Lock()
 	f.predictor.synced()
 	// No other client has written if the lease is unchanged since the last sync, or the file is

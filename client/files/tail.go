@@ -17,7 +17,7 @@ type pause struct {
 // pause starts a pause, and the caller must call end. It returns nil if a write is in progress or
 // more are likely. closing says that the last write handle is being closed.
 func (f *File) pause(closing bool) *pause {
-	if !f.writes {
+	if !f.isWriter() {
 		return nil
 	}
 	select {

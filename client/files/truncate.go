@@ -27,6 +27,9 @@ func (t *Table) changing(ctx context.Context, id dfs.InodeID) context.Context {
 
 // Truncate sets the length of the file. It first waits for the writes in flight.
 func (f *File) Truncate(ctx context.Context, size int64) error {
+	if err := f.completeOpen(ctx); err != nil { // before grow, which the writes that it waits for may need
+		return err
+	}
 	if err := f.Await(ctx, masters.Logged); err != nil {
 		return err
 	}

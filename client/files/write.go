@@ -192,7 +192,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	f.mu.Lock()
 	inline, w := f.inline, f.writerLocked(index)
 	f.mu.Unlock()
-	if !f.t.Caches || !f.writes || inline && end > dfs.InlineMax || !inline && (w == nil || (end-1)/f.chunkSize != index || f.pending.DueToAsk()) {
+	if !f.t.Caches || !f.isWriter() || inline && end > dfs.InlineMax || !inline && (w == nil || (end-1)/f.chunkSize != index || f.pending.DueToAsk()) {
 		return false, nil
 	}
 	f.changing.Add(1)

@@ -80,6 +80,13 @@ func (l *Log) UserOf(inode dfs.InodeID) User {
 	return nil
 }
 
+// AddWriter turns one of the file's read handles into a write handle.
+func (f *File) AddWriter() {
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	f.writers++
+}
+
 // Closing announces the close of a write handle, and reports whether it is the last one. The last
 // one ends the delegation, which the leader takes back when it learns of the close.
 func (f *File) Closing() (last bool) {

@@ -47,10 +47,10 @@ func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
 }
 
 // Private reports whether no other session has ever known the file.
-func (f *File) Private() bool {
-	f.l.mu.Lock()
-	defer f.l.mu.Unlock()
-	return f.l.homeLocked(f.inode) != nil
+func (l *Log) Private(inode dfs.InodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.homeLocked(inode) != nil
 }
 
 // expose records that files stop being private, because an upcoming request may reveal them to

@@ -35,6 +35,9 @@ const (
 	capSetfcap       = 31
 )
 
+// OverrideModes is the capability set that overrides modes and ACLs, and nothing else.
+const OverrideModes = 1 << capDACOverride
+
 func (c *Caller) has(capability int) bool {
 	return c.Capabilities != nil && c.Capabilities.Set&(1<<capability) != 0
 }
