@@ -82,9 +82,7 @@ func (h *Handles) OpenedUnreported(inode dfs.InodeID, handle uint64) {
 	h.countLocked(inode)
 	h.unreported[handle] = &unreportedOpen{inode: inode}
 	h.mu.Unlock()
-	if h.m.idle.Load() {
-		h.m.Wake()
-	}
+	h.m.WakeIfIdle()
 }
 
 func (h *Handles) countLocked(inode dfs.InodeID) {

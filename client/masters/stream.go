@@ -18,6 +18,14 @@ import (
 // Wake signals that the cache is about to be used, so that an idle client renews its trust.
 func (m *Conn) Wake() { async.Wake(m.busy) }
 
+// WakeIfIdle is Wake for a caller that has already made Cache.UsedSince true. It costs next to
+// nothing while the client is renewing its trust anyway.
+func (m *Conn) WakeIfIdle() {
+	if m.idle.Load() {
+		m.Wake()
+	}
+}
+
 // Stream returns the number of the stream on which leases and delegations are granted, or 0 if
 // there is none. It takes no lock.
 func (m *Conn) Stream() uint64 { return m.stream.Load() }

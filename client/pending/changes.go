@@ -215,9 +215,6 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
 	m := l.cfg.Masters
-	if l.cfg.AsyncClose {
-		m.Wake() // see UsedSince
-	}
 	notice := time.AfterFunc(changesNotice, func() {
 		l.cfg.Logger.Warn("no master has accepted the pending metadata changes yet; retrying",
 			"changes", l.uncommitted.Load(), "error", m.LastFailure())

@@ -87,6 +87,7 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 		l.uncommitted.Add(-1)
 		return nil, nil
 	}
+	l.cfg.Masters.WakeIfIdle() // see UsedSince
 	l.seq++
 	ch.seq, ch.delegations, ch.queuedAt = l.seq, e.delegations, time.Now()
 	ch.urgent = l.homes[ch.inodes[0]].older // another client may be opening the file

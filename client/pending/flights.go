@@ -97,6 +97,7 @@ func (f *File) flightLocked(from, to int64, delegations ...*delegation) *Flight 
 	f.bytes += to - from
 	l.bytes += to - from
 	l.flights.Add(1)
+	l.cfg.Masters.WakeIfIdle() // see UsedSince
 	return fl
 }
 

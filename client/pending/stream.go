@@ -155,11 +155,10 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 	}
 }
 
-// UsedSince implements masters.Cache. Writes in flight count as use. With AsyncClose, so do
-// uncommitted changes: the leader would revoke the delegations of an idle client without waiting
-// for its closed files.
+// UsedSince implements masters.Cache. Pending write-back counts as use, because the leader waits
+// for it only while the client renews its trust.
 func (l *Log) UsedSince(at boottime.Instant) bool {
-	return l.flights.Load() > 0 || l.cfg.AsyncClose && l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
+	return l.flights.Load() > 0 || l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }
 
 // Permit implements masters.Cache.
