@@ -37,7 +37,7 @@ func (st *openLog) allocateAheadLocked(rec *record) {
 		return
 	}
 	n := step + allocStep - rec.off
-	if errors.Is(st.log.f.Allocate(x.end, n), errors.ErrUnsupported) {
+	if errors.Is(vfs.Allocate(st.log.f, x.end, n), errors.ErrUnsupported) {
 		return
 	}
 	st.preallocEnd = max(st.preallocEnd, x.end+n)

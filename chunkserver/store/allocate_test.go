@@ -39,7 +39,7 @@ func skipWithoutAllocate(t *testing.T) {
 	d := osDisk(t)
 	f, err := d.OpenFile("probe", os.O_RDWR|os.O_CREATE, 0o600)
 	must(t, err)
-	err = errors.Join(f.Allocate(0, dfs.MiB), f.Close())
+	err = errors.Join(vfs.Allocate(f, 0, dfs.MiB), f.Close())
 	if info, statErr := d.Stat("probe"); err != nil || statErr != nil || vfs.Allocated(info) != dfs.MiB {
 		t.Skip("the file system does not allocate ahead")
 	}

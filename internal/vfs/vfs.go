@@ -88,10 +88,6 @@ type File interface {
 	// not change; durable after Sync. If the file system cannot punch holes, it does nothing and
 	// wraps errors.ErrUnsupported.
 	Punch(off, n int64) error
-	// Allocate reserves disk blocks for the n bytes at off, and changes neither the length nor the
-	// contents. Truncate frees the blocks beyond the length, also after a failure. If the file
-	// system cannot reserve blocks, Allocate does nothing and wraps errors.ErrUnsupported.
-	Allocate(off, n int64) error
 	// WriteOut starts the kernel's writeback of the n bytes at off, where supported, so that less
 	// is left for Sync. It may wait for the disk's queue, but not for completion. It makes nothing
 	// durable, and Sync reports any error.
@@ -176,3 +172,13 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 
 // ErrTooLong is returned by ReadFile for a file longer than its limit.
 var ErrTooLong = errors.New("file is longer than allowed")
+
+// Allocate reserves disk blocks for the n bytes at off, and changes neither the length nor the
+// contents of f. Truncate frees the blocks beyond the length, also after a failure. If f has no
+// Allocate method, or its file system cannot reserve blocks, the error wraps errors.ErrUnsupported.
+func Allocate(f File, off, n int64) error {
+	if a, ok := f.(interface{ Allocate(off, n int64) error }); ok {
+		return a.Allocate(off, n)
+	}
+	return errors.ErrUnsupported
+}

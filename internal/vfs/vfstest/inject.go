@@ -374,7 +374,7 @@ func (f *injectFile) Punch(off, n int64) error {
 	return f.in.do(Op{Kind: OpPunch, Name: f.name, Off: off, Len: int(n)}, func() error { return f.f.Punch(off, n) })
 }
 
-func (f *injectFile) Allocate(off, n int64) error { return f.f.Allocate(off, n) }
+func (f *injectFile) Allocate(off, n int64) error { return vfs.Allocate(f.f, off, n) }
 
 func (f *injectFile) WriteOut(off, n int64) { f.f.WriteOut(off, n) }
 

@@ -1,7 +1,6 @@
 package vfstest
 
 import (
-	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -474,8 +473,6 @@ func (f *memFile) Punch(off, n int64) error {
 	f.tree.punchLocked(f.node, off, n)
 	return nil
 }
-
-func (f *memFile) Allocate(int64, int64) error { return errors.ErrUnsupported }
 
 func (f *memFile) WriteOut(int64, int64) {}
 
