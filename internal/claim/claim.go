@@ -119,6 +119,11 @@ func Attrs(reply any, fn func(*dfsv1.Attr)) {
 	if r, ok := reply.(*dfsv1.ReadDirReply); ok {
 		found(r.GetDir())
 	}
+	if r, ok := reply.(*dfsv1.GetChunksReply); ok {
+		for _, other := range r.GetPrefetched() {
+			found(other.GetAttr())
+		}
+	}
 }
 
 // Config returns a canonical encoding of a chunk configuration, without the replicas' addresses.

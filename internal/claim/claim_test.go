@@ -32,15 +32,16 @@ func messages(t *testing.T, of func(protoreflect.MethodDescriptor) protoreflect.
 		}
 		for choice := range choices {
 			m := kind.New()
-			fill(m, choice, new(uint64))
+			fill(m, nil, choice, new(uint64))
 			list = append(list, m.Interface())
 		}
 	}
 	return list
 }
 
-// fill sets every number in a message to another one, with a list of one element in each list.
-func fill(m protoreflect.Message, choice int, last *uint64) {
+// fill sets every number in a message to another one, with a list of one element in each list. via
+// is the field that holds m. A message that contains its own type gets one such level.
+func fill(m protoreflect.Message, via protoreflect.FieldDescriptor, choice int, last *uint64) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
@@ -48,10 +49,11 @@ func fill(m protoreflect.Message, choice int, last *uint64) {
 			continue
 		}
 		switch {
+		case f == via:
 		case f.Message() != nil && f.IsList():
-			fill(m.Mutable(f).List().AppendMutable().Message(), choice, last)
+			fill(m.Mutable(f).List().AppendMutable().Message(), f, choice, last)
 		case f.Message() != nil:
-			fill(m.Mutable(f).Message(), choice, last)
+			fill(m.Mutable(f).Message(), f, choice, last)
 		case f.Kind() == protoreflect.Uint64Kind && !f.IsList():
 			*last++
 			m.Set(f, protoreflect.ValueOfUint64(*last))
