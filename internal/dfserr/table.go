@@ -300,6 +300,12 @@ func IsRefused(err error) bool {
 	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
+// IsNotReady reports whether a system call on a non-blocking descriptor would have had to wait.
+func IsNotReady(errno syscall.Errno) bool { return errno == syscall.EAGAIN }
+
+// IsInterrupted reports whether a signal ended a system call before it did anything.
+func IsInterrupted(errno syscall.Errno) bool { return errno == syscall.EINTR }
+
 // Reason returns the wire reason of the sentinel that err wraps: "" for nil, "INTERNAL" for what
 // the table does not know. Replies that are not gRPC statuses (the master's cached results, acks on
 // a stream) carry it.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/dfserr"
 	"dfs/internal/race"
 )
 
@@ -44,7 +45,7 @@ func (s *socket) Read(p []byte) (n int, err error) {
 	var errno syscall.Errno
 	err = s.raw.Read(func(fd uintptr) bool {
 		n, errno = transfer(unix.SYS_READ, fd, p)
-		return errno != unix.EAGAIN
+		return !dfserr.IsNotReady(errno)
 	})
 	if err == nil && errno == 0 && n == 0 {
 		return 0, io.EOF
@@ -60,7 +61,7 @@ func (s *socket) Write(p []byte) (n int, err error) {
 			sent, errno = transfer(unix.SYS_WRITE, fd, p[n:])
 			n += sent
 		}
-		return errno != unix.EAGAIN
+		return !dfserr.IsNotReady(errno)
 	})
 	return n, s.failure("write", errno, err)
 }
@@ -69,11 +70,10 @@ func (s *socket) Write(p []byte) (n int, err error) {
 func transfer(call, fd uintptr, p []byte) (int, syscall.Errno) {
 	for {
 		n, _, errno := unix.RawSyscall(call, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)))
-		switch errno {
-		case 0:
+		switch {
+		case errno == 0:
 			return int(n), 0
-		case unix.EINTR:
-		default:
+		case !dfserr.IsInterrupted(errno):
 			return 0, errno
 		}
 	}
