@@ -162,7 +162,7 @@ func TestNumbersHavePermits(t *testing.T) {
 // seals themselves.
 func TestConfig(t *testing.T) {
 	m := (&dfsv1.ChunkConfig{}).ProtoReflect()
-	fill(m, 0, new(uint64))
+	fill(m, nil, 0, new(uint64))
 	whole := m.Interface().(*dfsv1.ChunkConfig)
 	before := claim.Config(whole)
 	fields := m.Descriptor().Fields()
