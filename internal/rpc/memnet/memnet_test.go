@@ -343,3 +343,31 @@ func TestMemRate(t *testing.T) {
 		}
 	})
 }
+
+// TestMemFailedWriteEndsReads checks that a reset reaches both directions at once. gRPC retries a
+// call in a busy loop between a failed write and the failed read, and virtual time cannot advance.
+func TestMemFailedWriteEndsReads(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault func(m *memnet.Mem)
+		want  string
+	}{
+		"delay": {func(m *memnet.Mem) { m.SetDelay("b", "a", time.Second) }, "last words"},
+		"cut":   {func(m *memnet.Mem) { m.CutOneWay("b", "a") }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onMem(t, func(t *testing.T, m *memnet.Mem) {
+				a, b := pair(t, m)
+				c.fault(m)
+				_, _ = b.Write([]byte("last words"))
+				_ = b.Close()
+				if _, err := a.Write([]byte("x")); err == nil {
+					t.Fatal("writing to a closed reader succeeded")
+				}
+				_ = a.SetReadDeadline(time.Now().Add(time.Millisecond))
+				if got, err := io.ReadAll(a); string(got) != c.want || errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Errorf("read %q, %v; want %q and the end at once", got, err, c.want)
+				}
+			})
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -34,6 +35,7 @@ type pipe struct {
 	closed    bool // by the writer: io.EOF after segs
 	abandoned bool // by the reader: writes fail
 	broken    bool // the writer's host died: report a reset once the pipe is not stalled
+	ended     bool // a write in the other direction has met a reset
 	readBy    deadline
 	writeBy   deadline
 }
@@ -66,6 +68,21 @@ func (p *pipe) reset(writerDied bool) {
 	p.broken = true
 	if writerDied {
 		p.segs, p.size = nil, 0
+	}
+	p.cond.Broadcast()
+}
+
+// end makes reads stop waiting, because the reader's host has received a reset. Data that was on
+// its way arrives at once, unless the path is stalled.
+func (p *pipe) end() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ended = true
+	if p.stalled {
+		p.segs, p.size = nil, 0
+	}
+	for i := range p.segs {
+		p.segs[i].readyAt, p.segs[i].carried = time.Time{}, true
 	}
 	p.cond.Broadcast()
 }
@@ -107,7 +124,7 @@ func (p *pipe) read(b []byte) (int, error) {
 			return 0, net.ErrClosed
 		case p.readBy.passed():
 			return 0, os.ErrDeadlineExceeded
-		case p.stalled:
+		case p.stalled && !p.ended:
 		case p.broken:
 			return 0, p.errReset("read")
 		case len(p.segs) > 0:
@@ -117,6 +134,8 @@ func (p *pipe) read(b []byte) (int, error) {
 			}
 		case p.closed:
 			return 0, io.EOF
+		case p.ended:
+			return 0, p.errReset("read")
 		}
 		if len(b) == 0 {
 			return 0, nil
@@ -253,10 +272,18 @@ type memConn struct {
 	closeOnce     sync.Once
 }
 
-func (c *memConn) Read(b []byte) (int, error)  { return c.in.read(b) }
-func (c *memConn) Write(b []byte) (int, error) { return c.out.write(b) }
-func (c *memConn) LocalAddr() net.Addr         { return c.local }
-func (c *memConn) RemoteAddr() net.Addr        { return c.remote }
+func (c *memConn) Read(b []byte) (int, error) { return c.in.read(b) }
+func (c *memConn) LocalAddr() net.Addr        { return c.local }
+func (c *memConn) RemoteAddr() net.Addr       { return c.remote }
+
+// Write ends the other direction too if it meets a reset, as TCP does.
+func (c *memConn) Write(b []byte) (int, error) {
+	n, err := c.out.write(b)
+	if errors.Is(err, dfserr.ErrUnavailable) {
+		c.in.end()
+	}
+	return n, err
+}
 
 func (c *memConn) Close() error {
 	c.closeOnce.Do(func() {
