@@ -25,6 +25,7 @@ type Counts struct {
 	Commits         meter.Times // from a command's proposal until it is applied
 	Open            bool        // the state is open; if false, the following fields are unset
 	State, DiskFree int64       // bytes
+	RecordsRead     int64       // from the state
 	CertificateEnds time.Time   // zero: it has none
 }
 
@@ -33,6 +34,7 @@ func (m *Master) Counts() Counts {
 	c := Counts{Totals: m.meter.Totals(), Reigns: m.counters.terms.Load(), Repaired: m.counters.repaired.Load(), Commits: m.counters.commits.Times()}
 	if c.Open = m.isOpen(); c.Open {
 		c.State, c.DiskFree = m.db.Bytes(), m.space.Free()
+		c.RecordsRead = m.db.RecordsRead()
 		if m.authority != nil {
 			c.CertificateEnds = m.authority.Holder.Ends()
 		}

@@ -31,6 +31,8 @@ type DB struct {
 	visible atomic.Pointer[appliedRecord] // what readers see; replaced by Flush
 	synced  atomic.Uint64                 // see Synced
 
+	recordsRead atomic.Int64 // see RecordsRead
+
 	w        writer     // owned by the state machine's goroutine, except for what batchMu guards
 	batchMu  sync.Mutex // held by the writer from a batch's first commit or read to its Flush, and while the generation is replaced
 	growth   growth

@@ -59,6 +59,10 @@ func (db *DB) viewLocked(index dfs.Index) (*ReadTxn, error) {
 	return &ReadTxn{db: db, gen: gen, txn: gen.bdb.NewTransactionAt(uint64(index), false), index: index}, nil
 }
 
+// RecordsRead returns how many records all views have read since Open. It includes the old versions
+// and tombstones that iterations have skipped.
+func (db *DB) RecordsRead() int64 { return db.recordsRead.Load() }
+
 // Index returns the view's index.
 func (r *ReadTxn) Index() dfs.Index { return r.index }
 
@@ -76,6 +80,7 @@ func (r *ReadTxn) Get(key []byte) ([]byte, bool, error) {
 	if err := checkKey(key); err != nil {
 		return nil, false, err
 	}
+	r.db.recordsRead.Add(1)
 	value, found, err := getCopy(r.txn, key)
 	if err != nil {
 		return nil, false, r.db.fail(err)
@@ -89,6 +94,7 @@ func (r *ReadTxn) View(key []byte, fn func(value []byte) error) (bool, error) {
 	if err := checkKey(key); err != nil {
 		return false, err
 	}
+	r.db.recordsRead.Add(1)
 	item, err := r.txn.Get(key)
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return false, nil
@@ -123,7 +129,12 @@ func (r *ReadTxn) Range(first, last []byte, fn func(key, value []byte) bool) err
 }
 
 func (r *ReadTxn) iterate(keys span, fn func(key, value []byte) bool) error {
-	skipped, err := iterate(r.txn, keys, nil, fn)
+	var visited int64
+	skipped, err := iterate(r.txn, keys, nil, func(key, value []byte) bool {
+		visited++
+		return fn(key, value)
+	})
+	r.db.recordsRead.Add(visited + skipped)
 	r.db.growth.skipped.Add(skipped)
 	if err != nil {
 		return r.db.fail(err)

@@ -101,6 +101,7 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 	to.counter("written_bytes_total", "Bytes that clients wrote to inline files", c.Written)
 	to.counter("leader_changes_total", "Number of times that this master became the leader", c.Reigns)
 	to.counter("repaired_bytes_total", "Bytes of replicas that this master had chunkservers copy", c.Repaired)
+	to.counter("state_records_read_total", "Metadata records that queries and background work read from the store", c.RecordsRead)
 	to.histogram("commit_duration_seconds", "Latency of metadata changes, until a quorum has stored them and they are applied", c.Commits)
 	to.gauge("leader", "1 if this master is the leader, otherwise 0", oneIf(m.Leads()))
 	if c.Open {
