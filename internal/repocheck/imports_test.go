@@ -156,6 +156,8 @@ func mayImport() map[string][]string {
 		"cmd/dfs/internal/cli":      {"client", "internal/…"},
 
 		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
+
+		"bench/scale": {"client", "master/kv", "master/fsm", "proto/…", "internal/…"}, // it also fills a master's state
 	}
 }
 
