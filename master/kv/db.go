@@ -419,3 +419,18 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 	}
 	return nil
 }
+
+// sumPairs computes the hash and the number of keys of the state that txn sees.
+func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, err error) {
+	var (
+		h      pairHasher
+		ctxErr error
+	)
+	_, err = iterate(txn, span{}, nil, func(k, v []byte) bool {
+		sum = sum.plus(h.sum(k, v))
+		keys++
+		ctxErr = p.step(ctx)
+		return ctxErr == nil
+	})
+	return sum, keys, errors.Join(err, ctxErr)
+}

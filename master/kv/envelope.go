@@ -25,11 +25,14 @@ const (
 
 // seal returns value in its envelope.
 func seal(key, value []byte) []byte {
-	out := make([]byte, envelopeSize+len(value))
-	copy(out[envelopeSize:], value)
-	out[0] = envelopeFormat
-	binary.BigEndian.PutUint32(out[1:], envelopeSum(key, out[:1], value))
-	return out
+	return appendSealed(make([]byte, 0, envelopeSize+len(value)), key, value)
+}
+
+// appendSealed appends value in its envelope to b.
+func appendSealed(b, key, value []byte) []byte {
+	b = append(b, envelopeFormat)
+	b = binary.BigEndian.AppendUint32(b, envelopeSum(key, b[len(b)-1:], value))
+	return append(b, value...)
 }
 
 // envelopeSum takes the format byte as a slice of the envelope, because a new slice would allocate.

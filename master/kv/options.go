@@ -13,7 +13,7 @@ import (
 
 // Options configures a DB. The zero value is usable.
 type Options struct {
-	// CacheBytes bounds the block and index caches together. 0 means 64 MiB.
+	// CacheBytes bounds the block cache with its bookkeeping. 0 means 64 MiB.
 	CacheBytes int64
 	// MemtableBytes is the size of one memtable; three may exist. It also bounds one transaction,
 	// at 15 % of it. 0 means 12 MiB, the least is 8 MiB. All masters of a cluster must use the same
@@ -25,8 +25,8 @@ type Options struct {
 	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block, and
 	// may be nil.
 	OnFail func(error)
-	// CheckSpace checks that there is free space for bytes more, before and during a renewal. An
-	// error postpones the renewal. nil disables the check.
+	// CheckSpace checks that there is free space for bytes more, while a new generation is being
+	// built. An error abandons that generation. nil disables the check.
 	CheckSpace func(bytes int64) error
 	// Logger receives Badger's messages. nil discards them.
 	Logger hclog.Logger
@@ -74,7 +74,7 @@ func (o Options) badger(dir string) badger.Options {
 		WithNumLevelZeroTablesStall(24).
 		WithBaseLevelSize(128 << 20). // one level fewer means less write amplification
 		WithBlockCacheSize(o.CacheBytes * 3 / 4).
-		WithIndexCacheSize(o.CacheBytes / 4).
+		WithIndexCacheSize(0). // without encryption, indexes and bloom filters are read from the mapped files
 		WithCompression(badgeroptions.Snappy).
 		WithValueThreshold(1 << 20).
 		WithValueLogFileSize(2 << 20). // never used: see ValueThreshold

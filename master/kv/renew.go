@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 )
 
 // renewal builds a new generation of the state while the writer keeps using the current one. It
-// first copies the state as of one index, and then the later changes in ever shorter rounds. For
+// first bulk-loads the state as of one index, and then copies later changes in shorter rounds. For
 // the last few milliseconds the writer keeps a journal of its commits, which the renewal replays
 // one by one. It replays the last ones between two batches, and the writer then continues in the
 // new generation.
@@ -26,21 +25,20 @@ import (
 // would reappear. The renewal also holds a view of the old generation as of the last round, so that
 // it keeps the tombstones that the next round must find.
 type renewal struct {
-	db       *DB
-	old      *generation
-	next     *generation   // the generation being built
-	at       appliedRecord // next's newest applied record
-	held     *ReadTxn      // a view of old as of at
-	named    bool          // CURRENT may point to next
-	live     int64         // weight of next as of the last round; count is the writer's live size at that time
-	count    int64
-	bytes    int64 // written since the last free-space check
-	throttle throttle
-	h        pairHasher
+	db    *DB
+	old   *generation
+	next  *generation   // the generation being built
+	at    appliedRecord // next's newest applied record
+	held  *ReadTxn      // a view of old as of at
+	named bool          // CURRENT may point to next
+	live  int64         // weight of next as of the last round; count is the writer's live size at that time
+	count int64
+	bytes int64 // written since the last free-space check
+	h     pairHasher
 }
 
 const (
-	// renewalSleepRatio throttles the renewal while it copies and verifies the whole state.
+	// renewalSleepRatio throttles the renewal while it copies the whole state.
 	renewalSleepRatio = 1
 	// maxRounds bounds the rounds before the journal starts. A round that copies fewer than
 	// shortRound bytes is the last.
@@ -73,15 +71,15 @@ func (db *DB) Renew(ctx context.Context) error {
 	if db.Applied() == 0 {
 		return nil
 	}
-	r := &renewal{db: db, old: old, throttle: throttle{sleepRatio: renewalSleepRatio}}
+	r := &renewal{db: db, old: old}
 	defer r.release()
-	if err := db.opts.CheckSpace(db.growth.live.Load()*3/2 + spaceCheckBytes); err != nil {
-		return err
-	}
-	if r.next, err = db.emptyGeneration(old); err != nil {
+	if err := db.opts.CheckSpace(db.copyBytes(old) + spaceCheckBytes); err != nil {
 		return err
 	}
 	before := db.growth.stale.Load()
+	if err := r.copyState(ctx); err != nil {
+		return fmt.Errorf("compact the metadata: %w", err)
+	}
 	waited, err := r.run(ctx)
 	if err != nil {
 		err = errors.Join(err, r.next.bdb.Close())
@@ -95,26 +93,24 @@ func (db *DB) Renew(ctx context.Context) error {
 	return nil
 }
 
-// emptyGeneration creates an empty generation. It fails if old is no longer current.
-func (db *DB) emptyGeneration(old *generation) (*generation, error) {
-	db.installMu.Lock() // installing a snapshot also allocates a generation name
-	defer db.installMu.Unlock()
-	if !db.isCurrent(old) {
-		return nil, errReplaced
+// copyBytes estimates the space for a copy of the state in gen. The copy is no larger than the
+// uncompressed state, or than the tables and a memtable together.
+func (db *DB) copyBytes(gen *generation) int64 {
+	stored := db.opts.MemtableBytes
+	for _, t := range gen.bdb.Tables() {
+		stored += int64(t.OnDiskSize)
 	}
-	name, err := nextGeneration(db.dir)
-	if err != nil {
-		return nil, err
+	return min(stored, db.Bytes())
+}
+
+// makeDir creates the directory of the new generation. It fails if old is no longer current.
+func (r *renewal) makeDir() (string, error) {
+	r.db.installMu.Lock() // staging a snapshot also allocates a generation name
+	defer r.db.installMu.Unlock()
+	if !r.db.isCurrent(r.old) {
+		return "", errReplaced
 	}
-	path := filepath.Join(db.dir, name)
-	if err := os.Mkdir(path, 0o700); err != nil {
-		return nil, fmt.Errorf("metadata directory: %w", err)
-	}
-	bdb, err := openBadger(path, db.opts)
-	if err != nil {
-		return nil, errors.Join(dfserr.Errorf(dfserr.ErrDiskFailed, "new metadata generation: %v", err), os.RemoveAll(path))
-	}
-	return newGeneration(path, bdb), nil
+	return makeGenerationDir(r.db.dir)
 }
 
 func (db *DB) isCurrent(g *generation) bool {
@@ -133,14 +129,8 @@ func (r *renewal) release() {
 	r.db.w.journal = nil
 }
 
+// run catches up with the writer, without throttling, and switches to the new generation.
 func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
-	if err := r.copyState(ctx); err != nil {
-		return 0, err
-	}
-	if err := verifyGeneration(ctx, r.next, r.at, &r.throttle); err != nil {
-		return 0, err
-	}
-	r.throttle = throttle{} // no more throttling: the renewal must catch up with the writer
 	for range maxRounds {
 		n, err := r.round(ctx, false)
 		if err != nil {
@@ -201,7 +191,7 @@ func (r *renewal) hold(view *ReadTxn, rec appliedRecord) {
 	r.held, r.at = view, rec
 }
 
-// copyState writes the whole state as of the first boundary.
+// copyState bulk-loads the new generation with the state as of the first boundary.
 func (r *renewal) copyState(ctx context.Context) (err error) {
 	view, err := r.boundary()
 	if err != nil {
@@ -216,23 +206,35 @@ func (r *renewal) copyState(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	batch := r.batch(rec)
-	defer batch.Cancel()
-	var (
-		sum   Hash
-		keys  uint64
-		fnErr error
-	)
-	_, err = iterate(view.txn, span{}, nil, func(key, value []byte) bool {
-		sum = sum.plus(r.h.sum(key, value))
-		keys++
-		fnErr = r.write(ctx, batch, append(make([]byte, 0, len(key)), key...), value)
-		return fnErr == nil
-	})
-	if err = errors.Join(err, fnErr); err != nil {
+	path, err := r.makeDir()
+	if err != nil {
 		return err
 	}
-	if err := r.finish(batch, rec, sum, keys); err != nil {
+	r.next, _, err = loadGeneration(path, r.db.opts, func(l *loader) error {
+		if err := l.begin(rec); err != nil {
+			return err
+		}
+		var (
+			sum   Hash
+			keys  uint64
+			fnErr error
+			pace  = throttle{sleepRatio: renewalSleepRatio}
+		)
+		_, err := iterate(view.txn, span{}, nil, func(key, value []byte) bool {
+			sum = sum.plus(r.h.sum(key, value))
+			keys++
+			r.live += weight(key, value)
+			if fnErr = pace.step(ctx); fnErr == nil {
+				fnErr = l.add(key, value)
+			}
+			return fnErr == nil
+		})
+		if err = errors.Join(err, fnErr); err != nil {
+			return err
+		}
+		return checkCopy(rec, sum, keys)
+	})
+	if err != nil {
 		return err
 	}
 	r.hold(view, rec)
@@ -320,7 +322,7 @@ func (r *renewal) batch(rec appliedRecord) *badger.WriteBatch {
 
 // write adds one pair to the batch, which keeps key.
 func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, value []byte) error {
-	if err := r.throttle.step(ctx); err != nil {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	r.live += weight(key, value)
@@ -333,11 +335,19 @@ func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, valu
 	return diskError(batch.SetEntry(badger.NewEntry(key, seal(key, value))))
 }
 
-// finish ends a round. The copy must have the hash that the writer recorded.
-func (r *renewal) finish(batch *badger.WriteBatch, rec appliedRecord, sum Hash, keys uint64) error {
+// checkCopy requires that a copy has the hash and the number of keys that the writer recorded.
+func checkCopy(rec appliedRecord, sum Hash, keys uint64) error {
 	if sum != rec.hash || keys != rec.keys {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "the copy as of index %d has %d keys with hash %s, expected %d with %s",
 			rec.index, keys, sum, rec.keys, rec.hash)
+	}
+	return nil
+}
+
+// finish ends a round.
+func (r *renewal) finish(batch *badger.WriteBatch, rec appliedRecord, sum Hash, keys uint64) error {
+	if err := checkCopy(rec, sum, keys); err != nil {
+		return err
 	}
 	err := batch.SetEntry(badger.NewEntry(appliedKey, seal(appliedKey, rec.encode())))
 	if err == nil {

@@ -1,38 +1,39 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
-	"github.com/dgraph-io/badger/v4"
-
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
-// InstallSnapshot atomically replaces the state of an open DB with a snapshot stream. Only the
-// writer's goroutine may call it, between batches. Views opened earlier keep the old state, which
-// is removed when they are closed. Errors wrap ErrCorrupt or ErrFormat for a bad stream, and
-// ErrWrongCluster for another cluster's; the old state is then untouched.
+// InstallSnapshot atomically replaces the state of an open DB with a snapshot stream, or with the
+// result of StageSnapshot. Only the writer's goroutine may call it, between batches. Views opened
+// earlier keep the old state, which is removed when they are closed. After an error of
+// StageSnapshot the old state is untouched.
 func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	if err := db.Flush(); err != nil {
 		return err
 	}
+	s, isStaged := r.(*staged)
+	if !isStaged {
+		var err error
+		if s, err = db.stage(ctx, r); err != nil {
+			return err
+		}
+	}
+	gen := s.gen
+	if gen == nil {
+		return dfserr.Errorf(dfserr.ErrInvalid, "the snapshot of index %d is no longer staged", s.rec.index)
+	}
+	s.gen = nil
 	db.installMu.Lock()
 	defer db.installMu.Unlock()
-	_, name, err := buildGeneration(ctx, db.dir, db.opts, r)
-	if err != nil {
-		return err
-	}
-	gen, rec, synced, _, err := openGeneration(filepath.Join(db.dir, name), db.opts, false)
-	if err != nil {
-		return db.fail(err)
-	}
-	if err := writeCurrent(db.dir, name); err != nil {
+	if err := writeCurrent(db.dir, gen.name); err != nil {
 		return db.fail(errors.Join(err, gen.bdb.Close()))
 	}
 	db.batchMu.Lock()
@@ -41,131 +42,83 @@ func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	db.mu.Lock()
 	old := db.gen
 	db.mu.Unlock()
-	db.adopt(gen, rec, synced)
+	db.adopt(gen, s.rec, s.rec)
 	db.retire(old)
 	return nil
 }
 
-// buildGeneration makes a new generation out of a snapshot stream: verified, durable, closed, and
-// not yet current.
-func buildGeneration(ctx context.Context, dir string, opts Options, r io.Reader) (info SnapshotInfo, name string, err error) {
-	if name, err = nextGeneration(dir); err != nil {
-		return info, "", err
-	}
-	path := filepath.Join(dir, name)
-	if err := os.Mkdir(path, 0o700); err != nil {
-		return info, "", fmt.Errorf("restore metadata: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.RemoveAll(path))
-		}
-	}()
-	bdb, err := openBadger(path, opts)
+// StageSnapshot loads a snapshot stream beside the current state, which stays in use, and returns
+// the stream's index. The result takes the place of the stream in a call to InstallSnapshot. It
+// must be closed before the DB is, which removes it unless it was installed. A restart removes it
+// too. Errors wrap ErrCorrupt or ErrFormat for a bad stream, ErrWrongCluster for another cluster's,
+// or ErrNoSpace, and leave nothing behind.
+func (db *DB) StageSnapshot(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
+	s, err := db.stage(ctx, r)
 	if err != nil {
-		return info, "", dfserr.Errorf(dfserr.ErrDiskFailed, "restore metadata: %v", err)
+		return 0, nil, err
 	}
-	info, rec, err := fillGeneration(ctx, bdb, opts, r)
-	if err != nil {
-		return info, "", errors.Join(err, bdb.Close())
-	}
-	if err := closeGeneration(newGeneration(path, bdb), rec); err != nil {
-		return info, "", err
-	}
-	if err := syncPath(dir); err != nil {
-		return info, "", err
-	}
-	// Reopen the generation and verify what the disk returns, because that is what will be served.
-	gen, rec, _, _, err := openGeneration(path, opts, false)
-	if err != nil {
-		return info, "", err
-	}
-	err = verifyGeneration(ctx, gen, rec, &throttle{})
-	if err = errors.Join(err, closeGeneration(gen, rec)); err != nil {
-		return info, "", err
-	}
-	return info, name, nil
+	return s.rec.index, s, nil
 }
 
-// fillGeneration writes the pairs of a stream, all as of the stream's index.
-func fillGeneration(ctx context.Context, bdb *badger.DB, opts Options, r io.Reader) (SnapshotInfo, appliedRecord, error) {
-	var batch *badger.WriteBatch
-	defer func() {
-		if batch != nil {
-			batch.Cancel()
-		}
-	}()
-	begin := func(info SnapshotInfo) error {
-		if opts.Cluster != 0 && info.Cluster != 0 && info.Cluster != opts.Cluster {
-			return dfserr.Errorf(dfserr.ErrWrongCluster, "snapshot belongs to cluster %s, but this is cluster %s",
-				info.Cluster, opts.Cluster)
-		}
-		if info.Index == 0 {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "snapshot with keys as of index 0")
-		}
-		batch = bdb.NewWriteBatchAt(uint64(info.Index))
+func (db *DB) stage(ctx context.Context, r io.Reader) (*staged, error) {
+	db.installMu.Lock() // a renewal also allocates a generation name
+	path, err := makeGenerationDir(db.dir)
+	db.installMu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	gen, rec, err := loadSnapshot(ctx, path, db.opts, r)
+	if err != nil {
+		return nil, fmt.Errorf("load a snapshot of the metadata: %w", err)
+	}
+	return &staged{gen: gen, rec: rec}, nil
+}
+
+// staged is a generation that is loaded, verified and durable, but not yet current.
+type staged struct {
+	gen *generation // nil once it is installed or removed
+	rec appliedRecord
+}
+
+// Read fails. The method exists because Raft passes a snapshot to the state machine as a reader.
+func (s *staged) Read([]byte) (int, error) {
+	return 0, dfserr.Errorf(dfserr.ErrInvalid, "a staged snapshot can only be installed")
+}
+
+// Close removes the generation, unless it was installed.
+func (s *staged) Close() error {
+	gen := s.gen
+	if gen == nil {
 		return nil
 	}
-	info, err := ReadSnapshot(ctx, r, func(info SnapshotInfo, key, value []byte) error {
-		if batch == nil {
-			if err := begin(info); err != nil {
-				return err
+	s.gen = nil
+	return errors.Join(gen.bdb.Close(), os.RemoveAll(gen.path))
+}
+
+// loadSnapshot is loadGeneration with the pairs of a stream, all as of the stream's index.
+func loadSnapshot(ctx context.Context, path string, opts Options, r io.Reader) (*generation, appliedRecord, error) {
+	return loadGeneration(path, opts, func(l *loader) error {
+		begin := func(info SnapshotInfo) error {
+			if opts.Cluster != 0 && info.Cluster != 0 && info.Cluster != opts.Cluster {
+				return dfserr.Errorf(dfserr.ErrWrongCluster, "snapshot belongs to cluster %s, but this is cluster %s",
+					info.Cluster, opts.Cluster)
 			}
+			if info.Index == 0 {
+				return dfserr.Errorf(dfserr.ErrCorrupt, "snapshot with keys as of index 0")
+			}
+			return l.begin(appliedRecord{index: info.Index, floor: info.Index, keys: info.Keys, hash: info.Hash})
 		}
-		k := bytes.Clone(key)
-		if err := batch.SetEntry(badger.NewEntry(k, seal(k, value))); err != nil {
-			return dfserr.Errorf(dfserr.ErrDiskFailed, "restore metadata: %v", err)
+		info, err := ReadSnapshot(ctx, r, func(info SnapshotInfo, key, value []byte) error {
+			if l.rec.index == 0 {
+				if err := begin(info); err != nil {
+					return err
+				}
+			}
+			return l.add(key, value)
+		})
+		if err == nil && l.rec.index != info.Index { // a state without keys
+			err = begin(info)
 		}
-		return nil
-	})
-	if err != nil {
-		return info, appliedRecord{}, err
-	}
-	rec := appliedRecord{index: info.Index, floor: info.Index, keys: info.Keys, hash: info.Hash}
-	if info.Index == 0 {
-		return info, appliedRecord{}, nil
-	}
-	if batch == nil {
-		if err := begin(info); err != nil {
-			return info, rec, err
-		}
-	}
-	err = batch.SetEntry(badger.NewEntry(appliedKey, seal(appliedKey, rec.encode())))
-	if err == nil {
-		err = batch.Flush()
-	}
-	if err != nil {
-		return info, rec, dfserr.Errorf(dfserr.ErrDiskFailed, "restore metadata: %v", err)
-	}
-	return info, rec, nil
-}
-
-// verifyGeneration compares a generation with its applied record by a full scan.
-func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p *throttle) error {
-	txn := gen.bdb.NewTransactionAt(newest, false)
-	defer txn.Discard()
-	sum, keys, err := sumPairs(ctx, txn, p)
-	if err != nil {
 		return err
-	}
-	if sum != rec.hash || keys != rec.keys {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "new metadata generation has %d keys with hash %s, expected %d with %s",
-			keys, sum, rec.keys, rec.hash)
-	}
-	return nil
-}
-
-// sumPairs computes the hash and the number of keys of the state that txn sees.
-func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, err error) {
-	var (
-		h      pairHasher
-		ctxErr error
-	)
-	_, err = iterate(txn, span{}, nil, func(k, v []byte) bool {
-		sum = sum.plus(h.sum(k, v))
-		keys++
-		ctxErr = p.step(ctx)
-		return ctxErr == nil
 	})
-	return sum, keys, errors.Join(err, ctxErr)
 }

@@ -58,7 +58,7 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 		}
 		began := time.Now()
 		name := table.NewFilename(t.ID, gen.path)
-		err := catchPanic(func() error { return verifyTable(name, opts.Compression, opts) })
+		err := catchPanic(func() error { return new(tableVerifier).verify(name, opts.Compression) })
 		if err != nil && holdsTable(gen.bdb, t.ID) { // otherwise a compaction has just removed the table
 			err = dfserr.Errorf(dfserr.ErrCorrupt,
 				"metadata table %s was corrupted on disk while the master was running: %v (the next start rebuilds the metadata from the log)",

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"strings"
 	"testing"
 
@@ -238,24 +237,14 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// restoreClosed loads a snapshot stream into dir, which must not be open. It replaces an existing
-// state atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat
-// for a bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
+// restoreClosed opens dir, installs a snapshot stream, and closes it again.
 func restoreClosed(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
-	opts = opts.withDefaults()
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return SnapshotInfo{}, fmt.Errorf("metadata directory %s: %w", dir, err)
-	}
-	lock, err := lockDir(dir)
+	db, err := Open(dir, opts)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	info, name, err := buildGeneration(ctx, dir, opts, r)
-	if err == nil {
-		err = writeCurrent(dir, name)
-	}
-	if err == nil {
-		err = removeOtherGenerations(dir, name)
-	}
-	return info, errors.Join(err, lock.release())
+	err = db.InstallSnapshot(ctx, r)
+	info := SnapshotInfo{Cluster: opts.Cluster}
+	info.Index, info.Hash, info.Keys = db.State()
+	return info, errors.Join(err, db.Close())
 }

@@ -1,28 +1,31 @@
 package kv
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/fb"
 	badgeroptions "github.com/dgraph-io/badger/v4/options"
 	"github.com/dgraph-io/badger/v4/pb"
 	"github.com/dgraph-io/badger/v4/table"
 	"github.com/dgraph-io/badger/v4/y"
+	"github.com/klauspost/compress/snappy"
 	"google.golang.org/protobuf/proto"
 )
 
 // verifyTables verifies the checksums of every table in Badger's manifest. Badger can do this when
 // it opens (ChecksumVerificationMode), but it uses its own goroutines, where a block that fails to
 // decompress causes a nil dereference that kills the process. A master that dies at every start
-// cannot tell the operator what to do. Here the same code runs under recover, and Badger then opens
-// the tables without verifying them again.
+// cannot tell the operator what to do. Badger opens the tables afterwards without verifying them again.
 func verifyTables(path string, opts badger.Options) error {
 	f, err := os.Open(filepath.Join(path, badger.ManifestFilename))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -49,13 +52,14 @@ func verifyTables(path string, opts badger.Options) error {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
-	for range min(2, len(ids)) {
+	for range min(runtime.GOMAXPROCS(0), maxVerifiers, len(ids)) {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
+			var v tableVerifier
 			for id := range next {
 				name := table.NewFilename(id, path)
-				if err := catchPanic(func() error { return verifyTable(name, manifest.Tables[id].Compression, opts) }); err != nil {
+				if err := catchPanic(func() error { return v.verify(name, manifest.Tables[id].Compression) }); err != nil {
 					first.set(fmt.Errorf("table %s: %w", name, err))
 				}
 			}
@@ -72,43 +76,94 @@ func verifyTables(path string, opts badger.Options) error {
 	return first.get()
 }
 
-// verifyTable reads a whole table file and verifies the checksums of its index and blocks. It does
-// not use a memory map: Badger truncates a table when it removes it, and access to the map would
-// then kill the process.
-func verifyTable(name string, compression badgeroptions.CompressionType, opts badger.Options) error {
-	data, err := os.ReadFile(name)
+const (
+	// maxVerifiers bounds the tables that are verified, and held in memory, at the same time.
+	maxVerifiers = 8
+	// maxBlock bounds a decompressed block, which holds a few KiB or one large pair.
+	maxBlock = 4 << 20
+)
+
+// tableVerifier verifies tables, reusing its buffers. It is not safe for concurrent use.
+type tableVerifier struct {
+	file  bytes.Buffer
+	block []byte
+	sum   pb.Checksum
+}
+
+// verify reads a whole table file and verifies the checksums of its index and blocks. It does not
+// use a memory map: Badger truncates a table when it removes it, and access to the map would then
+// kill the process. The file ends with the index, its length (u32), its checksum, and the
+// checksum's length (u32). A block ends with the last two, and is compressed as a whole.
+func (v *tableVerifier) verify(name string, compression badgeroptions.CompressionType) error {
+	data, err := v.read(name)
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
-	if err := verifyIndex(data); err != nil {
-		return err
-	}
-	t, err := table.OpenInMemoryTable(data, 0, &table.Options{
-		ReadOnly: true, ChkMode: badgeroptions.OnBlockRead, Compression: compression, BlockSize: opts.BlockSize, BloomFalsePositive: opts.BloomFalsePositive,
-	})
-	if err != nil {
-		return err
-	}
-	return t.VerifyChecksum()
-}
-
-// verifyIndex verifies the checksum of a table's index. Badger takes the block offsets from the
-// index, and kills the process if they are wrong. The file ends with the index, its length (u32),
-// its checksum, and the checksum's length (u32).
-func verifyIndex(data []byte) error {
 	sum, rest, err := cutTail(data)
 	if err != nil {
 		return err
 	}
-	index, _, err := cutTail(rest)
+	rawIndex, blocks, err := cutTail(rest)
 	if err != nil {
 		return err
 	}
-	var want pb.Checksum
-	if err := proto.Unmarshal(sum, &want); err != nil {
-		return fmt.Errorf("checksum of the index: %w", err)
+	if err := v.check(rawIndex, sum); err != nil {
+		return fmt.Errorf("index: %w", err)
 	}
-	return y.VerifyChecksum(index, &want)
+	index := fb.GetRootAsTableIndex(rawIndex, 0)
+	var at fb.BlockOffset
+	for i := range index.OffsetsLength() {
+		index.Offsets(&at, i)
+		start, end := int(at.Offset()), int(at.Offset())+int(at.Len())
+		if end > len(blocks) {
+			return fmt.Errorf("block %d ends at byte %d of %d", i, end, len(blocks))
+		}
+		if err := v.verifyBlock(blocks[start:end], compression); err != nil {
+			return fmt.Errorf("block %d: %w", i, err)
+		}
+	}
+	return nil
+}
+
+// read returns the content of a file, which is valid until the next call.
+func (v *tableVerifier) read(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	v.file.Reset()
+	info, err := f.Stat()
+	if err == nil {
+		v.file.Grow(int(info.Size()) + bytes.MinRead)
+		_, err = v.file.ReadFrom(f)
+	}
+	return v.file.Bytes(), errors.Join(err, f.Close())
+}
+
+func (v *tableVerifier) verifyBlock(stored []byte, compression badgeroptions.CompressionType) error {
+	if compression != badgeroptions.Snappy {
+		return fmt.Errorf("unknown compression %d", compression)
+	}
+	size, err := snappy.DecodedLen(stored)
+	if err != nil || size > maxBlock {
+		return fmt.Errorf("invalid length %d", size)
+	}
+	if v.block, err = snappy.Decode(v.block[:cap(v.block)], stored); err != nil {
+		return err
+	}
+	sum, entries, err := cutTail(v.block)
+	if err != nil {
+		return err
+	}
+	return v.check(entries, sum)
+}
+
+// check compares data with its encoded checksum.
+func (v *tableVerifier) check(data, sum []byte) error {
+	if err := proto.Unmarshal(sum, &v.sum); err != nil {
+		return fmt.Errorf("checksum: %w", err)
+	}
+	return y.VerifyChecksum(data, &v.sum)
 }
 
 // cutTail splits off the last field of b, which is followed by its length (u32).
