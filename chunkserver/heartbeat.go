@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"dfs/internal/async"
-	"dfs/internal/auth"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -247,6 +246,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		req.Server, req.ClusterId, req.Addr, req.Rack = uint64(s.ID()), uint64(s.clusterID()), s.Addr(), s.cfg.Rack
 		req.Software, req.Incarnation, req.KeepsDeleted = s.cfg.Software, s.incarnation, true
 		req.Obeyed, req.Members = uint64(s.masterIndex.get()), s.members.list()
+		req.TakesChanges = true
 	}
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())
@@ -332,15 +332,9 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	if !reply.GetShort() && !s.bootPersisted.Swap(true) {
 		s.start(s.persistBootID)
 	}
-	if len(reply.GetMembers()) > 0 {
-		s.members.replace(reply.GetMembers())
-	}
+	s.members.update(reply)
 	if s.guard != nil {
-		least := make(map[auth.Admission]uint64, len(reply.GetAdmissions()))
-		for _, a := range reply.GetAdmissions() {
-			least[auth.Admission{Role: auth.Role(a.GetRole()), Name: a.GetName()}] = a.GetLeast()
-		}
-		s.guard.Expel(least)
+		s.learnAdmissions(reply)
 		s.learnPermitKeys(reply)
 	}
 	lease := time.Duration(reply.GetServingLeaseMs()) * time.Millisecond

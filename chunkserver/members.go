@@ -1,8 +1,10 @@
 package chunkserver
 
 import (
+	"slices"
 	"sync"
 
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -15,15 +17,20 @@ type members struct {
 	addr map[dfs.ServerID]string // guarded by mu
 }
 
-// replace replaces the whole list of members.
-func (m *members) replace(list []*dfsv1.ServerAddr) {
-	addr := make(map[dfs.ServerID]string, len(list))
-	for _, s := range list {
-		addr[dfs.ServerID(s.GetServer())] = s.GetAddr()
-	}
+// update applies the whole list or the changes that a heartbeat reply has.
+func (m *members) update(reply *dfsv1.HeartbeatReply) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.addr = addr
+	if m.addr == nil || len(reply.GetMembers()) > 0 {
+		m.addr = make(map[dfs.ServerID]string, len(reply.GetMembers()))
+	}
+	for _, s := range slices.Concat(reply.GetMembers(), reply.GetMemberChanges()) {
+		if id := dfs.ServerID(s.GetServer()); s.GetAddr() == "" {
+			delete(m.addr, id)
+		} else {
+			m.addr[id] = s.GetAddr()
+		}
+	}
 }
 
 // learn adds the addresses of a configuration that the master sent.
@@ -71,4 +78,16 @@ func (m *members) list() []*dfsv1.ServerAddr {
 		all = append(all, &dfsv1.ServerAddr{Server: uint64(id), Addr: addr})
 	}
 	return all
+}
+
+// learnAdmissions tells the guard, which must exist, whose certificates are no longer valid.
+func (s *Server) learnAdmissions(reply *dfsv1.HeartbeatReply) {
+	if reply.GetSameAdmissions() {
+		return
+	}
+	least := make(map[auth.Admission]uint64, len(reply.GetAdmissions()))
+	for _, a := range reply.GetAdmissions() {
+		least[auth.Admission{Role: auth.Role(a.GetRole()), Name: a.GetName()}] = a.GetLeast()
+	}
+	s.guard.Expel(least)
 }

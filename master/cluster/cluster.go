@@ -129,11 +129,12 @@ type State struct {
 	servers    map[dfs.ServerID]*server
 	streams    map[StreamID]*server
 	lastStream StreamID
-	changes    uint64 // incremented whenever the result of Members changes
-	known      int    // servers with counted set
-	returned   int    // servers with counted and registered set
-	switched   int    // servers with counted and switched set
-	safeOver   bool   // safe mode has ended, and never restarts
+	known      int  // servers with counted set
+	returned   int  // servers with counted and registered set
+	switched   int  // servers with counted and switched set
+	safeOver   bool // safe mode has ended, and never restarts
+
+	touched []dfs.ServerID // see TakeTouched
 
 	// asked holds the start time of each full report in progress, at most MaxReports.
 	asked map[dfs.ServerID]time.Time
@@ -154,6 +155,7 @@ type server struct {
 	counted     bool // it was added by Known, and counts for safe mode
 	moved       bool // it registered at another address than the one given to Known
 	switched    bool // see Switched
+	touched     bool // it is in State.touched
 	draining    bool // see SetDraining
 	stream      StreamID
 	goneAt      time.Time // from the last ProcessGone; zero if a process has registered since
@@ -182,7 +184,10 @@ func New(cfg Config, now time.Time) *State {
 
 // Configure replaces the configuration. A dead server stays dead until it is heard again, and safe
 // mode does not restart.
-func (s *State) Configure(cfg Config) { s.cfg = cfg.withDefaults() }
+func (s *State) Configure(cfg Config) {
+	s.cfg = cfg.withDefaults()
+	s.touchAll()
+}
 
 // Known adds a chunkserver from the metadata, which registered with an earlier leader. It does
 // nothing if the server is already present.
@@ -192,7 +197,7 @@ func (s *State) Known(id dfs.ServerID, addr, rack string) {
 	}
 	s.servers[id] = &server{id: id, addr: addr, rack: rack, counted: true, heardAt: s.startedAt}
 	s.known++
-	s.changes++
+	s.touch(s.servers[id])
 }
 
 // SetDraining records whether a server is being drained, and so gets no new replicas. Unknown
@@ -200,7 +205,7 @@ func (s *State) Known(id dfs.ServerID, addr, rack string) {
 func (s *State) SetDraining(id dfs.ServerID, draining bool) {
 	if sv := s.servers[id]; sv != nil && sv.draining != draining {
 		sv.draining = draining
-		s.changes++
+		s.touch(sv)
 	}
 }
 
@@ -222,7 +227,7 @@ func (s *State) Forget(id dfs.ServerID) {
 	delete(s.streams, sv.stream)
 	delete(s.asked, id)
 	delete(s.servers, id)
-	s.changes++
+	s.touch(sv)
 }
 
 // Register starts a heartbeat stream, which replaces any earlier stream of the server, and makes a
@@ -238,16 +243,13 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	if sv == nil {
 		sv = &server{id: h.Server}
 		s.servers[h.Server] = sv
-		s.changes++
 	}
 	if sv.stream != 0 && sv.incarnation != h.Incarnation && now.Before(sv.heardAt.Add(s.cfg.ServingLease)) {
 		return 0, dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it is running at %s (was its data directory copied?)",
 			h.Server, h.Addr, sv.addr)
 	}
 	delete(s.streams, sv.stream)
-	if sv.addr != h.Addr || sv.rack != h.Rack || sv.stream == 0 || sv.dead {
-		s.changes++
-	}
+	s.touch(sv)
 	if sv.counted && !sv.registered {
 		s.returned++
 	}
@@ -271,11 +273,8 @@ func (s *State) Heartbeat(stream StreamID, b Beat, now time.Time) error {
 	if sv == nil {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "heartbeat on a replaced stream")
 	}
-	sv.heardAt, sv.beat = now, b
-	if sv.dead {
-		sv.dead = false
-		s.changes++
-	}
+	sv.heardAt, sv.beat, sv.dead = now, b, false
+	s.touch(sv)
 	return nil
 }
 
@@ -329,7 +328,7 @@ func (s *State) StreamBroken(stream StreamID) {
 	delete(s.streams, stream)
 	sv.stream = 0
 	delete(s.asked, sv.id)
-	s.changes++
+	s.touch(sv)
 }
 
 // ProcessGone records that the server's address refused a dial that began at dialedAt. It is
@@ -338,6 +337,7 @@ func (s *State) StreamBroken(stream StreamID) {
 func (s *State) ProcessGone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	if sv := s.servers[id]; sv != nil && sv.stream == 0 && sv.incarnation == incarnation {
 		sv.goneAt = dialedAt
+		s.touch(sv)
 	}
 }
 
@@ -377,11 +377,14 @@ func (s *State) Tick(now time.Time) []dfs.ServerID {
 		sv.dead = true
 		delete(s.streams, sv.stream)
 		sv.stream = 0
-		s.changes++
+		s.touch(sv)
 		dead = append(dead, id)
 	}
 	slices.Sort(dead)
-	s.typicalLatency = s.measureTypicalLatency()
+	if typical := s.measureTypicalLatency(); typical != s.typicalLatency {
+		s.typicalLatency = typical
+		s.touchAll()
+	}
 	return dead
 }
 
@@ -440,6 +443,7 @@ func (s *State) WantReport(id dfs.ServerID) {
 func (s *State) InvalidateReport(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		sv.reportDue, sv.reported = true, false
+		s.touch(sv)
 	}
 }
 
@@ -455,6 +459,7 @@ func (s *State) ReportFailed(id dfs.ServerID) {
 func (s *State) Reported(id dfs.ServerID, incarnation uint64) {
 	if sv := s.servers[id]; sv != nil && sv.incarnation == incarnation {
 		sv.reportDue, sv.reported, sv.reportLate = sv.reportLate, true, false
+		s.touch(sv)
 		delete(s.asked, id)
 	}
 }

@@ -162,27 +162,42 @@ func (s *State) Snapshot(now time.Time) []Server {
 	return all
 }
 
-// Member is an entry of the list that heartbeat replies carry.
-type Member struct {
-	ID    dfs.ServerID
-	Addr  string
-	Rack  string
-	Alive bool // has a heartbeat stream
-}
-
-// Members returns all servers in order of id, and a change counter. The list does not change unless
-// the counter does.
-func (s *State) Members() ([]Member, uint64) {
-	list := make([]Member, 0, len(s.servers))
-	for _, sv := range s.servers {
-		list = append(list, Member{sv.id, sv.addr, sv.rack, sv.stream != 0})
+// TakeTouched appends to ids the servers that were added, changed or forgotten since the last call,
+// in no particular order. For any other server, Lookup returns the same as before until the time
+// that LivenessEndsAt gave. A caller can thus keep sums and indexes without reading all servers.
+func (s *State) TakeTouched(ids []dfs.ServerID) []dfs.ServerID {
+	for _, id := range s.touched {
+		if sv := s.servers[id]; sv != nil {
+			sv.touched = false
+		}
 	}
-	slices.SortFunc(list, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	return list, s.changes
+	ids = append(ids, s.touched...)
+	s.touched = s.touched[:0]
+	return ids
 }
 
-// Changes returns the change counter of Members.
-func (s *State) Changes() uint64 { return s.changes }
+// touch records that the result of Lookup may have changed for a server.
+func (s *State) touch(sv *server) {
+	if !sv.touched {
+		sv.touched = true
+		s.touched = append(s.touched, sv.id)
+	}
+}
+
+func (s *State) touchAll() {
+	for _, sv := range s.servers {
+		s.touch(sv)
+	}
+}
+
+// LivenessEndsAt returns when a server's state will change if nothing is heard from it. It returns
+// false if the server is dead.
+func (s *State) LivenessEndsAt(v *Server) (time.Time, bool) {
+	if v.State == Live {
+		return v.HeardAt.Add(min(s.cfg.SilentAfter, s.cfg.DeadAfter)), true
+	}
+	return v.HeardAt.Add(s.cfg.DeadAfter), v.State != Dead
+}
 
 // SafeMode is the state of safe mode.
 type SafeMode struct {
@@ -221,24 +236,4 @@ type Totals struct {
 	Chunks               int64 // replicas
 	Live, Servers        int
 	Racks                int // racks that have a live server
-}
-
-// Totals returns the sums for statfs and reports.
-func (s *State) Totals(now time.Time) Totals {
-	t := Totals{Servers: len(s.servers)}
-	racks := make(map[string]bool)
-	for _, sv := range s.servers {
-		v := s.view(sv, now)
-		if v.State != Live {
-			continue
-		}
-		racks[v.Rack] = true
-		t.Live++
-		t.Capacity += v.Capacity
-		t.Free += v.Free
-		t.Used += v.Used
-		t.Chunks += v.Chunks
-	}
-	t.Racks = len(racks)
-	return t
 }

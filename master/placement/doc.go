@@ -10,7 +10,7 @@
 // these rules, the most important first:
 //
 //  1. Replicas are on distinct servers that can reach one another. No server is draining, full,
-//     short of the requested free space, excluded or of weight zero.
+//     short of the requested free space, late, excluded or of weight zero.
 //  2. There are as many replicas as requested.
 //  3. Replicas span at least two racks, if two racks have eligible servers.
 //  4. No server is slow.

@@ -21,6 +21,14 @@ func cluster(n, racks int, weight func(i int) int64) []Node {
 	return nodes
 }
 
+// setLoad changes the load and flags of a server, if the placer knows it.
+func (p *Placer) setLoad(id dfs.ServerID, load int64, full, draining bool) {
+	if n, ok := p.Node(id); ok {
+		n.Load, n.Full, n.Draining = load, full, draining
+		p.Set(n)
+	}
+}
+
 func equal(int) int64 { return 1 << 40 }
 
 // genNodes draws nodes with all kinds of weights, racks, loads and flags.
@@ -222,7 +230,7 @@ func TestNear(t *testing.T) {
 			t.Errorf("near %s: got %v", n.ID, c.Replicas)
 		}
 	}
-	p.SetLoad(nodes[0].ID, 0, true, false)
+	p.setLoad(nodes[0].ID, 0, true, false)
 	for i := range 20 {
 		c := p.Choose(Request{Chunk: dfs.ChunkID(i), Replicas: 3, Near: nodes[0].ID})
 		if rack, _ := p.Ring().Rack(c.Replicas[0]); rack != nodes[0].Rack || c.Replicas[0] == nodes[0].ID {
@@ -320,7 +328,7 @@ func TestUpdate(t *testing.T) {
 	if _, ok := p.Node(nodes[0].ID); ok {
 		t.Error("the server that left is still known")
 	}
-	p.SetLoad(nodes[0].ID, 1, false, false)
+	p.setLoad(nodes[0].ID, 1, false, false)
 	p.AddLoad(nodes[0].ID, 1)
 }
 
@@ -380,7 +388,7 @@ func TestSums(t *testing.T) {
 		for range rapid.IntRange(0, 50).Draw(t, "steps") {
 			id := nodes[rapid.IntRange(0, len(nodes)-1).Draw(t, "node")].ID
 			if rapid.Bool().Draw(t, "set") {
-				p.SetLoad(id, rapid.Int64Range(0, 100).Draw(t, "load"), rapid.Bool().Draw(t, "full"), rapid.Bool().Draw(t, "draining"))
+				p.setLoad(id, rapid.Int64Range(0, 100).Draw(t, "load"), rapid.Bool().Draw(t, "full"), rapid.Bool().Draw(t, "draining"))
 			} else {
 				p.AddLoad(id, rapid.Int64Range(-100, 100).Draw(t, "delta"))
 			}

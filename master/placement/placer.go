@@ -11,12 +11,13 @@ import (
 const BoundFactor = 1.25
 
 // Placer chooses servers by ring position and load. It has no lock, so calls must not overlap.
-// Changing a load costs O(log n). Update rebuilds the ring only if servers or racks change, or
+// Changing one server costs O(log n). The ring needs a rebuild only if servers or racks change, or
 // weights change noticeably.
 type Placer struct {
 	opts  Options
 	ring  *Ring
 	nodes []Node // ascending by ID, parallel to ring.nodes, with current load and flags
+	open  openIndex
 
 	// Sums over the open nodes (see Node.Open).
 	openLoad, openWeight   float64
@@ -36,24 +37,64 @@ func (p *Placer) Update(nodes []Node) (rebuilt bool) {
 	counts, unit := pointCounts(sorted, p.opts)
 	same := unit == p.ring.unit && slices.Equal(counts, p.ring.counts) &&
 		slices.EqualFunc(sorted, p.ring.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack })
+	ring := p.ring
 	if !same {
-		p.ring = p.ring.with(sorted, p.opts)
+		ring = ring.with(sorted, p.opts)
 	}
-	if !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack && a.Open() == b.Open() }) {
+	p.replace(ring, sorted)
+	return !same
+}
+
+// UseRing replaces the ring with one that was built elsewhere. node returns the current state of
+// each of its servers.
+func (p *Placer) UseRing(ring *Ring, node func(dfs.ServerID) Node) {
+	sorted := make([]Node, len(ring.nodes))
+	for i := range sorted {
+		sorted[i] = node(ring.nodes[i].ID)
+	}
+	p.replace(ring, sorted)
+}
+
+// replace installs a ring and the nodes that match it, and counts the change.
+func (p *Placer) replace(ring *Ring, sorted []Node) {
+	sameRacks := slices.Equal(ring.rack, p.ring.rack)
+	p.ring = ring
+	if !sameRacks || !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack && a.Open() == b.Open() }) {
 		p.changes++
 		p.memberChanges++
 	} else if !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return !a.gainedSpace(&b) }) {
 		p.changes++
 	}
 	p.adopt(sorted)
-	return !same
+}
+
+// Set replaces the state of one server, and reports whether the ring still matches it. The ring
+// does not if it lacks the server, which Set then ignores, or if the server has another rack or
+// needs another number of virtual nodes. The placer keeps working with the old ring.
+func (p *Placer) Set(n Node) (matches bool) {
+	i, ok := p.ring.index(n.ID)
+	if !ok {
+		return false
+	}
+	if before := &p.nodes[i]; n.Open() != before.Open() {
+		p.changes++
+		p.memberChanges++
+	} else if n.gainedSpace(before) {
+		p.changes++
+	}
+	p.count(i, -1)
+	p.nodes[i] = n
+	p.count(i, 1)
+	p.open.set(i, &n)
+	return n.Rack == p.ring.racks[p.ring.rack[i]] && pointCount(n.Weight, p.ring.unit) == p.ring.counts[i]
 }
 
 // adopt installs nodes that match the ring and recomputes the sums.
 func (p *Placer) adopt(sorted []Node) {
 	p.nodes = sorted
-	p.openLoad, p.openWeight = 0, 0
+	p.openLoad, p.openWeight, p.open = 0, 0, newOpenIndex(p.ring)
 	for i := range p.nodes {
+		p.open.set(i, &p.nodes[i])
 		p.count(i, 1)
 	}
 }
@@ -79,8 +120,8 @@ func (n *Node) gainedSpace(before *Node) bool {
 	return n.FreeBytes > 0 && before.FreeBytes > 0 && step(n) > step(before)
 }
 
-// Changes returns a counter that grows whenever an Update changes which servers can take replicas.
-// A replica that could not be placed before may then find a server.
+// Changes returns a counter that grows whenever Update, UseRing or Set changes which servers can
+// take replicas. A replica that could not be placed before may then find a server.
 func (p *Placer) Changes() uint64 { return p.changes }
 
 // MemberChanges is like Changes, but ignores updates in which a server only gained free space, as
@@ -90,14 +131,14 @@ func (p *Placer) MemberChanges() uint64 { return p.memberChanges }
 // HasTarget reports whether a server other than the holders can take a replica of the given size.
 // With otherRack, the server must be in a rack without a holder.
 func (p *Placer) HasTarget(holders []dfs.ServerID, otherRack bool, bytes int64) bool {
-	return slices.ContainsFunc(p.nodes, func(n Node) bool {
-		return n.Open() && n.Fits(bytes) && !slices.ContainsFunc(holders, func(id dfs.ServerID) bool {
-			if id == n.ID || !otherRack {
-				return id == n.ID
-			}
-			rack, ok := p.ring.Rack(id)
-			return ok && rack == n.Rack
-		})
+	var taken []int // racks
+	for _, id := range holders {
+		if i, ok := p.ring.index(id); ok && otherRack {
+			taken = append(taken, p.ring.rack[i])
+		}
+	}
+	return p.open.any(search{racks: taken, kinds: allKinds, bytes: bytes}, func(i int) bool {
+		return p.nodes[i].Fits(bytes) && !slices.Contains(holders, p.nodes[i].ID)
 	})
 }
 
@@ -116,22 +157,11 @@ func (p *Placer) Node(id dfs.ServerID) (Node, bool) {
 // Len returns the number of servers.
 func (p *Placer) Len() int { return len(p.nodes) }
 
-// SetLoad records the load and flags that a server reported. It ignores servers that Update has not
-// added.
-func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {
-	i, ok := p.ring.index(id)
-	if !ok {
-		return
-	}
-	p.count(i, -1)
-	p.nodes[i].Load, p.nodes[i].Full, p.nodes[i].Draining = load, full, draining
-	p.count(i, 1)
-}
-
 // SetFreeSpace records a server's free space and fill. It ignores unknown servers.
 func (p *Placer) SetFreeSpace(id dfs.ServerID, freeBytes int64, fill float64) {
 	if i, ok := p.ring.index(id); ok {
 		p.nodes[i].FreeBytes, p.nodes[i].Fill = freeBytes, fill
+		p.open.set(i, &p.nodes[i])
 	}
 }
 
@@ -163,6 +193,8 @@ type Request struct {
 	NeedBytes int64
 	// IgnorePartitions allows servers that cannot reach one another.
 	IgnorePartitions bool
+	// AllowLate allows servers that have missed heartbeats.
+	AllowLate bool
 }
 
 // Choice is the answer to a Request.
@@ -229,9 +261,8 @@ func (c *chooser) addRack(i int) {
 // next returns the node for the next replica, or -1.
 func (c *chooser) next() int {
 	last := len(c.picked) == c.req.Replicas-1
-	if last && c.oneRack >= 0 {
-		rack := c.oneRack
-		if i := c.best(func(i int) bool { return c.p.ring.rack[i] != rack }); i >= 0 {
+	if last && c.oneRack >= 0 && len(c.p.ring.racks) > 1 {
+		if i := c.best([]int{c.oneRack}); i >= 0 {
 			return i
 		}
 	}
@@ -240,45 +271,76 @@ func (c *chooser) next() int {
 			if c.allowed(i) && c.within(i) && !c.p.nodes[i].Slow {
 				return i
 			}
-			rack := c.p.ring.rack[i]
-			near := func(i int) bool { return c.p.ring.rack[i] == rack && c.allowed(i) && c.within(i) && !c.p.nodes[i].Slow }
-			if i := c.p.ring.first(c.hash, near); i >= 0 {
+			if i := c.first(c.search([]int{c.p.ring.rack[i]}, true, false)); i >= 0 {
 				return i
 			}
 		}
 	}
-	return c.best(func(int) bool { return true })
+	return c.best(nil)
 }
 
-// best returns the first node in ring order that fits and is within the load bound, or else the
-// fitting node with the least load per weight. It considers slow nodes only if no other fits, and
-// returns -1 if none does.
-func (c *chooser) best(fits func(i int) bool) int {
+// search describes the slow nodes, or the others, that the request may use, inside or outside the
+// given racks.
+func (c *chooser) search(racks []int, inside, slow bool) search {
+	return search{racks: racks, inside: inside, kinds: 1<<kindOf(slow, false) | 1<<kindOf(slow, c.req.AllowLate), bytes: c.req.NeedBytes}
+}
+
+// best returns the first allowed node in ring order that is outside the given racks and within the
+// load bound, or else the one with the least load per weight. It considers slow nodes only if no
+// other is allowed, and returns -1 if none is.
+func (c *chooser) best(avoid []int) int {
 	for _, slow := range []bool{false, true} {
-		if i := c.bestOf(func(i int) bool { return c.p.nodes[i].Slow == slow && fits(i) }); i >= 0 {
+		s := c.search(avoid, false, slow)
+		if i := c.first(s); i >= 0 {
+			return i
+		}
+		if i := c.leastLoaded(s); i >= 0 {
+			c.overBound++
 			return i
 		}
 	}
 	return -1
 }
 
-func (c *chooser) bestOf(fits func(i int) bool) int {
-	if i := c.p.ring.first(c.hash, func(i int) bool { return fits(i) && c.allowed(i) && c.within(i) }); i >= 0 {
+// A walk along the ring ends soon if many nodes are acceptable, and the index lists them quickly if
+// they are few. first walks shortWalk virtual nodes, then asks the index for up to fewNodes.
+const (
+	shortWalk = 32
+	fewNodes  = 16
+)
+
+// first returns the first node in ring order that s describes and that is allowed and within the
+// load bound, or -1.
+func (c *chooser) first(s search) int {
+	ring := c.p.ring
+	accept := func(i int) bool { return s.describes(&c.p.nodes[i], ring.rack[i]) && c.within(i) && c.allowed(i) }
+	if i := ring.first(c.hash, shortWalk, accept); i >= 0 {
 		return i
 	}
-	least, leastLoad := -1, 0.0
-	for i := range c.p.nodes {
-		if !c.allowed(i) || !fits(i) {
-			continue
+	few := make([]int, 0, fewNodes)
+	many := c.p.open.any(s, func(i int) bool {
+		if ring.counts[i] > 0 && accept(i) {
+			few = append(few, i)
 		}
+		return len(few) == fewNodes
+	})
+	if many {
+		return ring.first(c.hash, ring.Points(), accept)
+	}
+	return ring.nearest(c.hash, few)
+}
+
+// leastLoaded returns the allowed node with the least load per weight among those that s describes,
+// or -1.
+func (c *chooser) leastLoaded(s search) int {
+	least, leastLoad := -1, 0.0
+	c.p.open.any(s, func(i int) bool {
 		load := float64(c.p.nodes[i].Load) / float64(c.p.nodes[i].Weight)
-		if least < 0 || load < leastLoad {
+		if (least < 0 || load < leastLoad || load == leastLoad && i < least) && c.allowed(i) {
 			least, leastLoad = i, load
 		}
-	}
-	if least >= 0 {
-		c.overBound++
-	}
+		return false
+	})
 	return least
 }
 
@@ -288,7 +350,7 @@ func (c *chooser) allowed(i int) bool {
 	if len(n.Unreachable) > 0 && !c.req.IgnorePartitions && slices.ContainsFunc(n.Unreachable, c.holds) {
 		return false
 	}
-	return n.Open() && n.Fits(c.req.NeedBytes) && !slices.Contains(c.picked, i) &&
+	return n.Open() && (!n.Late || c.req.AllowLate) && n.Fits(c.req.NeedBytes) && !slices.Contains(c.picked, i) &&
 		!slices.Contains(c.req.Existing, n.ID) && !slices.Contains(c.req.Exclude, n.ID)
 }
 

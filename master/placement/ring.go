@@ -32,6 +32,8 @@ type Node struct {
 	Unreachable []dfs.ServerID
 	// Slow servers get a replica only if no other server can take it.
 	Slow bool
+	// Late servers have missed heartbeats. They get a replica only with Request.AllowLate.
+	Late bool
 }
 
 // Options adjusts a ring. The zero value is the default.
@@ -59,6 +61,12 @@ type Ring struct {
 	hashes []uint64 // positions of the virtual nodes, ascending
 	owner  []int32  // owner[i] is the index in nodes of the server at hashes[i]
 	unit   int64
+
+	byID   map[dfs.ServerID]int // index in nodes
+	points [][]uint64           // points[i] has the positions of nodes[i]'s virtual nodes, ascending
+	// sectors divides the ring evenly. sectors[k] is the index in hashes of the first position that
+	// is in sector k or beyond it.
+	sectors []int32
 }
 
 // point is a virtual node: a position on the ring and the server that owns it.
@@ -77,10 +85,13 @@ func comparePoints(a, b point) int {
 // server.
 func NewRing(nodes []Node, opts Options) *Ring { return (&Ring{}).with(sortedNodes(nodes), opts) }
 
+// With returns the ring that NewRing would build for nodes. It is much faster if r has most of them.
+func (r *Ring) With(nodes []Node, opts Options) *Ring { return r.with(sortedNodes(nodes), opts) }
+
 // with returns the ring that NewRing would build for nodes, which must be sorted by ID. It computes
 // and sorts only the virtual nodes that r lacks.
 func (r *Ring) with(nodes []Node, opts Options) *Ring {
-	n := &Ring{nodes: nodes}
+	n := &Ring{nodes: nodes, byID: make(map[dfs.ServerID]int, len(nodes)), points: make([][]uint64, len(nodes))}
 	n.counts, n.unit = pointCounts(nodes, opts)
 	n.racks, n.rack = rackTable(nodes)
 	total := 0
@@ -91,13 +102,17 @@ func (r *Ring) with(nodes []Node, opts Options) *Ring {
 	var fresh []point
 	for i, node := range nodes {
 		total += n.counts[i]
+		n.byID[node.ID] = i
 		if j, ok := r.index(node.ID); ok && r.counts[j] == n.counts[i] {
-			kept[j] = int32(i)
+			kept[j], n.points[i] = int32(i), r.points[j]
 			continue
 		}
-		for k := range n.counts[i] {
-			fresh = append(fresh, point{pointHash(node.ID, k), int32(i)})
+		n.points[i] = make([]uint64, n.counts[i])
+		for k := range n.points[i] {
+			n.points[i][k] = pointHash(node.ID, k)
+			fresh = append(fresh, point{n.points[i][k], int32(i)})
 		}
+		slices.Sort(n.points[i])
 	}
 	slices.SortFunc(fresh, comparePoints)
 	n.hashes, n.owner = make([]uint64, 0, total), make([]int32, 0, total)
@@ -116,7 +131,26 @@ func (r *Ring) with(nodes []Node, opts Options) *Ring {
 	for _, p := range fresh {
 		add(p)
 	}
+	n.divide()
 	return n
+}
+
+// divide fills in r.sectors, with about four virtual nodes in each sector.
+func (r *Ring) divide() {
+	r.sectors = make([]int32, len(r.hashes)/4+1)
+	at := 0
+	for k := range r.sectors {
+		for at < len(r.hashes) && r.sector(r.hashes[at]) < k {
+			at++
+		}
+		r.sectors[k] = int32(at)
+	}
+}
+
+// sector returns the sector that contains a position.
+func (r *Ring) sector(hash uint64) int {
+	k, _ := bits.Mul64(hash, uint64(len(r.sectors)))
+	return int(k)
 }
 
 // sortedNodes returns the nodes ascending by ID, each once.
@@ -144,11 +178,17 @@ func pointCounts(nodes []Node, opts Options) ([]int, int64) {
 	}
 	counts := make([]int, len(nodes))
 	for i, n := range nodes {
-		if n.Weight > 0 {
-			counts[i] = int(min(maxPoints, max(1, float64(n.Weight)*pointsPerUnit/float64(unit))))
-		}
+		counts[i] = pointCount(n.Weight, unit)
 	}
 	return counts, unit
+}
+
+// pointCount returns the number of virtual nodes for a weight.
+func pointCount(weight, unit int64) int {
+	if weight <= 0 {
+		return 0
+	}
+	return int(min(maxPoints, max(1, float64(weight)*pointsPerUnit/float64(unit))))
 }
 
 // rackTable returns the distinct racks, ascending, and the index of each node's rack.
@@ -232,10 +272,10 @@ func (r *Ring) ideal(hash uint64, n int) []int {
 		other := func(i int) bool { return fits(i) && r.rack[i] != r.rack[picked[0]] }
 		next := -1
 		if needRack {
-			next = r.first(hash, other)
+			next = r.first(hash, len(r.owner), other)
 		}
 		if next < 0 {
-			next = r.first(hash, fits)
+			next = r.first(hash, len(r.owner), fits)
 		}
 		if next < 0 {
 			break
@@ -245,51 +285,53 @@ func (r *Ring) ideal(hash uint64, n int) []int {
 	return picked
 }
 
-// scanAfter is the number of virtual nodes that first visits before it checks whether any node is
-// acceptable at all.
-const scanAfter = 1024
-
-// first returns the index of the first node at or after hash that accept takes, or -1. accept may
-// be called repeatedly for a node, and must return the same result each time.
-func (r *Ring) first(hash uint64, accept func(i int) bool) int {
-	start := r.start(hash)
-	for i := range r.owner {
-		at := start + i
-		if at >= len(r.owner) {
-			at -= len(r.owner)
-		}
+// first returns the index of the first node at or after hash that accept takes, or -1 if there is
+// none among the next limit virtual nodes. accept may be called repeatedly for a node.
+func (r *Ring) first(hash uint64, limit int, accept func(i int) bool) int {
+	at := r.start(hash)
+	for range min(limit, len(r.owner)) {
 		if n := int(r.owner[at]); accept(n) {
 			return n
 		}
-		if i == scanAfter && !r.any(accept) {
-			return -1
+		if at++; at == len(r.owner) {
+			at = 0
 		}
 	}
 	return -1
 }
 
-// any reports whether accept takes some node that has a place on the ring.
-func (r *Ring) any(accept func(i int) bool) bool {
-	for i := range r.nodes {
-		if r.counts[i] > 0 && accept(i) {
-			return true
+// nearest returns the one of the given nodes that comes first at or after hash, or -1 if none of
+// them has a virtual node.
+func (r *Ring) nearest(hash uint64, nodes []int) int {
+	best, least := -1, uint64(0)
+	for _, i := range nodes {
+		points := r.points[i]
+		if len(points) == 0 {
+			continue
+		}
+		at, _ := slices.BinarySearch(points, hash)
+		distance := points[at%len(points)] - hash // wraps around, as the ring does
+		if best < 0 || distance < least || distance == least && i < best {
+			best, least = i, distance
 		}
 	}
-	return false
+	return best
 }
 
 // start returns the position of the first virtual node at or after hash, wrapping around to 0.
 func (r *Ring) start(hash uint64) int {
-	i, _ := slices.BinarySearch(r.hashes, hash)
-	if i == len(r.hashes) {
-		return 0
+	for at := int(r.sectors[r.sector(hash)]); at < len(r.hashes); at++ {
+		if r.hashes[at] >= hash {
+			return at
+		}
 	}
-	return i
+	return 0
 }
 
 // index returns the index of a server in nodes.
 func (r *Ring) index(id dfs.ServerID) (int, bool) {
-	return slices.BinarySearchFunc(r.nodes, id, func(n Node, id dfs.ServerID) int { return cmp.Compare(n.ID, id) })
+	i, ok := r.byID[id]
+	return i, ok
 }
 
 // The hash functions must be the same in every process. Changing them changes the ideal location of

@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -113,7 +114,7 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 		spaces[i].Open = spaces[i].Open && spaces[i].Server != id
 	}
 	sketch := repair.NewSketch(spaces)
-	states := rs.servers()
+	states := maps.Clone(rs.servers())
 	leaving := states[id]
 	leaving.Draining = true
 	states[id] = leaving

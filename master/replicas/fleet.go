@@ -11,7 +11,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/cluster"
 	"dfs/master/lease"
-	"dfs/master/placement"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -33,19 +32,23 @@ type fleet struct {
 	mu            sync.Mutex
 	state         *cluster.State                                  // guarded by mu
 	leases        *lease.Table                                    // guarded by mu
-	placer        *placement.Placer                               // guarded by mu
-	recent        map[dfs.ServerID]int64                          // guarded by mu; chunks placed since the server's last heartbeat
-	growth        map[dfs.ServerID]*growth                        // guarded by mu
-	placed        uint64                                          // guarded by mu; state.Changes() at the placer's last update
+	census        census                                          // guarded by mu; read it only after syncLocked
+	placing       placing                                         // guarded by mu
+	members       memberList                                      // guarded by mu; likewise
 	unsynced      unsynced                                        // guarded by mu
 	inherited     inheritedState                                  // guarded by mu
 	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks created in this term and never leased; at most maxFresh
 	registrations map[dfs.ServerID]*registration                  // guarded by mu
+	onHost        map[string][]dfs.ServerID                       // guarded by mu; the registered servers of each host, ascending
+	gaps          ranking                                         // guarded by mu; minus the gap of each registration
+	notKeeping    int                                             // guarded by mu; registrations without keepsDeleted
+	excludedFrom  map[dfs.ChunkID][]dfs.ServerID                  // guarded by mu; the keys of excluded, by chunk
 	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
 	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
 	leaving       map[dfs.ServerID]bool                           // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
 	partitions    partitions
+	ringMu        sync.Mutex // held while a ring is built; comes before mu
 
 	minReplicas int // guarded by mu; the cluster setting
 }
@@ -79,9 +82,8 @@ func newFleet(cfg Config, now time.Time) *fleet {
 		// observed from now on counts as after the overlap.
 		state:    cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
 		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
-		placer:   placement.NewPlacer(nil, placement.Options{}),
-		recent:   map[dfs.ServerID]int64{},
-		growth:   map[dfs.ServerID]*growth{},
+		census:   newCensus(),
+		placing:  newPlacing(),
 		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
 		inherited: inheritedState{
 			unreported: map[dfs.ServerID]struct{}{}, incomplete: true,
@@ -89,6 +91,8 @@ func newFleet(cfg Config, now time.Time) *fleet {
 		},
 		fresh:         map[dfs.ChunkID]struct{}{},
 		registrations: map[dfs.ServerID]*registration{},
+		onHost:        map[string][]dfs.ServerID{},
+		excludedFrom:  map[dfs.ChunkID][]dfs.ServerID{},
 		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
 		changed:       make(chan struct{}),
 		leaving:       map[dfs.ServerID]bool{},
@@ -129,15 +133,20 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 		return err
 	}
 	if old := f.registrations[h.Server]; old != nil {
+		f.dropRegistrationLocked(h.Server, old)
 		close(old.end)
 	}
 	s.stream, s.incarnation, s.kick, s.end = id, h.Incarnation, make(chan struct{}, 1), make(chan struct{})
 	s.heardAt = time.Now()
 	s.prevHeardAt = s.heardAt
 	f.registrations[h.Server] = s
+	addSorted(f.onHost, s.host, h.Server)
+	f.notKeeping += btoi(!s.keepsDeleted)
 	f.arrivedLocked(h.Server, s)
 	f.announceLocked()
-	if len(f.registrations) <= kickAllBelow {
+	before := f.members.version
+	f.syncLocked(s.heardAt)
+	if f.members.version != before && len(f.registrations) <= kickAllBelow {
 		for id := range f.registrations {
 			f.kickLocked(id)
 		}
@@ -145,22 +154,25 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 	return nil
 }
 
-// serverOn returns the chunkserver that calls from a host, or 0.
-func (f *fleet) serverOn(host string) (found dfs.ServerID) {
-	if host == "" {
-		return 0
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id, s := range f.registrations {
-		if s.host == host && (found == 0 || id < found) {
-			found = id
-		}
-	}
-	return found
+// dropRegistrationLocked removes s, which is the server's current registration.
+func (f *fleet) dropRegistrationLocked(id dfs.ServerID, s *registration) {
+	delete(f.registrations, id)
+	removeSorted(f.onHost, s.host, id)
+	f.notKeeping -= btoi(!s.keepsDeleted)
+	f.gaps.remove(id)
 }
 
-// kickAllBelow is the largest cluster in which all servers are notified of a registration at once.
+// serverOn returns the chunkserver with the lowest id that calls from a host, or 0.
+func (f *fleet) serverOn(host string) dfs.ServerID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if ids := f.onHost[host]; host != "" && len(ids) > 0 {
+		return ids[0]
+	}
+	return 0
+}
+
+// kickAllBelow is the largest cluster in which all servers are notified of a new address at once.
 // In larger clusters they learn of it with their next heartbeat.
 const kickAllBelow = 256
 
@@ -181,7 +193,7 @@ func (f *fleet) conflict(h cluster.Hello) error {
 func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.recent, id)
+	delete(f.placing.recent, id)
 	s.heardAt, s.prevHeardAt = time.Now(), s.heardAt
 	s.gap -= s.gap / 32
 	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
@@ -198,7 +210,12 @@ func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 			f.state.WantReport(id) // the last report does not show which replicas that disk affects
 		}
 	}
-	return f.state.Heartbeat(s.stream, b, time.Now())
+	if err := f.state.Heartbeat(s.stream, b, s.heardAt); err != nil {
+		return err
+	}
+	f.gaps.set(id, -int64(s.gap))
+	f.syncLocked(s.heardAt)
+	return nil
 }
 
 // grant returns the serving lease to send now and whether to ask for a report.
@@ -221,7 +238,7 @@ func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
 	if f.registrations[id] != s {
 		return false
 	}
-	delete(f.registrations, id)
+	f.dropRegistrationLocked(id, s)
 	f.state.StreamBroken(s.stream)
 	f.announceLocked()
 	return true
@@ -265,6 +282,7 @@ func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
 	for c, e := range f.excluded[id] {
 		if e.committed {
 			delete(f.excluded[id], c)
+			removeSorted(f.excludedFrom, c, id)
 		}
 	}
 	if len(f.excluded[id]) == 0 {
@@ -280,9 +298,10 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	dead = f.state.Tick(now)
+	f.census.published = nil
 	for _, id := range dead {
 		if s := f.registrations[id]; s != nil {
-			delete(f.registrations, id)
+			f.dropRegistrationLocked(id, s)
 			close(s.end)
 		}
 	}
@@ -352,7 +371,7 @@ func (f *fleet) endAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for id, s := range f.registrations {
-		delete(f.registrations, id)
+		f.dropRegistrationLocked(id, s)
 		f.state.StreamBroken(s.stream)
 		close(s.end)
 	}
@@ -374,6 +393,7 @@ func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 			e.since = earlier.since
 		}
 		m[chunk] = e
+		addSorted(f.excludedFrom, chunk, id)
 	}
 }
 
@@ -402,6 +422,7 @@ func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 		return
 	}
 	delete(m, chunk)
+	removeSorted(f.excludedFrom, chunk, id)
 	if len(m) == 0 {
 		delete(f.excluded, id)
 		f.kickLocked(id)
@@ -441,10 +462,7 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 	for {
 		f.mu.Lock()
 		now, until := time.Now(), time.Time{}
-		for id, chunks := range f.excluded {
-			if _, ok := chunks[chunk]; !ok {
-				continue
-			}
+		for _, id := range f.excludedFrom[chunk] {
 			if at := f.state.ReadFenceAt(id, now); at.After(until) {
 				until = at
 			}
@@ -507,18 +525,6 @@ func (f *fleet) lookup(id dfs.ServerID) (cluster.Server, bool) {
 	return f.state.Lookup(id, time.Now())
 }
 
-// liveServers returns the servers that are alive, in order of id.
-func (f *fleet) liveServers() []dfs.ServerID {
-	now := time.Now()
-	var ids []dfs.ServerID
-	for _, s := range f.snapshot() {
-		if aliveNow(s, now) {
-			ids = append(ids, s.ID)
-		}
-	}
-	return ids
-}
-
 func (f *fleet) snapshot() []cluster.Server {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -536,12 +542,7 @@ func (f *fleet) safeMode() cluster.SafeMode {
 func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, s := range f.registrations {
-		if !s.keepsDeleted {
-			return false
-		}
-	}
-	return true
+	return f.notKeeping == 0
 }
 
 // frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
@@ -551,11 +552,8 @@ const frozenGap = 3 * time.Second
 // gapLocked returns the longest recent heartbeat interval of any server. On a busy machine all
 // heartbeats are late, so silence is weaker evidence of a failure.
 func (f *fleet) gapLocked() time.Duration {
-	gap := time.Duration(0)
-	for _, s := range f.registrations {
-		gap = max(gap, s.gap)
-	}
-	return gap
+	_, negated, _ := f.gaps.least()
+	return -time.Duration(negated)
 }
 
 // busy reports whether heartbeats have been so late that a report of an unreachable server is weak
@@ -566,40 +564,9 @@ func (f *fleet) busy() bool {
 	return f.gapLocked() >= recentFor/2
 }
 
-// hasFreeSpace reports whether every chunkserver that is alive has the given free space. It ignores
-// servers whose disks have all failed, because they get no writes.
-func (f *fleet) hasFreeSpace(bytes int64) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for _, s := range f.state.Snapshot(now) {
-		if aliveNow(s, now) && s.Ready() && !s.AllDisksFailed() && s.Full(bytes) {
-			return false
-		}
-	}
-	return true
-}
-
-func (f *fleet) totals() cluster.Totals {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.state.Totals(time.Now())
-}
-
 // addressLocked fills in a server's address, rack and liveness.
 func (f *fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
 	if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
 		r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, aliveNow(s, now)
 	}
-}
-
-// members returns the member list for heartbeat replies and its change counter. The list is nil if
-// the counter still equals have.
-func (f *fleet) members(have uint64) ([]cluster.Member, uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.state.Changes() == have {
-		return nil, have
-	}
-	return f.state.Members()
 }

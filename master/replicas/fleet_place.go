@@ -15,10 +15,29 @@ import (
 // choice is the result of place or others.
 type choice struct {
 	servers []dfs.ServerID // primary first
-	known   int            // servers that ever registered
-	live    int            // known servers that are alive and not draining
-	full    int            // live servers without space; place sets 0 if enough will have space once the coming ones arrive
-	coming  int            // servers that are away or not ready, and neither dead nor known to be full
+	headcount
+}
+
+// headcount counts servers by whether they can take a replica.
+type headcount struct {
+	known  int // servers that ever registered
+	live   int // known servers that are alive and not draining
+	full   int // live servers without space; place sets 0 if enough will have space once the coming ones arrive
+	coming int // servers that are away or not ready, and neither dead nor known to be full
+}
+
+// placing is the fleet's state for placement.
+type placing struct {
+	placer   *placement.Placer
+	outdated bool                     // the placer's ring does not match the servers
+	recent   map[dfs.ServerID]int64   // chunks placed since the server's last heartbeat
+	growth   map[dfs.ServerID]*growth // has every server of the census
+	// forRepair lists the servers that have changed since the repair planner's placer was updated.
+	forRepair []dfs.ServerID
+}
+
+func newPlacing() placing {
+	return placing{placer: placement.NewPlacer(nil, placement.Options{}), recent: map[dfs.ServerID]int64{}, growth: map[dfs.ServerID]*growth{}}
 }
 
 // growthFor is how long a newly placed chunk counts at full size in addition to the usage in
@@ -49,135 +68,156 @@ func (g *growth) at(t time.Time, more int64) int64 {
 // few, it accepts servers with space for a half, a quarter and so on of the chunk, because chunks
 // are seldom full. Finally it accepts servers whose heartbeat is slightly late.
 func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int64) choice {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	all := f.refreshPlacerLocked(now)
-	c := choice{known: len(all)}
-	var exclude, late []dfs.ServerID
-	for _, s := range all {
-		c.count(s, dfs.MinChunkSize, now)
-		switch {
-		case !aliveNow(s, now), !s.Ready():
-			exclude = append(exclude, s.ID)
-		case now.Sub(s.HeardAt) >= dfs.SilentAfter: // it may have stopped
-			late = append(late, s.ID)
-		}
-	}
-	req := placement.Request{Chunk: chunk, Replicas: n, Near: near, Exclude: slices.Concat(exclude, late), NeedBytes: chunkSize}
-	got := f.placer.Choose(req)
-	for got.Short > 0 && req.NeedBytes > 0 {
-		if req.NeedBytes /= 2; req.NeedBytes < dfs.MinChunkSize {
-			req.NeedBytes, req.Exclude = 0, exclude
-		}
-		if more := f.placer.Choose(req); more.Short < got.Short {
-			got = more
-		}
-	}
-	if len(got.Replicas) < dfs.MinReplicas(n, f.minReplicas) {
-		req.IgnorePartitions = true // the partition may have healed
-		got = f.placer.Choose(req)
-	}
-	for _, id := range got.Replicas {
-		f.growthLocked(id).at(now, chunkSize)
-		f.recent[id]++
-		f.placer.AddLoad(id, 1)
-	}
-	c.servers = got.Replicas
-	if c.live-c.full+c.coming >= dfs.MinReplicas(n, f.minReplicas) {
-		c.full = 0
+	req := placement.Request{Chunk: chunk, Replicas: n, Near: near, NeedBytes: chunkSize}
+	c, ok := f.tryPlace(req, false)
+	if !ok {
+		f.updateRing()
+		c, _ = f.tryPlace(req, true)
 	}
 	return c
 }
 
-func (f *fleet) growthLocked(id dfs.ServerID) *growth {
-	g := f.growth[id]
-	if g == nil {
-		g = &growth{}
-		f.growth[id] = g
-	}
-	return g
-}
-
-// count adds a server, which is full if it has less than freeBytes. A draining server takes no
-// replicas, and does not count.
-func (c *choice) count(s cluster.Server, freeBytes int64, now time.Time) {
-	full := s.Ready() && s.Full(freeBytes)
-	switch {
-	case s.Draining:
-	case aliveNow(s, now) && s.Ready():
-		c.live++
-		c.full += btoi(full)
-	case s.State != cluster.Dead && !full:
-		c.coming++
-	}
-}
-
-// others counts the servers that are not members of a chunk. A server with less than freeBytes is
-// full, and one that is briefly away counts as live.
-func (f *fleet) others(members []dfs.ServerID, freeBytes int64) choice {
+// tryPlace is place with the present ring. Unless final is set, it does nothing and returns false if
+// the ring is outdated and either is quick to build or has too few servers for the chunk.
+func (f *fleet) tryPlace(req placement.Request, final bool) (choice, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	var c choice
-	for _, s := range f.state.Snapshot(now) {
-		if slices.Contains(members, s.ID) {
-			continue
+	f.syncLocked(now)
+	need := dfs.MinReplicas(req.Replicas, f.minReplicas)
+	c := choice{servers: f.placing.choose(req, need), headcount: f.census.heads}
+	if !final && f.placing.outdated && (len(f.census.servers) <= smallRing || len(c.servers) < req.Replicas) {
+		return choice{}, false
+	}
+	for _, id := range c.servers {
+		f.placing.growth[id].at(now, req.NeedBytes)
+		f.placing.recent[id]++
+		f.placing.placer.Set(f.newChunkNodeLocked(id, now))
+		f.noteForRepairLocked(f.census.servers[id])
+	}
+	if c.live-c.full+c.coming >= need {
+		c.full = 0
+	}
+	return c, true
+}
+
+// choose relaxes the request step by step until it has enough servers. It ignores partitions only
+// if it would otherwise have fewer than need.
+func (p *placing) choose(req placement.Request, need int) []dfs.ServerID {
+	got := p.placer.Choose(req)
+	for got.Short > 0 && req.NeedBytes > 0 {
+		if req.NeedBytes /= 2; req.NeedBytes < dfs.MinChunkSize {
+			req.NeedBytes, req.AllowLate = 0, true
 		}
-		c.known++
-		c.count(s, freeBytes, now)
+		if more := p.placer.Choose(req); more.Short < got.Short {
+			got = more
+		}
+	}
+	if len(got.Replicas) < need {
+		req.IgnorePartitions = true // the partition may have healed
+		got = p.placer.Choose(req)
+	}
+	return got.Replicas
+}
+
+// smallRing is the number of servers up to which a ring is built as soon as it is needed. A larger
+// one is built at the next tick, so that many registrations share one build. Until then the old
+// ring serves, and only a server's position, rack and share are out of date.
+const smallRing = 64
+
+// updateRing builds a new ring if the present one is outdated. It does not hold f.mu meanwhile.
+func (f *fleet) updateRing() {
+	f.ringMu.Lock()
+	defer f.ringMu.Unlock()
+	ring, nodes, outdated := f.ringInput()
+	if !outdated {
+		return
+	}
+	ring = ring.With(nodes, placement.Options{})
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	f.syncLocked(now)
+	p := &f.placing
+	p.placer.UseRing(ring, func(id dfs.ServerID) placement.Node { return f.newChunkNodeLocked(id, now) })
+	p.outdated = ring.Len() != len(f.census.servers) // servers may have changed during the build
+	for id := range f.census.servers {
+		p.outdated = !p.placer.Set(f.newChunkNodeLocked(id, now)) || p.outdated
+	}
+}
+
+// ringInput returns the present ring and, if it is outdated, the nodes of the next one.
+func (f *fleet) ringInput() (ring *placement.Ring, nodes []placement.Node, outdated bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.syncLocked(time.Now())
+	if f.placing.outdated {
+		for id := range f.census.servers {
+			nodes = append(nodes, f.nodeLocked(id))
+		}
+	}
+	return f.placing.placer.Ring(), nodes, f.placing.outdated
+}
+
+// add adds a server to the counts, or subtracts it if sign is -1. It is full if it has less than
+// freeBytes. A draining server takes no replicas, and counts only as known.
+func (c *headcount) add(s *censusEntry, freeBytes int64, sign int) {
+	c.known += sign
+	full := s.Ready() && s.Full(freeBytes)
+	switch {
+	case s.Draining:
+	case s.alive && s.Ready():
+		c.live += sign
+		c.full += sign * btoi(full)
+	case s.State != cluster.Dead && !full:
+		c.coming += sign
+	}
+}
+
+// others counts the servers that are not members of a chunk, and stops once enough of them have
+// space. A server with less than freeBytes is full, and one that is briefly away counts as live.
+func (f *fleet) others(members []dfs.ServerID, freeBytes int64, enough int) headcount {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.syncLocked(time.Now())
+	var c headcount
+	for id, s := range f.census.servers {
+		if c.live-c.full+c.coming >= enough {
+			break
+		}
+		if !slices.Contains(members, id) {
+			c.add(s, freeBytes, 1)
+		}
 	}
 	c.live += c.coming
 	return c
 }
 
-// refreshPlacerLocked brings the placer up to date and returns all servers in order of id.
-func (f *fleet) refreshPlacerLocked(now time.Time) []cluster.Server {
-	all := f.state.Snapshot(now)
-	nodes := f.nodesLocked(all, now)
-	if f.placed != f.state.Changes() {
-		f.placed = f.state.Changes()
-		f.placer.Update(nodes)
-		return all
+// nodeLocked converts a server to a placement node. The load is the last reported one plus the
+// chunks placed since. Full means that the server takes no replicas, whatever its free space. A
+// forgotten server has no weight.
+func (f *fleet) nodeLocked(id dfs.ServerID) placement.Node {
+	s := f.census.servers[id]
+	if s == nil {
+		return placement.Node{ID: id}
 	}
-	for _, n := range nodes {
-		if have, ok := f.placer.Node(n.ID); !ok || have.Weight != n.Weight || have.Slow != n.Slow || !slices.Equal(have.Unreachable, n.Unreachable) {
-			f.placer.Update(nodes)
-			return all
-		}
-		f.placer.SetLoad(n.ID, n.Load, n.Full, n.Draining)
-		f.placer.SetFreeSpace(n.ID, n.FreeBytes, n.Fill)
+	return placement.Node{
+		ID: id, Weight: s.weight, Rack: s.Rack, Load: s.Chunks + f.placing.recent[id], Full: !s.alive || !s.Ready(), Draining: s.Draining,
+		Slow: s.Slow(), FreeBytes: max(1, s.MaxDiskFree()), Fill: s.Fill(), Unreachable: f.partitions.of(id),
 	}
-	return all
 }
 
-// nodesLocked converts servers to placement nodes. Load and free space are the last reported
-// values, adjusted for the chunks placed since.
-func (f *fleet) nodesLocked(all []cluster.Server, now time.Time) []placement.Node {
-	nodes := make([]placement.Node, 0, len(all))
-	for _, s := range all {
-		nodes = append(nodes, placement.Node{
-			ID: s.ID, Weight: s.Capacity, Rack: s.Rack, Load: s.Chunks + f.recent[s.ID], Full: s.Full(dfs.MinChunkSize), Draining: s.Draining, Slow: s.Slow(),
-			FreeBytes: max(1, s.MaxDiskFree()-f.growthLocked(s.ID).at(now, 0)), Fill: s.Fill(), Unreachable: f.partitions.of(s.ID),
-		})
+// newChunkNodeLocked is nodeLocked for the placement of new chunks, which also reserves space for
+// recently placed chunks and avoids servers that may have stopped. Repair reserves none, because
+// most of those chunks stay small for a long time.
+func (f *fleet) newChunkNodeLocked(id dfs.ServerID, now time.Time) placement.Node {
+	n := f.nodeLocked(id)
+	if s := f.census.servers[id]; s != nil {
+		n.Full, n.Late = n.Full || n.FreeBytes < dfs.MinChunkSize, s.late
+		n.FreeBytes = max(1, n.FreeBytes-f.placing.growth[id].at(now, 0))
 	}
-	return nodes
-}
-
-// placementNodes returns a copy of the nodes for the repair planner, which must not hold fleet.mu
-// while it plans.
-func (f *fleet) placementNodes() []placement.Node {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	all := f.state.Snapshot(now)
-	nodes := f.nodesLocked(all, now)
-	for i, s := range all {
-		// Ignore recently placed chunks, which stay small for a long time. Full here means that the
-		// server takes no replicas, whatever its free space.
-		nodes[i].FreeBytes, nodes[i].Full = max(1, s.MaxDiskFree()), !aliveNow(s, now) || !s.Ready()
-	}
-	return nodes
+	return n
 }
 
 // chain orders the servers of a configuration so that those that are alive come first. The sort is

@@ -103,8 +103,6 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	delete(f.inherited.unreported, id)
 	delete(f.inherited.arrivals, id)
 	delete(f.inherited.marks, id)
-	delete(f.recent, id)
-	delete(f.growth, id)
 	f.announceLocked()
 }
 

@@ -319,7 +319,7 @@ func (rs *Replicas) heartbeats(
 			lost <- err
 		}
 	})
-	var membersAt uint64
+	sent := sentLists{takesChanges: first.GetTakesChanges()}
 	number := first.GetNumber()
 	reg.setLoad(first.GetLoad())
 	if err := rs.processHeartbeat(id, first); err != nil {
@@ -333,7 +333,7 @@ func (rs *Replicas) heartbeats(
 				return err
 			}
 		}
-		if err := stream.Send(rs.heartbeatReply(id, reg, number, &membersAt)); err != nil {
+		if err := stream.Send(rs.heartbeatReply(id, reg, number, &sent)); err != nil {
 			return err
 		}
 		select {
@@ -401,7 +401,7 @@ func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatReques
 
 // heartbeatReply builds the reply to the request with the given number. The server measures its
 // serving lease from when it sent that request, which is earlier than the time that grant uses.
-func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, membersAt *uint64) *dfsv1.HeartbeatReply {
+func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, sent *sentLists) *dfsv1.HeartbeatReply {
 	serving, report := rs.fleet.grant(id, reg)
 	reply := &dfsv1.HeartbeatReply{
 		ClusterId:      uint64(rs.cfg.ClusterID),
@@ -421,17 +421,11 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number ui
 	if index, err := rs.index(); err == nil { // other callers notice a failure of the store
 		reply.Index = uint64(index)
 	}
-	if list := rs.cfg.Admissions(); list != nil {
-		reply.Admissions = *list
-	}
+	sent.addAdmissions(reply, rs.cfg.Admissions())
 	if rs.cfg.Permits != nil {
 		rs.cfg.Permits.Keys(id, reply)
 	}
-	members, at := rs.fleet.members(*membersAt)
-	*membersAt = at
-	for _, s := range members {
-		reply.Members = append(reply.Members, &dfsv1.ServerAddr{Server: uint64(s.ID), Addr: s.Addr, Rack: s.Rack, Alive: s.Alive})
-	}
+	rs.fleet.addMembers(reply, sent)
 	return reply
 }
 

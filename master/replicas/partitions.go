@@ -93,6 +93,7 @@ func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
 	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
 		return
 	}
+	rs.fleet.partitionChanged(pair)
 	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
 		"server", pair.accuser.String(), "peer", pair.accused.String())
 	rs.background(func(ctx context.Context) {
@@ -108,11 +109,21 @@ func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
 			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
 			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
 				rs.fleet.partitions.remove(pair.accuser, pair.accused)
+				rs.fleet.partitionChanged(pair)
 				rs.repairs.wake()
 				return
 			}
 		}
 	})
+}
+
+// partitionChanged tells the placers that a pair was added or removed.
+func (f *fleet) partitionChanged(pair serverPair) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	f.syncServerLocked(pair.accuser, now)
+	f.syncServerLocked(pair.accused, now)
 }
 
 func (rs *Replicas) dead(id dfs.ServerID) bool {

@@ -50,7 +50,7 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	if rs.repairs.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
 		freeBytes = 2 * c.GetChunkSize() // a copy failed with less, and a replica's log is longer than its chunk
 	}
-	if others := rs.fleet.others(members, freeBytes); others.full > 0 && have+others.live-others.full < need {
+	if others := rs.fleet.others(members, freeBytes, need-have); others.full > 0 && have+others.live-others.full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
 			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)

@@ -3,8 +3,6 @@ package replicas
 import (
 	"context"
 	"time"
-
-	"dfs/internal/dfs"
 )
 
 // AwaitRegistrations waits until Totals is complete: every chunkserver in the metadata has
@@ -17,13 +15,10 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 			return nil
 		}
 		f.mu.Lock()
-		changed := f.changed
+		f.syncLocked(time.Now())
+		changed, absent := f.changed, f.census.unregistered
 		f.mu.Unlock()
-		var ids []dfs.ServerID
-		for _, s := range f.snapshot() {
-			ids = append(ids, s.ID)
-		}
-		if !f.returning(ids, reregisterGrace) {
+		if absent == 0 {
 			return nil
 		}
 		select {

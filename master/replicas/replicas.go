@@ -23,8 +23,9 @@
 // are never held across anything that blocks:
 //
 //	repairs.mu
-//	  fleet.mu (also taken by Raft's goroutine, for each command that creates chunks)
-//	    partitions.mu
+//	  fleet.ringMu
+//	    fleet.mu (also taken by Raft's goroutine, for each command that creates chunks)
+//	      partitions.mu
 //	  Replicas.mu
 //	livenessChecks.mu, verdicts.mu
 //	  Replicas.mu
@@ -94,8 +95,8 @@ type Config struct {
 	Device            string          // the file system of this master's directory, as vfs.Device names it
 	MinFreeBytes      int64           // free bytes that this master needs on Device
 	Settings          settings.Values // initial values; Adopt changes them
-	// Admissions returns the list, sent with every heartbeat reply, that tells chunkservers which
-	// certificates are valid.
+	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
+	// another pointer whenever the list has changed.
 	Admissions func() *[]*dfsv1.Admission
 	// Permits signs this master's statements for chunkservers. It is nil in a cluster without
 	// certificates.
@@ -195,7 +196,8 @@ func (rs *Replicas) background(f func(ctx context.Context)) {
 	rs.wg.Go(func() { f(rs.ctx) })
 }
 
-// tickLoop detects dead servers and the end of safe mode, expires leases and retries exclusions.
+// tickLoop detects dead servers and the end of safe mode, expires leases, updates the ring and
+// retries exclusions.
 func (rs *Replicas) tickLoop(ctx context.Context) {
 	tick := time.NewTicker(max(time.Millisecond, rs.cfg.ServingLease/8))
 	defer tick.Stop()
@@ -210,6 +212,7 @@ func (rs *Replicas) tickLoop(ctx context.Context) {
 			rs.cfg.Log.Warn("chunkserver is dead", "server", id.String(), "silent_for", rs.Settings().DeadAfter)
 			rs.repairs.serverLost(id)
 		}
+		rs.fleet.updateRing()
 		if now := rs.fleet.safeMode(); safe && !now.On {
 			safe = false
 			rs.cfg.Log.Info("safe mode ended", "registered", now.Registered, "known", now.Known)
@@ -255,15 +258,7 @@ func (rs *Replicas) Rack(id dfs.ServerID) string {
 }
 
 // InRack returns the chunkservers in a rack, including those that are away.
-func (rs *Replicas) InRack(rack string) []uint64 {
-	var ids []dfs.ServerID
-	for _, s := range rs.fleet.snapshot() {
-		if s.Rack == rack {
-			ids = append(ids, s.ID)
-		}
-	}
-	return dfs.Recast[uint64](ids)
-}
+func (rs *Replicas) InRack(rack string) []uint64 { return rs.fleet.inRack(rack) }
 
 // RepairStatus returns the repair status.
 func (rs *Replicas) RepairStatus() RepairStatus { return rs.repairs.status() }

@@ -47,18 +47,6 @@ func shareOf(bytes int64, n *placement.Node) float64 {
 	return float64(bytes) / float64(max(1, n.Weight))
 }
 
-// placementNodesLocked returns the servers as they will be once the strays recently chosen for
-// deletion are gone.
-func (r *repairs) placementNodesLocked() []placement.Node {
-	nodes := r.rs.fleet.placementNodes()
-	for i := range nodes {
-		if g := r.freed[nodes[i].ID]; g != nil {
-			nodes[i].Fill -= shareOf(g.at(time.Now(), 0), &nodes[i])
-		}
-	}
-	return nodes
-}
-
 // sizeOf estimates the size of a copy of a chunk (see bytesOf).
 func (r *repairs) sizeOf(rec *chunks.Record) int64 {
 	v, err := r.rs.meta.View()

@@ -90,7 +90,7 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 // can reach. It reports whether fewer reach the accuser than the accused.
 func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
 	var witnesses []dfs.ServerID
-	for _, id := range slices.Concat(members, rs.fleet.liveServers()) {
+	for _, id := range slices.Concat(members, rs.fleet.liveServers(maxWitnesses+2)) {
 		if id != pair.accuser && id != pair.accused && len(witnesses) < maxWitnesses && !slices.Contains(witnesses, id) && rs.fleet.alive(id) {
 			witnesses = append(witnesses, id)
 		}

@@ -254,6 +254,7 @@ type HeartbeatRequest struct {
 	CertificateEndsNs int64    `protobuf:"varint,21,opt,name=certificate_ends_ns,json=certificateEndsNs,proto3" json:"certificate_ends_ns,omitempty"` // expiry of the server's certificate; 0 if it has none
 	// The server has accepted a reply on this stream, and has thereby given up its previous serving lease.
 	Switched      bool `protobuf:"varint,22,opt,name=switched,proto3" json:"switched,omitempty"`
+	TakesChanges  bool `protobuf:"varint,30,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // in the first request: the server understands member_changes and same_admissions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,6 +443,13 @@ func (x *HeartbeatRequest) GetSwitched() bool {
 	return false
 }
 
+func (x *HeartbeatRequest) GetTakesChanges() bool {
+	if x != nil {
+		return x.TakesChanges
+	}
+	return false
+}
+
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
 type Admission struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -562,7 +570,7 @@ type HeartbeatReply struct {
 	Number         uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // the request's number; the serving lease runs from when that request was sent
 	ServingLeaseMs int64                  `protobuf:"varint,3,opt,name=serving_lease_ms,json=servingLeaseMs,proto3" json:"serving_lease_ms,omitempty"`
 	WriteLeaseMs   int64                  `protobuf:"varint,4,opt,name=write_lease_ms,json=writeLeaseMs,proto3" json:"write_lease_ms,omitempty"`
-	Members        []*ServerAddr          `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`                                // set when the list has changed
+	Members        []*ServerAddr          `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`                                // all ids and addresses; set in the first reply, and when the list has changed
 	ReportChunks   bool                   `protobuf:"varint,6,opt,name=report_chunks,json=reportChunks,proto3" json:"report_chunks,omitempty"` // the server must send a full chunk report now
 	IntervalMs     int64                  `protobuf:"varint,7,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`       // the heartbeat interval
 	Admissions     []*Admission           `protobuf:"bytes,9,rep,name=admissions,proto3" json:"admissions,omitempty"`                          // all admissions whose number is above 1
@@ -584,11 +592,15 @@ type HeartbeatReply struct {
 	Device string `protobuf:"bytes,16,opt,name=device,proto3" json:"device,omitempty"` // the file system that holds the master's directory, as vfs.Device names it
 	// The free space, in bytes, that the master needs on that file system. A chunkserver that shares the file system
 	// leaves this much free.
-	Room          int64    `protobuf:"varint,17,opt,name=room,proto3" json:"room,omitempty"`
-	Masters       []string `protobuf:"bytes,18,rep,name=masters,proto3" json:"masters,omitempty"`              // addresses of all masters; empty if the master that was called is the only one
-	TimeNs        int64    `protobuf:"varint,19,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the master's clock
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Room    int64    `protobuf:"varint,17,opt,name=room,proto3" json:"room,omitempty"`
+	Masters []string `protobuf:"bytes,18,rep,name=masters,proto3" json:"masters,omitempty"`              // addresses of all masters; empty if the master that was called is the only one
+	TimeNs  int64    `protobuf:"varint,19,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the master's clock
+	// Instead of members: the servers whose address has changed since the previous reply of this stream. A server that
+	// was forgotten has no address.
+	MemberChanges  []*ServerAddr `protobuf:"bytes,30,rep,name=member_changes,json=memberChanges,proto3" json:"member_changes,omitempty"`
+	SameAdmissions bool          `protobuf:"varint,31,opt,name=same_admissions,json=sameAdmissions,proto3" json:"same_admissions,omitempty"` // admissions is left out, because it is the same as in the previous reply of this stream
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
@@ -752,6 +764,20 @@ func (x *HeartbeatReply) GetTimeNs() int64 {
 		return x.TimeNs
 	}
 	return 0
+}
+
+func (x *HeartbeatReply) GetMemberChanges() []*ServerAddr {
+	if x != nil {
+		return x.MemberChanges
+	}
+	return nil
+}
+
+func (x *HeartbeatReply) GetSameAdmissions() bool {
+	if x != nil {
+		return x.SameAdmissions
+	}
+	return false
 }
 
 type ChunkReport struct {
@@ -1173,7 +1199,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xbb\x05\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xe0\x05\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1198,14 +1224,15 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\bunsynced\x18\x13 \x03(\x04R\bunsynced\x12 \n" +
 	"\x04load\x18\x14 \x01(\v2\f.dfs.v1.LoadR\x04load\x12.\n" +
 	"\x13certificate_ends_ns\x18\x15 \x01(\x03R\x11certificateEndsNs\x12\x1a\n" +
-	"\bswitched\x18\x16 \x01(\bR\bswitched\"I\n" +
+	"\bswitched\x18\x16 \x01(\bR\bswitched\x12#\n" +
+	"\rtakes_changes\x18\x1e \x01(\bR\ftakesChanges\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05least\x18\x03 \x01(\x04R\x05least\"5\n" +
 	"\tPermitKey\x12\x16\n" +
 	"\x06period\x18\x01 \x01(\x04R\x06period\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xe7\x04\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xcb\x05\n" +
 	"\x0eHeartbeatReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1231,7 +1258,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06device\x18\x10 \x01(\tR\x06device\x12\x12\n" +
 	"\x04room\x18\x11 \x01(\x03R\x04room\x12\x18\n" +
 	"\amasters\x18\x12 \x03(\tR\amasters\x12\x17\n" +
-	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\"\xac\x01\n" +
+	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\x129\n" +
+	"\x0emember_changes\x18\x1e \x03(\v2\x12.dfs.v1.ServerAddrR\rmemberChanges\x12'\n" +
+	"\x0fsame_admissions\x18\x1f \x01(\bR\x0esameAdmissions\"\xac\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
@@ -1309,23 +1338,24 @@ var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	14, // 4: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
 	4,  // 5: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
 	5,  // 6: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	16, // 7: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	10, // 8: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
-	3,  // 9: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	7,  // 10: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 11: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	11, // 12: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
-	0,  // 13: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
-	6,  // 14: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	8,  // 15: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 16: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	12, // 17: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 18: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	14, // [14:19] is the sub-list for method output_type
-	9,  // [9:14] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	14, // 7: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
+	16, // 8: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	10, // 9: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	3,  // 10: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	7,  // 11: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	9,  // 12: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	11, // 13: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	0,  // 14: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
+	6,  // 15: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	8,  // 16: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	10, // 17: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	12, // 18: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 19: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	15, // [15:20] is the sub-list for method output_type
+	10, // [10:15] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_cluster_proto_init() }
