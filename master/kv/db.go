@@ -47,6 +47,7 @@ type DB struct {
 	mu        sync.Mutex
 	gen       *generation       // current generation; nil after Close. Guarded by mu.
 	pins      map[dfs.Index]int // counts of Pin calls. Guarded by mu.
+	size      sizeTracker       // Guarded by mu.
 	wantFloor dfs.Index         // as requested by SetDiscard. Guarded by mu.
 	readFloor dfs.Index         // below it only pinned indexes are readable; at least the floor of every applied record. Guarded by mu.
 	discard   dfs.Index         // Badger's discard timestamp; at most the floor in the SYNCED file. Guarded by mu.
@@ -58,6 +59,7 @@ type generation struct {
 	name  string
 	path  string
 	bdb   *badger.DB
+	gaps  gapIndex
 	refs  int               // Guarded by DB.mu.
 	views map[dfs.Index]int // open ReadTxns. Guarded by DB.mu.
 	done  chan struct{}     // closed when refs has dropped to zero
@@ -119,8 +121,10 @@ func Open(dir string, opts Options) (_ *DB, err error) {
 // adopt makes gen the current generation. rec is its newest applied record, and synced its newest
 // durable one.
 func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
+	size := readSize(gen.path, rec)
+	gen.gaps.begin(rec.index)
 	db.mu.Lock()
-	db.gen = gen
+	db.gen, db.size = gen, size
 	db.visible.Store(&rec)
 	clear(db.pins) // the pinned states belonged to the previous generation
 	db.readFloor = rec.floor
@@ -249,6 +253,7 @@ func (db *DB) close() error {
 	db.mu.Lock()
 	gen := db.gen
 	db.gen = nil
+	size := db.size
 	db.mu.Unlock()
 	if gen == nil {
 		return nil
@@ -260,7 +265,11 @@ func (db *DB) close() error {
 	if db.Err() != nil {
 		return errors.Join(db.Err(), gen.bdb.Close(), db.lock.release())
 	}
-	err := closeGeneration(gen, *db.visible.Load())
+	rec := *db.visible.Load()
+	err := closeGeneration(gen, rec)
+	if err == nil && size.known {
+		err = writeSize(gen.path, rec, size.base+size.grown)
+	}
 	return errors.Join(flushErr, err, db.lock.release())
 }
 
@@ -308,8 +317,15 @@ func (db *DB) Pin(index dfs.Index) error {
 	if err := db.readableLocked(index); err != nil {
 		return err
 	}
-	db.pins[index]++
+	db.pinLocked(index)
 	return nil
+}
+
+func (db *DB) pinLocked(index dfs.Index) {
+	if grown, known := db.grownLocked(index); known {
+		db.size.pinned[index] = grown
+	}
+	db.pins[index]++
 }
 
 // readableLocked returns nil if the state as of index is still readable.
@@ -330,7 +346,7 @@ func (db *DB) PinApplied() (dfs.Index, error) {
 	}
 	db.releaseLocked(db.gen)
 	index := db.visible.Load().index
-	db.pins[index]++
+	db.pinLocked(index)
 	return index, nil
 }
 
@@ -338,7 +354,9 @@ func (db *DB) PinApplied() (dfs.Index, error) {
 func (db *DB) Unpin(index dfs.Index) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	decrement(db.pins, index)
+	if decrement(db.pins, index); db.pins[index] == 0 {
+		delete(db.size.pinned, index)
+	}
 }
 
 // decrement decrements the count of index, and deletes it at zero.
@@ -401,7 +419,7 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 		return err
 	}
 	defer txn.Close()
-	sum, keys, err := sumPairs(ctx, txn.txn, p)
+	sum, keys, size, err := sumPairs(ctx, txn.txn, p)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -417,11 +435,13 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 			want.index, keys, sum, want.keys, want.hash)
 		return db.fail(errors.Join(err, writeMark(txn.gen.path, damagedFile, want)))
 	}
+	txn.measured(size)
 	return nil
 }
 
-// sumPairs computes the hash and the number of keys of the state that txn sees.
-func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, err error) {
+// sumPairs computes the hash, the number of keys and the size in a snapshot stream of the pairs
+// that txn sees.
+func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, size int64, err error) {
 	var (
 		h      pairHasher
 		ctxErr error
@@ -429,8 +449,9 @@ func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys
 	_, err = iterate(txn, span{}, nil, func(k, v []byte) bool {
 		sum = sum.plus(h.sum(k, v))
 		keys++
+		size += pairBytes(k, v)
 		ctxErr = p.step(ctx)
 		return ctxErr == nil
 	})
-	return sum, keys, errors.Join(err, ctxErr)
+	return sum, keys, size, errors.Join(err, ctxErr)
 }

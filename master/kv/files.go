@@ -26,6 +26,8 @@ const (
 	syncedFile   = "SYNCED"  // in a generation: what SyncTo made durable
 	cleanFile    = "CLEAN"   // in a generation: the clean-shutdown marker; removed by Open
 	damagedFile  = "DAMAGED" // in a generation: written when VerifyHash or the scrubber finds damage
+	sizeFile     = "SIZE"    // in a generation: the size of the state's snapshot stream; optional
+	sizeMagic    = "dfskvsiz1"
 	currentMagic = "dfskvcur1"
 	markMagic    = "dfskvmrk1"
 )

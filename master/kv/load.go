@@ -30,6 +30,7 @@ type loader struct {
 	opts   Options
 	layout badger.Options
 	rec    appliedRecord // the state that is being loaded
+	size   int64         // of its pairs in a snapshot stream
 	pool   *z.AllocatorPool
 
 	builder *table.Builder // nil between two tables
@@ -72,11 +73,16 @@ func loadGeneration(path string, opts Options, fill func(*loader) error) (_ *gen
 // begin starts with the applied record, whose key sorts before all others.
 func (l *loader) begin(rec appliedRecord) error {
 	l.rec = rec
-	return l.add(appliedKey, rec.encode())
+	return l.put(appliedKey, rec.encode())
 }
 
 // add appends a pair, and keeps neither slice.
 func (l *loader) add(key, value []byte) error {
+	l.size += pairBytes(key, value)
+	return l.put(key, value)
+}
+
+func (l *loader) put(key, value []byte) error {
 	if l.builder == nil {
 		l.builder = table.NewTableBuilder(table.Options{
 			TableSize: uint64(l.layout.BaseTableSize), // only the size of its first buffer
@@ -113,7 +119,7 @@ func (l *loader) endTable() error {
 	return writeNew(table.NewFilename(id, l.path), data)
 }
 
-// finish writes the last table, the manifest that lists the tables, and the SYNCED file.
+// finish writes the last table, the manifest that lists the tables, and the SIZE and SYNCED files.
 func (l *loader) finish() error {
 	if l.builder != nil {
 		if err := l.endTable(); err != nil {
@@ -128,6 +134,9 @@ func (l *loader) finish() error {
 	manifest = binary.BigEndian.AppendUint32(manifest, crc32.Checksum(changes, castagnoli))
 	if err := writeNew(filepath.Join(l.path, badger.ManifestFilename), append(manifest, changes...)); err != nil {
 		return err
+	}
+	if err := writeSize(l.path, l.rec, l.size); err != nil {
+		return loadFailure(err)
 	}
 	if err := writeMark(l.path, syncedFile, l.rec); err != nil { // also syncs the directory
 		return loadFailure(err)

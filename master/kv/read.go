@@ -23,6 +23,9 @@ type ReadTxn struct {
 	txn   *badger.Txn
 	index dfs.Index
 
+	grown      int64 // sizeTracker.grown as of index
+	grownKnown bool
+
 	hasher pairHasher // used when prefetching for the writer
 }
 
@@ -56,7 +59,9 @@ func (db *DB) viewLocked(index dfs.Index) (*ReadTxn, error) {
 		return nil, err
 	}
 	gen.views[index]++
-	return &ReadTxn{db: db, gen: gen, txn: gen.bdb.NewTransactionAt(uint64(index), false), index: index}, nil
+	view := &ReadTxn{db: db, gen: gen, txn: gen.bdb.NewTransactionAt(uint64(index), false), index: index}
+	view.grown, view.grownKnown = db.grownLocked(index)
+	return view, nil
 }
 
 // RecordsRead returns how many records all views have read since Open. It includes the old versions
@@ -125,10 +130,15 @@ func (r *ReadTxn) Iterate(prefix, after []byte, fn func(key, value []byte) bool)
 
 // Range is Iterate over the keys from first to last, both included.
 func (r *ReadTxn) Range(first, last []byte, fn func(key, value []byte) bool) error {
-	return r.iterate(span{start: first, last: last}, fn)
+	common := 0 // with a prefix, Badger opens only the tables that may hold the keys
+	for common < min(len(first), len(last)) && first[common] == last[common] {
+		common++
+	}
+	return r.iterate(span{start: first, prefix: first[:common], last: last}, fn)
 }
 
 func (r *ReadTxn) iterate(keys span, fn func(key, value []byte) bool) error {
+	keys.gaps = gapScan{index: &r.gen.gaps, oldest: r.index, newest: r.index}
 	var visited int64
 	skipped, err := iterate(r.txn, keys, nil, func(key, value []byte) bool {
 		visited++
@@ -235,15 +245,19 @@ const skipAfter = 16
 
 // newestVersions calls fn with the newest version that txn sees of each key that has the prefix in
 // opts and is not below start, in ascending order, until fn returns false. A deleted key appears as
-// its tombstone. It returns the number of older versions that it skipped.
-func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, fn func(*badger.Item) (bool, error)) (skipped int64, err error) {
+// its tombstone, unless it lies in a known gap. It returns the number of older versions that it
+// skipped.
+func newestVersions(
+	txn *badger.Txn, opts badger.IteratorOptions, start []byte, gaps gapScan, fn func(*badger.Item) (bool, error),
+) (skipped int64, err error) {
+	defer gaps.endRun()
 	opts.AllVersions = true
 	opts.PrefetchValues = false // values are stored with their keys in the LSM tree
 	it := txn.NewIterator(opts)
 	defer it.Close()
 	var last []byte
 	older := 0 // skipped versions of last
-	for it.Seek(start); it.Valid(); it.Next() {
+	for it.Seek(start); it.Valid(); {
 		item := it.Item()
 		for bytes.Equal(item.Key(), last) {
 			skipped++
@@ -261,13 +275,23 @@ func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, 
 		if more, err := fn(item); err != nil || !more {
 			return skipped, err
 		}
+		if !item.IsDeletedOrExpired() {
+			gaps.endRun()
+		} else if end := gaps.tombstone(last); end != nil {
+			it.Seek(end)
+			continue
+		}
+		it.Next()
 	}
 	return skipped, nil
 }
 
 // span is the range of keys that have the prefix and lie from start to last. A nil last is
 // unbounded.
-type span struct{ start, prefix, last []byte }
+type span struct {
+	start, prefix, last []byte
+	gaps                gapScan // zero for scans that verify the state, which must step over everything
+}
 
 // iterate merges txn's keys with over, whose changes win, and calls fn in key order. over is
 // ascending and within the same span. It returns how many old versions and tombstones it skipped.
@@ -278,7 +302,7 @@ func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value 
 	}
 	emit := func(o overlaidKey) bool { return o.gone || fn([]byte(o.key), o.value) }
 	markers, ended := int64(0), false
-	skipped, err = newestVersions(txn, badger.IteratorOptions{Prefix: keys.prefix}, start, func(item *badger.Item) (bool, error) {
+	skipped, err = newestVersions(txn, badger.IteratorOptions{Prefix: keys.prefix}, start, keys.gaps, func(item *badger.Item) (bool, error) {
 		key := item.Key()
 		if keys.last != nil && bytes.Compare(key, keys.last) > 0 {
 			return false, nil

@@ -272,7 +272,7 @@ func (r *renewal) round(ctx context.Context, withJournal bool) (changed int64, e
 	batch := r.batch(rec)
 	defer batch.Cancel()
 	sum, keys := r.at.hash, r.at.keys
-	_, err = newestVersions(view.txn, badger.IteratorOptions{SinceTs: uint64(r.at.index)}, []byte{internalPrefix + 1}, func(item *badger.Item) (bool, error) {
+	_, err = newestVersions(view.txn, badger.IteratorOptions{SinceTs: uint64(r.at.index)}, []byte{internalPrefix + 1}, gapScan{}, func(item *badger.Item) (bool, error) {
 		key := item.KeyCopy(nil)
 		before, found, err := getCopy(written, key)
 		if err != nil {
@@ -482,6 +482,7 @@ func (r *renewal) replayJournal(ctx context.Context, mayEnd bool) (ended bool, e
 func (r *renewal) switchOver() {
 	db, rec := r.db, r.at
 	db.w.last = rec
+	r.next.gaps.begin(rec.index)
 	db.mu.Lock()
 	db.gen = r.next
 	db.visible.Store(&rec)

@@ -22,6 +22,9 @@ const (
 	scrubPause = 10 * time.Second
 	// hashEvery is how often it also verifies the state hash.
 	hashEvery = 24 * time.Hour
+	// hashWithin is how long that may take. Its view keeps Badger from dropping history, so a large
+	// state gets more than the scrubber's share of a CPU.
+	hashWithin = 45 * time.Minute
 )
 
 // Scrub scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
@@ -37,7 +40,7 @@ func (db *DB) Scrub(ctx context.Context) {
 		}
 		if time.Since(hashed) > hashEvery {
 			hashed = time.Now()
-			if err := db.verifyHash(ctx, &throttle{sleepRatio: scrubSleepRatio}); err != nil {
+			if err := db.verifyHash(ctx, &throttle{sleepRatio: scrubSleepRatio, steps: db.Keys(), within: hashWithin}); err != nil {
 				return
 			}
 		}

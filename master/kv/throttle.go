@@ -13,6 +13,12 @@ type throttle struct {
 	sleepRatio int
 	calls      int
 	since      time.Time // start of the current slice
+
+	// If steps is not 0, the throttle sleeps less where necessary to finish so many steps within
+	// the duration.
+	steps  uint64
+	within time.Duration
+	began  time.Time
 }
 
 // workSlice is how long a scan works before it sleeps. It is short, so that other goroutines do not
@@ -29,15 +35,25 @@ func (p *throttle) step(ctx context.Context) error {
 	}
 	now := time.Now()
 	if p.since.IsZero() {
-		p.since = now
+		p.since, p.began = now, now
 	}
 	worked := now.Sub(p.since)
 	if worked < workSlice {
 		return nil
 	}
-	if err := async.Sleep(ctx, worked*time.Duration(p.sleepRatio)); err != nil {
+	if err := async.Sleep(ctx, p.pause(worked, now.Sub(p.began))); err != nil {
 		return err
 	}
 	p.since = time.Now()
 	return nil
+}
+
+// pause returns how long to sleep after a slice of work, when the scan has run for elapsed.
+func (p *throttle) pause(worked, elapsed time.Duration) time.Duration {
+	pause := worked * time.Duration(p.sleepRatio)
+	if p.steps == 0 {
+		return pause
+	}
+	due := time.Duration(float64(p.within) * float64(p.calls) / float64(p.steps))
+	return max(0, min(pause, due-elapsed))
 }

@@ -19,6 +19,7 @@ const maxOverlayBytes = 8 << 20
 type writer struct {
 	index       dfs.Index     // newest committed index
 	last        appliedRecord // newest record handed to Badger
+	grown       int64         // sizeTracker.grown as of last
 	group       *overlay      // changes committed since last
 	pending     *overlay      // changes handed to Badger since the last Flush
 	recent      *writerCache  // recently read or committed keys
@@ -53,7 +54,7 @@ func (f *firstError) get() error {
 }
 
 func (w *writer) start(rec appliedRecord) {
-	w.index, w.last = rec.index, rec
+	w.index, w.last, w.grown = rec.index, rec, 0
 	w.group, w.pending = newOverlay(), newOverlay()
 	w.recent = newWriterCache(rec.index)
 	w.txn = &Txn{own: newOverlay()}
@@ -220,7 +221,8 @@ func (t *Txn) Iterate(prefix, after []byte, fn func(key, value []byte) bool) err
 		return err
 	}
 	start := lowerBound(prefix, after)
-	skipped, err := iterate(base, span{start: start, prefix: prefix}, t.overlaid(start, prefix), fn)
+	gaps := gapScan{index: &t.db.w.gen.gaps, oldest: t.db.Applied(), newest: t.db.w.last.index}
+	skipped, err := iterate(base, span{start: start, prefix: prefix, gaps: gaps}, t.overlaid(start, prefix), fn)
 	t.db.growth.skipped.Add(skipped)
 	if err != nil {
 		return t.db.fail(err)
@@ -366,6 +368,7 @@ func (db *DB) write() error {
 			rec.hash = rec.hash.minus(before.sum)
 			rec.keys--
 			grown.replace(k, before.value)
+			w.grown -= pairBytes(k, before.value)
 		}
 		after := cachedValue{change: c}
 		switch {
@@ -374,6 +377,10 @@ func (db *DB) write() error {
 			rec.hash = rec.hash.plus(after.sum)
 			rec.keys++
 			grown.add(k, c.value)
+			w.grown += pairBytes(k, c.value)
+			if before.gone {
+				w.gen.gaps.create(key, rec.index)
+			}
 			sealed := seal(k, c.value)
 			w.journal.add(k, sealed)
 			err = btxn.SetEntry(badger.NewEntry(k, sealed))
@@ -436,7 +443,10 @@ func (db *DB) Flush() error {
 	}
 	if w.last.index != db.visible.Load().index {
 		rec := w.last
+		db.mu.Lock()
 		db.visible.Store(&rec)
+		db.size.grown = w.grown
+		db.mu.Unlock()
 	}
 	w.group.reset()
 	w.pending.reset()
