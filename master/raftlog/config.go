@@ -36,6 +36,12 @@ type State interface {
 	// WriteSnapshot streams the state as of index. The same index always gives the same bytes. The
 	// stream verifies itself when read back.
 	WriteSnapshot(ctx context.Context, index dfs.Index, w io.Writer) error
+	// SnapshotSize returns the size of that stream. It may return slightly more if readers ignore
+	// what follows the stream.
+	SnapshotSize(ctx context.Context, index dfs.Index) (int64, error)
+	// StageSnapshot loads and verifies a stream without changing the state, and returns its index.
+	// FSM.Restore accepts the result in place of the stream. Closing it discards it.
+	StageSnapshot(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error)
 }
 
 // Config configures a Node. Fields without a stated default are required.

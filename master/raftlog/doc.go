@@ -36,7 +36,8 @@
 // A snapshot is O(1): State.SyncTo, then a record {index, term, configuration} on disk. The state
 // at that index stays pinned in the state machine's store, and is streamed from there when a
 // follower needs it. Raft then drops log entries up to the record at most. The newest
-// TrailingEntries stay if there are followers.
+// TrailingEntries stay if there are followers. The follower loads the stream while it arrives, and
+// does not store it (sink.go).
 //
 // In addition, when the log has grown by CheckpointBytes and by the size of the last checkpoint,
 // the node streams the state into a checkpoint file, and keeps the log from that checkpoint on.

@@ -115,8 +115,10 @@ func (m *stateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	return &localSnapshot{fsm: m, index: index}, nil
 }
 
-// Restore replaces the state by a snapshot from the leader.
-func (m *stateMachine) Restore(r io.ReadCloser) error {
+// Restore replaces the state by the snapshot from the leader that the sink has staged. Raft's own
+// reader, which it closes itself, is empty.
+func (m *stateMachine) Restore(io.ReadCloser) error {
+	r := m.snaps.swapStaged(nil)
 	if err := m.latch.err(); err != nil {
 		return errors.Join(err, r.Close())
 	}
@@ -130,11 +132,8 @@ func (m *stateMachine) Restore(r io.ReadCloser) error {
 		}
 		return m.latch.fail(err)
 	}
-	if got := m.cfg.State.Applied(); got > rec.state {
+	if got := m.cfg.State.Applied(); got != rec.state {
 		return m.latch.fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot of index %d restored the state to index %d", rec.index, got))
-	}
-	if err := m.snaps.loaded(m.cfg.State.Applied()); err != nil {
-		return m.latch.fail(err)
 	}
 	if err := m.snaps.finishSnapshot(); err != nil {
 		return m.latch.fail(err)

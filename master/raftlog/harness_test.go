@@ -114,6 +114,19 @@ func (s *listState) WriteSnapshot(_ context.Context, index dfs.Index, w io.Write
 	return err
 }
 
+func (s *listState) SnapshotSize(ctx context.Context, index dfs.Index) (int64, error) {
+	var size counter
+	err := s.WriteSnapshot(ctx, index, &size)
+	return size.n, err
+}
+
+func (s *listState) StageSnapshot(_ context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
+	var stream bytes.Buffer
+	loaded := newListState()
+	err := loaded.Restore(io.NopCloser(io.TeeReader(r, &stream)))
+	return loaded.Applied(), io.NopCloser(&stream), err
+}
+
 func (s *listState) Restore(r io.ReadCloser) error {
 	b, err := io.ReadAll(r)
 	if err = errors.Join(err, r.Close()); err != nil {

@@ -88,8 +88,9 @@ func (n *Node) finishRecovery() error {
 	return n.latch.err()
 }
 
-// takeReceived loads a snapshot from the leader that was received but not installed before the last
-// shutdown. It drops a damaged one as if it had never arrived.
+// takeReceived handles a snapshot from the leader that was received but not installed before the
+// last shutdown. It loads a stream that an earlier release stored. It drops a damaged one, or one
+// that was only staged, as if it had never arrived.
 func (n *Node) takeReceived(ctx context.Context) error {
 	rec, ok := n.snaps.newest()
 	if !ok || !rec.received || n.cfg.State.Applied() >= rec.state {
@@ -101,6 +102,9 @@ func (n *Node) takeReceived(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if rec.size == 0 {
+		return errors.Join(r.Close(), n.snaps.dropReceived())
 	}
 	if err := n.cfg.FSM.Restore(readCloser{&ctxReader{ctx, r}, r}); err != nil {
 		if ctx.Err() != nil || !errors.Is(err, dfserr.ErrCorrupt) && !errors.Is(err, dfserr.ErrFormat) || n.cfg.State.Applied() >= rec.state {

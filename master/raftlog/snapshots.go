@@ -26,7 +26,8 @@ import (
 // snapshotStore implements raft.SnapshotStore. Directory snap contains
 //
 //	rec-<index>    a snapshot's record: Raft's metadata, and which index of the state it stands for
-//	recv-<index>   the stream of a snapshot that came from the leader, until the state has it
+//	recv-<index>   marks a snapshot from the leader until the state has it; see sink. It is empty,
+//	               except that earlier releases stored the stream in it.
 //	ckpt-<index>   the newest checkpoint: the state's stream as of that index
 //
 // and *.tmp files that are being written. A local snapshot is only a record; for a follower it is
@@ -48,12 +49,13 @@ type snapshotStore struct {
 	finishing sync.Mutex // held while a snapshot is made the newest; acquired before mu
 
 	mu         sync.Mutex
-	records    []record  // ascending. Guarded by mu.
-	pinned     dfs.Index // pinned in state, 0 for none. Guarded by mu.
-	checkpoint dfs.Index // newest, 0 for none. Guarded by mu.
-	ckptBytes  int64     // its size. Guarded by mu.
-	logBytes   int64     // log.appended at the checkpoint's index; negative if that precedes the opening of the log. Guarded by mu.
-	retryAt    time.Time // earliest time of the next checkpoint. Guarded by mu.
+	records    []record      // ascending. Guarded by mu.
+	staged     io.ReadCloser // the newest record's state until it is installed, or nil. Guarded by mu.
+	pinned     dfs.Index     // pinned in state, 0 for none. Guarded by mu.
+	checkpoint dfs.Index     // newest, 0 for none. Guarded by mu.
+	ckptBytes  int64         // its size. Guarded by mu.
+	logBytes   int64         // log.appended at the checkpoint's index; negative if that precedes the opening of the log. Guarded by mu.
+	retryAt    time.Time     // earliest time of the next checkpoint. Guarded by mu.
 }
 
 // record is the metadata of one snapshot.
@@ -62,8 +64,8 @@ type record struct {
 	state       dfs.Index
 	conf        []byte // raft.EncodeConfiguration
 	confIndex   uint64
-	received    bool  // the stream is, or was, in recv-<index>
-	size        int64 // size of that stream
+	received    bool  // it came from the leader
+	size        int64 // size of the stream in recv-<index>
 }
 
 const (
@@ -317,7 +319,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{r.meta()}, nil
 }
 
-// Create starts a snapshot. If Raft writes to the sink, it stores a stream from the leader.
+// Create starts a snapshot. If Raft writes to the sink, it loads a stream from the leader.
 // Otherwise it becomes a record of the local state.
 func (s *snapshotStore) Create(
 	_ raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport,
@@ -326,100 +328,6 @@ func (s *snapshotStore) Create(
 		return nil, err
 	}
 	return &sink{store: s, rec: record{index: index, term: term, conf: raft.EncodeConfiguration(conf), confIndex: confIndex}}, nil
-}
-
-// sink writes one snapshot. It belongs to one goroutine.
-type sink struct {
-	store *snapshotStore
-	rec   record
-	local bool // Persist has run
-	f     vfs.File
-	done  bool
-}
-
-// ID returns the name under which Open will find the snapshot.
-func (k *sink) ID() string { return fileName(recordPrefix, k.rec.index) }
-
-func (k *sink) tmp() string { return fileName(receivedPrefix, k.rec.index) + tmpSuffix }
-
-// Write appends to the stream of a received snapshot.
-func (k *sink) Write(p []byte) (int, error) {
-	s := k.store
-	if err := s.latch.err(); err != nil {
-		return 0, err
-	}
-	if k.f == nil {
-		f, err := s.fs.OpenFile(path.Join(s.dir, k.tmp()), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err != nil {
-			return 0, s.latch.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "receive snapshot: %v", err))
-		}
-		k.f = f
-	}
-	n, err := k.f.WriteAt(p, k.rec.size)
-	k.rec.size += int64(n)
-	if err != nil {
-		return n, s.latch.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "receive snapshot: %v", err))
-	}
-	return n, nil
-}
-
-// Cancel forgets the snapshot.
-func (k *sink) Cancel() error {
-	if k.done {
-		return nil
-	}
-	k.done = true
-	if k.f == nil {
-		return nil
-	}
-	return errors.Join(k.f.Close(), k.store.remove(k.tmp()))
-}
-
-// Close makes the snapshot durable and the newest one.
-func (k *sink) Close() error {
-	if k.done {
-		return nil
-	}
-	k.done = true
-	s := k.store
-	if !k.local && k.f == nil {
-		return dfserr.Errorf(dfserr.ErrInvalid, "snapshot of index %d is empty", k.rec.index)
-	}
-	if err := s.latch.err(); err != nil {
-		return err
-	}
-	s.finishing.Lock()
-	defer s.finishing.Unlock()
-	if rec, _ := s.newest(); k.local && rec.index > k.rec.index {
-		return dfserr.Errorf(dfserr.ErrUnavailable,
-			"snapshot of index %d: a snapshot of index %d has arrived from the leader in the meantime", k.rec.index, rec.index)
-	}
-	return s.latch.fail(k.finish())
-}
-
-func (k *sink) finish() error {
-	s := k.store
-	if k.f != nil {
-		k.rec.received, k.rec.state = true, dfs.Index(k.rec.index)
-		err := errors.Join(k.f.Sync(), k.f.Close())
-		if err == nil {
-			err = s.fs.Rename(path.Join(s.dir, k.tmp()), path.Join(s.dir, fileName(receivedPrefix, k.rec.index)))
-		}
-		if err != nil {
-			return dfserr.Errorf(dfserr.ErrDiskFailed, "receive snapshot: %v", err)
-		}
-	}
-	if err := writeDurable(s.fs, s.dir, fileName(recordPrefix, k.rec.index), k.rec.encode()); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	s.records = slices.DeleteFunc(s.records, func(r record) bool { return r.index == k.rec.index })
-	s.records = append(s.records, k.rec)
-	s.mu.Unlock()
-	if k.rec.received {
-		return nil // keep the older record until this one is installed; see finishSnapshot
-	}
-	return s.finishSnapshot()
 }
 
 // loaded records the state index that the newest snapshot produced. It is below Raft's index if the
@@ -468,10 +376,19 @@ func (s *snapshotStore) finishSnapshot() error {
 			return err
 		}
 	}
-	return s.remove(fileName(receivedPrefix, newest.index))
+	if !newest.received {
+		return nil
+	}
+	if err := s.remove(fileName(receivedPrefix, newest.index)); err != nil {
+		return err
+	}
+	if err := s.fs.SyncDir(s.dir); err != nil { // an acknowledged snapshot must never be dropped
+		return dfserr.Errorf(dfserr.ErrDiskFailed, "raft snapshots: %v", err)
+	}
+	return nil
 }
 
-// dropReceived removes the newest record, whose stream turned out to be damaged.
+// dropReceived removes the newest record, whose state was not installed.
 func (s *snapshotStore) dropReceived() error {
 	s.mu.Lock()
 	n := len(s.records)
@@ -524,21 +441,25 @@ func (s *snapshotStore) openReceived(r record) (io.ReadCloser, error) {
 }
 
 // stream streams the state as of a record. Raft announces the size first, so the stream is
-// generated twice, with identical bytes.
+// padded with zeros to the size that State predicts.
 func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if uint64(r.state) != r.index && r.state == 0 {
 		return nil, nil, dfserr.Errorf(dfserr.ErrNotExist, "snapshot of index %d has no state", r.index)
 	}
-	var count counter
-	if err := s.state.WriteSnapshot(s.ctx, r.state, &count); err != nil {
+	var err error
+	if r.size, err = s.state.SnapshotSize(s.ctx, r.state); err != nil {
 		return nil, nil, fmt.Errorf("measure snapshot of index %d: %w", r.index, err)
 	}
-	r.size = count.n
 	pr, pw := io.Pipe()
 	s.wg.Add(1)
 	go func() {
 		defer s.wg.Done()
-		_ = pw.CloseWithError(s.state.WriteSnapshot(s.ctx, r.state, pw)) // always nil
+		var sent counter
+		err := s.state.WriteSnapshot(s.ctx, r.state, io.MultiWriter(pw, &sent))
+		if err == nil && sent.n < r.size {
+			_, err = pw.Write(make([]byte, r.size-sent.n))
+		}
+		_ = pw.CloseWithError(err) // always nil
 	}()
 	return r.meta(), pr, nil
 }
@@ -547,6 +468,9 @@ func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, err
 func (s *snapshotStore) close() {
 	s.stop()
 	s.wg.Wait()
+	if err := s.swapStaged(nil).Close(); err != nil {
+		s.logger.Warn("cannot remove a snapshot from the leader until the next start", "error", err)
+	}
 	s.mu.Lock()
 	unpin := s.pinned
 	s.pinned = 0
