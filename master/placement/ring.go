@@ -85,7 +85,7 @@ func comparePoints(a, b point) int {
 // server.
 func NewRing(nodes []Node, opts Options) *Ring { return (&Ring{}).with(sortedNodes(nodes), opts) }
 
-// With returns the ring that NewRing would build for nodes. It is much faster if r has most of them.
+// With returns the ring that NewRing would build for nodes, reusing the virtual nodes of r.
 func (r *Ring) With(nodes []Node, opts Options) *Ring { return r.with(sortedNodes(nodes), opts) }
 
 // with returns the ring that NewRing would build for nodes, which must be sorted by ID. It computes

@@ -77,8 +77,8 @@ func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int
 	return c
 }
 
-// tryPlace is place with the present ring. Unless final is set, it does nothing and returns false if
-// the ring is outdated and either is quick to build or has too few servers for the chunk.
+// tryPlace is place with the present ring. Unless final is set, it does nothing and returns false
+// if the ring is outdated and either is quick to build or has too few servers for the chunk.
 func (f *fleet) tryPlace(req placement.Request, final bool) (choice, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
