@@ -49,6 +49,8 @@ const MaxPerCommand = 2048
 type Env struct {
 	Now   int64     // the command's time, nanoseconds since the Unix epoch
 	Index dfs.Index // the command's index, which becomes the version of the configurations that it creates
+	// MaxDeleted bounds the chunks that one Truncate deletes. Zero means MaxPerCommand.
+	MaxDeleted int
 }
 
 // File is the part of a regular file's inode that says where its bytes are. Inline is shared and

@@ -1,6 +1,8 @@
 package chunks
 
 import (
+	"cmp"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -13,7 +15,7 @@ const holeProbe = 16
 //
 // Extending changes only the length. Shrinking deletes the chunks beyond the new end. The chunk
 // that contains the new end gets a new version and a pending truncation, so that the removed bytes
-// never reappear. If more than MaxPerCommand chunks must go, Truncate deletes the last ones, sets
+// never reappear. If more than env.MaxDeleted chunks must go, Truncate deletes the last ones, sets
 // the length to what remains (at least the wanted length) and sets more; the caller then repeats
 // the call.
 //
@@ -90,8 +92,9 @@ func (f *File) exact(tailLength int64) int64 {
 // dropFrom deletes a file's chunks from index keep on, and updates f.Chunks. If there are too many
 // for one command it deletes the last ones. It reports whether it deleted all.
 func dropFrom(tx Txn, env Env, f *File, keep int64) (bool, error) {
-	from := max(keep, f.Chunks-MaxPerCommand)
-	refs, _, err := list(tx, f.Inode, from, MaxPerCommand)
+	limit := cmp.Or(env.MaxDeleted, MaxPerCommand)
+	from := max(keep, f.Chunks-int64(limit))
+	refs, _, err := list(tx, f.Inode, from, limit)
 	if err != nil {
 		return false, err
 	}

@@ -353,6 +353,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.settings(c.Settings)
 	case *dfsv1.Command_Format:
 		return o.format(c.Format)
+	case *dfsv1.Command_IndexChunks:
+		return o.indexChunks()
 	case *dfsv1.Command_Level:
 		return o.raiseLevel(c.Level)
 	}
@@ -367,7 +369,13 @@ type op struct {
 	cmd *dfsv1.Command
 }
 
-func (o op) chunkEnv() chunks.Env { return chunks.Env{Now: o.env.Now, Index: o.env.Index} }
+func (o op) chunkEnv() chunks.Env {
+	env := chunks.Env{Now: o.env.Now, Index: o.env.Index}
+	if o.t.rules.serverIndex {
+		env.MaxDeleted = maxDeletedChunks
+	}
+	return env
+}
 
 // attrs returns a result with an inode's attributes.
 func attrs(id dfs.InodeID, n *namespace.Inode) *dfsv1.Result {

@@ -91,7 +91,11 @@ func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bo
 			return false, nil
 		}
 	case n.IsRegular() && n.Chunks > 0:
-		_, next, err := chunks.Reclaim(s.t, s.chunkEnv(), id, orphan.ChunksGone, max(1, s.keysLeft()/keysOfChunk))
+		keys := keysOfChunk
+		if s.t.rules.serverIndex {
+			keys += dfs.MaxReplication
+		}
+		_, next, err := chunks.Reclaim(s.t, s.chunkEnv(), id, orphan.ChunksGone, max(1, s.keysLeft()/keys))
 		if err != nil {
 			return false, err
 		}

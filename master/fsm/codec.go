@@ -37,6 +37,8 @@ func encode(v any) ([]byte, error) {
 		m = recordProto(v)
 	case fileChunk:
 		m = &dfsv1.ChunkRef{Chunk: uint64(v)}
+	case indexEntry:
+		return []byte{}, nil
 	case xattrValue:
 		m = &dfsv1.Xattr{Value: v}
 	case namespace.Orphan:
@@ -95,6 +97,8 @@ func decode(key, value []byte) (any, error) {
 			return bad(err)
 		}
 		return fileChunk(m.GetChunk()), nil
+	case kindReplica:
+		return indexEntry{}, nil
 	case kindXattr:
 		var m dfsv1.Xattr
 		if err := proto.Unmarshal(value, &m); err != nil {
@@ -143,6 +147,8 @@ func decode(key, value []byte) (any, error) {
 		m = &dfsv1.Counters{}
 	case string(key) == string(keyClock):
 		m = &dfsv1.ClockRecord{}
+	case string(key) == string(keyServerIndex):
+		m = &dfsv1.ServerIndexRecord{}
 	case string(key) == string(keyUsed):
 		m = &dfsv1.UsedRecord{}
 	case string(key) == string(keyCluster):

@@ -503,7 +503,7 @@ func TestBigTruncateResumes(t *testing.T) {
 	s := m.openSession(1)
 	f := m.mkfile("/", "f")
 	var batch []*raft.Log
-	for i := range int64(chunks.MaxPerCommand + 10) {
+	for i := range int64(maxDeletedChunks + 10) {
 		batch = append(batch, m.entry(addChunkCmd(f, i, 0, 1, 2, 3)))
 	}
 	m.fsm.ApplyBatch(batch)

@@ -14,6 +14,7 @@ const (
 	kindDentry     = 'd' // d/<parent><name>
 	kindFile       = 'c' // c/<inode><n>
 	kindChunk      = 'k' // k/<chunk>
+	kindReplica    = 'e' // e/<server><chunk>
 	kindXattr      = 'x' // x/<inode><name>
 	kindSession    = 's' // s/<session>
 	kindNonce      = 'n' // n/<nonce>
@@ -29,16 +30,17 @@ const (
 const prefixLen = 2
 
 var (
-	keyCounters = []byte("z/counters")
-	keyCluster  = []byte("z/cluster")
-	keyClock    = []byte("z/clock")
-	keyUsed     = []byte("z/used")
-	keyServers  = []byte("z/server/")
-	keyMasters  = []byte("z/master/")
-	keyKeys     = []byte("z/key/")
-	keyTokens   = []byte("z/token/")
-	keyMembers  = []byte("z/member/")
-	keySettings = []byte("z/setting/")
+	keyCounters    = []byte("z/counters")
+	keyCluster     = []byte("z/cluster")
+	keyClock       = []byte("z/clock")
+	keyUsed        = []byte("z/used")
+	keyServerIndex = []byte("z/index")
+	keyServers     = []byte("z/server/")
+	keyMasters     = []byte("z/master/")
+	keyKeys        = []byte("z/key/")
+	keyTokens      = []byte("z/token/")
+	keyMembers     = []byte("z/member/")
+	keySettings    = []byte("z/setting/")
 )
 
 func appendID(b []byte, kind byte, id uint64) []byte {
@@ -56,6 +58,10 @@ func appendFileKey(b []byte, inode dfs.InodeID, index int64) []byte {
 }
 
 func appendChunkKey(b []byte, id dfs.ChunkID) []byte { return appendID(b, kindChunk, uint64(id)) }
+
+func appendReplicaKey(b []byte, server dfs.ServerID, id dfs.ChunkID) []byte {
+	return binary.BigEndian.AppendUint64(appendID(b, kindReplica, uint64(server)), uint64(id))
+}
 
 func appendXattrKey(b []byte, inode dfs.InodeID, name []byte) []byte {
 	return append(appendID(b, kindXattr, uint64(inode)), name...)

@@ -37,8 +37,10 @@ const (
 	// LevelReads added the condition AS_READ, refuses content for special files, and lets fallocate
 	// grow an append-only file.
 	LevelReads = dfs.LevelReads
+	// LevelServerIndex added the index from servers to chunks.
+	LevelServerIndex = 12
 	// Level is the highest apply level that this version supports.
-	Level = LevelReads
+	Level = LevelServerIndex
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -64,6 +66,8 @@ type rules struct {
 	manyGroups bool // a token's users may take more than MaxClientText bytes
 
 	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
+
+	serverIndex bool // changes of chunk records update the server index
 }
 
 func rulesOf(level uint32) rules {
@@ -75,6 +79,7 @@ func rulesOf(level uint32) rules {
 		writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
 		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
+		serverIndex: level >= LevelServerIndex,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
@@ -137,6 +142,9 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 	}
 	if r.GetLevel() > c.GetLevel() {
 		o.t.dirty.set(keyCluster, &dfsv1.ClusterRecord{ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel()})
+	}
+	if c.GetLevel() < LevelServerIndex && r.GetLevel() >= LevelServerIndex {
+		return &dfsv1.Result{}, o.t.beginServerIndex()
 	}
 	return &dfsv1.Result{}, nil
 }

@@ -114,6 +114,8 @@ func TestRules(t *testing.T) {
 		{"dfs.XattrValueMax", dfs.XattrValueMax, 65536},
 		{"dfs.XattrTotalMax", dfs.XattrTotalMax, 262_144},
 		{"dfs.ReplyWindow", dfs.ReplyWindow, 1024},
+		{"maxIndexKeys", maxIndexKeys, 2048},
+		{"maxDeletedChunks", maxDeletedChunks, 512},
 		{"chunks.MaxPerCommand", chunks.MaxPerCommand, 2048},
 		{"chunks.MaxCounts", chunks.MaxCounts, 1024},
 		{"locks.MaxPerFile", locks.MaxPerFile, 4096},

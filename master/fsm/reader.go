@@ -117,6 +117,27 @@ func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) 
 	return nil
 }
 
+// scanIDs is scan over keys that consist of one id.
+func (r *reader) scanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error {
+	var from []byte
+	if after > 0 {
+		from = appendID(nil, 0, after)[prefixLen:]
+	}
+	var inner error
+	err := r.scan(prefix, from, func(suffix []byte, value any) bool {
+		id, err := idAt(suffix, 0)
+		if err != nil {
+			inner = r.fail(err)
+			return false
+		}
+		return fn(id, value)
+	})
+	if err == nil {
+		err = inner
+	}
+	return err
+}
+
 // Inode returns an inode. It implements namespace.Reader.
 func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 	n, err := r.inode(id)

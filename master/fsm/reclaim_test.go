@@ -133,7 +133,7 @@ func TestRemovalResumes(t *testing.T) {
 	m.must(removeCmd("/", "big", dfsv1.RemoveRequest_FILE))
 	for i := 1; i <= 4; i++ {
 		m.must(reclaimCmd(20, []uint64{dir}, files))
-		m.must(reclaimCmd(30, []uint64{big}, nil))
+		m.must(reclaimCmd(10*(keysOfChunk+dfs.MaxReplication), []uint64{big}, nil))
 		m.inView(func(v *View) {
 			o, _, err := v.Orphan(dfs.InodeID(dir))
 			left := m.entries(dir)

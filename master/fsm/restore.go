@@ -358,6 +358,9 @@ func (p *restorer) pair(key, value []byte) error {
 	if err := p.flush(key); err != nil {
 		return err
 	}
+	if key[0] == kindReplica || bytes.Equal(key, keyServerIndex) {
+		return nil // the restore changes chunk records, so the leader builds the server index again
+	}
 	var changed any
 	switch key[0] {
 	case kindSession, kindNonce, kindReply, kindLocks, kindMark:

@@ -26,6 +26,8 @@ const (
 	maxUnlockBytes   = 1 << 19 // weight of remaining locks that one EndSessionCommand rewrites; one file may exceed it
 	maxSettingsBytes = 1 << 16 // size of a SettingsCommand
 	maxItems         = 4096    // inodes in a ReclaimCommand, items in a GarbageDoneCommand
+	maxIndexKeys     = 2048    // keys that one IndexChunksCommand adds, plus those of the last record
+	maxDeletedChunks = 512     // chunks that one truncation deletes in one command, with their keys in the server index
 )
 
 // weight is the size of a change for the limits on the bytes that a command writes.

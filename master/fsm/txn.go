@@ -190,11 +190,13 @@ func (t *txn) SetTotals(n namespace.Totals) {
 }
 
 func (t *txn) SetChunk(id dfs.ChunkID, r chunks.Record) {
+	t.updateServerIndex(id, r.Replicas)
 	t.buf = appendChunkKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &r)
 }
 
 func (t *txn) DeleteChunk(id dfs.ChunkID) {
+	t.updateServerIndex(id, nil)
 	t.buf = appendChunkKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }

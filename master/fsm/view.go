@@ -230,27 +230,6 @@ func (v *View) LastConfig(inode dfs.InodeID) (*dfsv1.ChunkConfig, error) {
 	return configs[0], nil
 }
 
-// scanIDs is scan over keys that consist of one id.
-func (v *View) scanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error {
-	var from []byte
-	if after > 0 {
-		from = appendID(nil, 0, after)[prefixLen:]
-	}
-	var inner error
-	err := v.scan(prefix, from, func(suffix []byte, value any) bool {
-		id, err := idAt(suffix, 0)
-		if err != nil {
-			inner = v.fail(err)
-			return false
-		}
-		return fn(id, value)
-	})
-	if err == nil {
-		err = inner
-	}
-	return err
-}
-
 // Chunks calls fn with the records of chunks with ids above after, ascending, until it returns
 // false. The records are shared.
 func (v *View) Chunks(after dfs.ChunkID, fn func(id dfs.ChunkID, r *chunks.Record) bool) error {

@@ -66,6 +66,7 @@ type Command struct {
 	//	*Command_Master
 	//	*Command_Lock
 	//	*Command_Used
+	//	*Command_IndexChunks
 	//	*Command_Token
 	//	*Command_Join
 	//	*Command_Expel
@@ -467,6 +468,15 @@ func (x *Command) GetUsed() *UsedCommand {
 	return nil
 }
 
+func (x *Command) GetIndexChunks() *IndexChunksCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_IndexChunks); ok {
+			return x.IndexChunks
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetToken() *TokenCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Token); ok {
@@ -711,6 +721,10 @@ type Command_Used struct {
 	Used *UsedCommand `protobuf:"bytes,65,opt,name=used,proto3,oneof"`
 }
 
+type Command_IndexChunks struct {
+	IndexChunks *IndexChunksCommand `protobuf:"bytes,66,opt,name=index_chunks,json=indexChunks,proto3,oneof"`
+}
+
 type Command_Token struct {
 	Token *TokenCommand `protobuf:"bytes,70,opt,name=token,proto3,oneof"`
 }
@@ -806,6 +820,8 @@ func (*Command_Master) isCommand_Op() {}
 func (*Command_Lock) isCommand_Op() {}
 
 func (*Command_Used) isCommand_Op() {}
+
+func (*Command_IndexChunks) isCommand_Op() {}
 
 func (*Command_Token) isCommand_Op() {}
 
@@ -2034,6 +2050,43 @@ func (x *LevelCommand) GetLevel() uint32 {
 	return 0
 }
 
+// IndexChunksCommand adds the next chunk records to the server index, from apply level 12.
+type IndexChunksCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexChunksCommand) Reset() {
+	*x = IndexChunksCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexChunksCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexChunksCommand) ProtoMessage() {}
+
+func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexChunksCommand.ProtoReflect.Descriptor instead.
+func (*IndexChunksCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+}
+
 // TokenCommand records a join token, with which new machines become members.
 type TokenCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2045,7 +2098,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2110,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2123,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -2101,7 +2154,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2166,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2179,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -2169,7 +2222,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2234,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2247,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -2221,7 +2274,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2233,7 +2286,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2246,7 +2299,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -2269,7 +2322,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2334,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2347,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -2346,7 +2399,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2411,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2424,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -2545,7 +2598,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2610,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2650,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2662,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2702,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2714,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +2748,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xf3\x13\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xb4\x14\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2740,7 +2793,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05noted\x18: \x01(\v2\x14.dfs.v1.NotedCommandH\x00R\x05noted\x12/\n" +
 	"\x06master\x18; \x01(\v2\x15.dfs.v1.MasterCommandH\x00R\x06master\x12)\n" +
 	"\x04lock\x18< \x01(\v2\x13.dfs.v1.LockCommandH\x00R\x04lock\x12)\n" +
-	"\x04used\x18A \x01(\v2\x13.dfs.v1.UsedCommandH\x00R\x04used\x12,\n" +
+	"\x04used\x18A \x01(\v2\x13.dfs.v1.UsedCommandH\x00R\x04used\x12?\n" +
+	"\findex_chunks\x18B \x01(\v2\x1a.dfs.v1.IndexChunksCommandH\x00R\vindexChunks\x12,\n" +
 	"\x05token\x18F \x01(\v2\x14.dfs.v1.TokenCommandH\x00R\x05token\x12)\n" +
 	"\x04join\x18G \x01(\v2\x13.dfs.v1.JoinCommandH\x00R\x04join\x12,\n" +
 	"\x05expel\x18H \x01(\v2\x14.dfs.v1.ExpelCommandH\x00R\x05expel\x12/\n" +
@@ -2841,7 +2895,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x03 \x01(\rR\x03gid\"$\n" +
 	"\fLevelCommand\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"Z\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\x14\n" +
+	"\x12IndexChunksCommand\"Z\n" +
 	"\fTokenCommand\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12)\n" +
@@ -2902,7 +2957,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*Directories)(nil),             // 1: dfs.v1.Directories
@@ -2927,57 +2982,58 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*SettingsCommand)(nil),         // 20: dfs.v1.SettingsCommand
 	(*FormatCommand)(nil),           // 21: dfs.v1.FormatCommand
 	(*LevelCommand)(nil),            // 22: dfs.v1.LevelCommand
-	(*TokenCommand)(nil),            // 23: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 24: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 25: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 26: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 27: dfs.v1.LockCommand
-	(*Result)(nil),                  // 28: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 29: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 30: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 31: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 32: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 33: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 34: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 35: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 36: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 37: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 38: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 39: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 40: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 41: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 42: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 43: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 44: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 45: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 46: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 47: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 48: dfs.v1.RemoveKeyCommand
-	(*BehindRight)(nil),             // 49: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 50: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 51: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 52: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 53: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 54: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 55: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 56: dfs.v1.SettingRecord
+	(*IndexChunksCommand)(nil),      // 23: dfs.v1.IndexChunksCommand
+	(*TokenCommand)(nil),            // 24: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 25: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 26: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 27: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 28: dfs.v1.LockCommand
+	(*Result)(nil),                  // 29: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 30: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 31: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 32: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 33: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 34: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 35: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 36: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 37: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 38: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 39: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 40: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 41: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 42: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 43: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 44: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 45: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 46: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 47: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 48: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 49: dfs.v1.RemoveKeyCommand
+	(*BehindRight)(nil),             // 50: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 51: dfs.v1.MasterRecord
+	(*TokenRecord)(nil),             // 52: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 53: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 54: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 55: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 56: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 57: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	32, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	33, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	34, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	35, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	36, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	37, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	38, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	39, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	40, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	41, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	42, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	43, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	44, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	45, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	46, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	33, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	34, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	35, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	36, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	37, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	38, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	39, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	40, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	41, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	42, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	43, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	44, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	45, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	46, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	47, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
@@ -2998,33 +3054,34 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
 	18, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
 	19, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	27, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	28, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
 	17, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
-	23, // 37: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	24, // 38: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	25, // 39: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	26, // 40: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	47, // 41: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	48, // 42: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	1,  // 43: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	49, // 44: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	29, // 45: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	30, // 46: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	50, // 47: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	31, // 48: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	51, // 49: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	52, // 50: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	53, // 51: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	54, // 52: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	53, // 53: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	49, // 54: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	55, // 55: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	56, // 56: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	57, // [57:57] is the sub-list for method output_type
-	57, // [57:57] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	23, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
+	24, // 38: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	25, // 39: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	26, // 40: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	27, // 41: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	48, // 42: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	49, // 43: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	1,  // 44: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	50, // 45: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	30, // 46: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	31, // 47: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	51, // 48: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	32, // 49: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	52, // 50: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	53, // 51: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	54, // 52: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	55, // 53: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	54, // 54: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	50, // 55: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	56, // 56: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	57, // 57: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	58, // [58:58] is the sub-list for method output_type
+	58, // [58:58] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -3073,6 +3130,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Master)(nil),
 		(*Command_Lock)(nil),
 		(*Command_Used)(nil),
+		(*Command_IndexChunks)(nil),
 		(*Command_Token)(nil),
 		(*Command_Join)(nil),
 		(*Command_Expel)(nil),
@@ -3086,7 +3144,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

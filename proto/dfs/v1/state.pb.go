@@ -1182,6 +1182,59 @@ func (x *ClockRecord) GetTimeNs() int64 {
 	return 0
 }
 
+// ServerIndexRecord is the value under z/index, from apply level 12: how far the keys e/<server><chunk> have been built.
+type ServerIndexRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Complete      bool                   `protobuf:"varint,1,opt,name=complete,proto3" json:"complete,omitempty"` // every replica of every chunk record has its key
+	After         uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`       // otherwise: that holds for the chunks up to this id
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerIndexRecord) Reset() {
+	*x = ServerIndexRecord{}
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerIndexRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerIndexRecord) ProtoMessage() {}
+
+func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerIndexRecord.ProtoReflect.Descriptor instead.
+func (*ServerIndexRecord) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ServerIndexRecord) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *ServerIndexRecord) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
 // UsedRecord is the value under z/used, from apply level 10. It has at most one entry per UTC day, oldest first.
 type UsedRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1192,7 +1245,7 @@ type UsedRecord struct {
 
 func (x *UsedRecord) Reset() {
 	*x = UsedRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1257,7 @@ func (x *UsedRecord) String() string {
 func (*UsedRecord) ProtoMessage() {}
 
 func (x *UsedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1270,7 @@ func (x *UsedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
 func (*UsedRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UsedRecord) GetDays() []*DayUsed {
@@ -1241,7 +1294,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1306,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1319,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -1320,7 +1373,7 @@ type ServerRecord struct {
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1385,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1398,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -1408,7 +1461,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1420,7 +1473,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1433,7 +1486,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -1554,7 +1607,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1619,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1632,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -1671,7 +1724,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1736,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1749,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -1741,7 +1794,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1806,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1819,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -1839,7 +1892,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +1904,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +1917,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -1919,7 +1972,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +1984,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +1997,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -1993,7 +2046,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2058,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2071,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -2151,7 +2204,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"\bLockMark\"&\n" +
 	"\vClockRecord\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"1\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"E\n" +
+	"\x11ServerIndexRecord\x12\x1a\n" +
+	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\"1\n" +
 	"\n" +
 	"UsedRecord\x12#\n" +
 	"\x04days\x18\x01 \x03(\v2\x0f.dfs.v1.DayUsedR\x04days\"\xa4\x01\n" +
@@ -2248,7 +2304,7 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_state_proto_rawDescData
 }
 
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_dfs_v1_state_proto_goTypes = []any{
 	(*Inode)(nil),              // 0: dfs.v1.Inode
 	(*Dentry)(nil),             // 1: dfs.v1.Dentry
@@ -2264,23 +2320,24 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*HeldLock)(nil),           // 11: dfs.v1.HeldLock
 	(*LockMark)(nil),           // 12: dfs.v1.LockMark
 	(*ClockRecord)(nil),        // 13: dfs.v1.ClockRecord
-	(*UsedRecord)(nil),         // 14: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 15: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 16: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 17: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 18: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 19: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 20: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 21: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 22: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 23: dfs.v1.TokenRecord.Joined
-	(*DayUsed)(nil),            // 24: dfs.v1.DayUsed
+	(*ServerIndexRecord)(nil),  // 14: dfs.v1.ServerIndexRecord
+	(*UsedRecord)(nil),         // 15: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 16: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 17: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 18: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 19: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 20: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 21: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 22: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 23: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 24: dfs.v1.TokenRecord.Joined
+	(*DayUsed)(nil),            // 25: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	11, // 0: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
 	11, // 1: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	24, // 2: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	23, // 3: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	25, // 2: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	24, // 3: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
 	4,  // [4:4] is the sub-list for method output_type
 	4,  // [4:4] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
@@ -2300,7 +2357,7 @@ func file_dfs_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,163 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/planted"
+	"dfs/master/chunks"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The server index has a key e/<server><chunk> for each replica that a chunk record lists
+// (docs/design/metadata.md). From LevelServerIndex on, every change of a record updates it. Records
+// that are older, or that a restore has written, get their keys from IndexChunksCommand. The index
+// therefore never has a key too many, and lacks none once the record z/index says so.
+
+// indexEntry is the empty value under e/<server><chunk>.
+type indexEntry struct{}
+
+// updateServerIndex changes the index from the replicas in a chunk's stored record to the given
+// ones. SetChunk and DeleteChunk call it, so no command can forget it.
+func (t *txn) updateServerIndex(id dfs.ChunkID, replicas []dfs.ServerID) {
+	if !t.rules.serverIndex {
+		return
+	}
+	old, _, err := t.Chunk(id)
+	if err != nil {
+		return // fail has kept the error, which stops the replica
+	}
+	for _, s := range old.Replicas {
+		if !slices.Contains(replicas, s) && !planted.Bug("the server index keeps a dropped replica") {
+			t.buf = appendReplicaKey(t.buf[:0], s, id)
+			t.dirty.set(t.buf, nil)
+		}
+	}
+	for _, s := range replicas {
+		if !slices.Contains(old.Replicas, s) {
+			t.addToServerIndex(s, id)
+		}
+	}
+}
+
+func (t *txn) addToServerIndex(server dfs.ServerID, id dfs.ChunkID) {
+	t.buf = appendReplicaKey(t.buf[:0], server, id)
+	t.dirty.set(t.buf, indexEntry{})
+}
+
+// beginServerIndex runs when the level reaches LevelServerIndex. The index of a state without
+// chunks is complete at once.
+func (t *txn) beginServerIndex() error {
+	totals, err := t.ChunkTotals()
+	if err == nil && totals.Chunks == 0 {
+		t.dirty.set(keyServerIndex, &dfsv1.ServerIndexRecord{Complete: true})
+	}
+	return err
+}
+
+// indexChunks adds the next chunk records to the index. Result.More says that some are left.
+func (o op) indexChunks() (*dfsv1.Result, error) {
+	if !o.t.rules.serverIndex {
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "build the server index: the apply level is below %d", LevelServerIndex)
+	}
+	progress, err := o.t.serverIndex()
+	if err != nil || progress.GetComplete() {
+		return &dfsv1.Result{}, err
+	}
+	next := &dfsv1.ServerIndexRecord{Complete: true}
+	err = o.t.scanIDs([]byte{kindChunk, '/'}, progress.GetAfter(), func(id uint64, value any) bool {
+		for _, s := range value.(*chunks.Record).Replicas {
+			o.t.addToServerIndex(s, dfs.ChunkID(id))
+		}
+		if len(o.t.dirty.list) >= maxIndexKeys {
+			next = &dfsv1.ServerIndexRecord{After: id}
+		}
+		return next.GetComplete()
+	})
+	o.t.dirty.set(keyServerIndex, next)
+	return &dfsv1.Result{More: !next.GetComplete()}, err
+}
+
+// serverIndex returns the progress of building the index, or nil if that has not begun.
+func (r *reader) serverIndex() (*dfsv1.ServerIndexRecord, error) {
+	v, err := r.load(keyServerIndex)
+	progress, _ := v.(*dfsv1.ServerIndexRecord)
+	return progress, err
+}
+
+// ServerIndexComplete reports whether the server index has all replicas.
+func (v *View) ServerIndexComplete() (bool, error) {
+	progress, err := v.serverIndex()
+	return progress.GetComplete(), err
+}
+
+// ServerChunks calls fn with the ids above after that the index has for a server, ascending, until
+// it returns false. They are all chunks that list the server only if ServerIndexComplete holds.
+func (v *View) ServerChunks(server dfs.ServerID, after dfs.ChunkID, fn func(id dfs.ChunkID) bool) error {
+	from := appendReplicaKey(nil, server, after)
+	prefix := from[:prefixLen+8]
+	var inner error
+	err := v.kv.Iterate(prefix, from, func(key, _ []byte) bool {
+		var id uint64
+		id, inner = idAt(key, len(prefix))
+		return inner == nil && fn(dfs.ChunkID(id))
+	})
+	if err == nil {
+		err = inner
+	}
+	if err != nil {
+		return v.fail(err)
+	}
+	return nil
+}
+
+// CheckServerIndex compares the index with the chunk records, and returns ErrCorrupt for the first
+// difference. It reads all of both.
+func (v *View) CheckServerIndex() error {
+	progress, err := v.serverIndex()
+	if err != nil {
+		return err
+	}
+	var problem error
+	err = v.scan([]byte{kindReplica, '/'}, nil, func(suffix []byte, _ any) bool {
+		var id uint64
+		var r chunks.Record
+		if id, problem = idAt(suffix, 8); problem == nil {
+			r, _, problem = v.Chunk(dfs.ChunkID(id))
+		}
+		if problem != nil {
+			return false
+		}
+		if s := dfs.ServerID(binary.BigEndian.Uint64(suffix)); !slices.Contains(r.Replicas, s) {
+			problem = dfserr.Errorf(dfserr.ErrCorrupt, "the server index lists chunk %s on server %s, but the chunk's record does not", dfs.ChunkID(id), s)
+		}
+		return problem == nil
+	})
+	if err != nil {
+		return err
+	}
+	if problem != nil {
+		return problem
+	}
+	err = v.Chunks(0, func(id dfs.ChunkID, r *chunks.Record) bool {
+		if !progress.GetComplete() && uint64(id) > progress.GetAfter() {
+			return false
+		}
+		for _, s := range r.Replicas {
+			var entry any
+			if entry, problem = v.load(appendReplicaKey(nil, s, id)); entry == nil && problem == nil {
+				problem = dfserr.Errorf(dfserr.ErrCorrupt, "the server index lacks chunk %s on server %s", id, s)
+			}
+			if problem != nil {
+				return false
+			}
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	return problem
+}
