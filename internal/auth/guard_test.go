@@ -244,6 +244,7 @@ dfs.v1.Chunk   Probe          master
 dfs.v1.Chunk   Read           admin chunkserver client
 dfs.v1.Chunk   ReadPlan       admin client
 dfs.v1.Chunk   Stat           admin chunkserver client master
+dfs.v1.Chunk   StatReplicas   master
 dfs.v1.Chunk   Sync           admin client
 dfs.v1.Chunk   Write          admin client
 `

@@ -167,6 +167,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Chunk_Activate_FullMethodName:       {roles: masters},
 		dfsv1.Chunk_CopyReplica_FullMethodName:    {roles: masters},
 		dfsv1.Chunk_DeleteReplicas_FullMethodName: {roles: masters},
+		dfsv1.Chunk_StatReplicas_FullMethodName:   {roles: masters},
 
 		// Each call on this stream is checked separately.
 		"/dfs.rpc.Calls/Carry": {roles: []string{master, chunkserver, client, admin, monitor}},

@@ -1533,6 +1533,95 @@ func (x *ChunkStatReply) GetReplica() *ReplicaState {
 	return nil
 }
 
+type StatReplicasRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []uint64               `protobuf:"varint,1,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StatReplicasRequest) Reset() {
+	*x = StatReplicasRequest{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StatReplicasRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StatReplicasRequest) ProtoMessage() {}
+
+func (x *StatReplicasRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StatReplicasRequest.ProtoReflect.Descriptor instead.
+func (*StatReplicasRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *StatReplicasRequest) GetChunks() []uint64 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+type StatReplicasReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each of the first chunks of the request, in order. It is empty if the server has no usable replica.
+	Replicas      []*ReplicaState `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StatReplicasReply) Reset() {
+	*x = StatReplicasReply{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StatReplicasReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StatReplicasReply) ProtoMessage() {}
+
+func (x *StatReplicasReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StatReplicasReply.ProtoReflect.Descriptor instead.
+func (*StatReplicasReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *StatReplicasReply) GetReplicas() []*ReplicaState {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
 // Epoch says that the mutations of `version` begin at `first_seq`.
 type Epoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1544,7 +1633,7 @@ type Epoch struct {
 
 func (x *Epoch) Reset() {
 	*x = Epoch{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1645,7 @@ func (x *Epoch) String() string {
 func (*Epoch) ProtoMessage() {}
 
 func (x *Epoch) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1658,7 @@ func (x *Epoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
 func (*Epoch) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Epoch) GetVersion() uint64 {
@@ -1603,7 +1692,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1704,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1717,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PrepareRequest) GetConfig() *ChunkConfig {
@@ -1687,7 +1776,7 @@ type PrepareReply struct {
 
 func (x *PrepareReply) Reset() {
 	*x = PrepareReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1788,7 @@ func (x *PrepareReply) String() string {
 func (*PrepareReply) ProtoMessage() {}
 
 func (x *PrepareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1801,7 @@ func (x *PrepareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareReply.ProtoReflect.Descriptor instead.
 func (*PrepareReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PrepareReply) GetExists() bool {
@@ -1771,7 +1860,7 @@ type CatchUpRequest struct {
 
 func (x *CatchUpRequest) Reset() {
 	*x = CatchUpRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1872,7 @@ func (x *CatchUpRequest) String() string {
 func (*CatchUpRequest) ProtoMessage() {}
 
 func (x *CatchUpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1885,7 @@ func (x *CatchUpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatchUpRequest.ProtoReflect.Descriptor instead.
 func (*CatchUpRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CatchUpRequest) GetConfig() *ChunkConfig {
@@ -1850,7 +1939,7 @@ type CatchUpReply struct {
 
 func (x *CatchUpReply) Reset() {
 	*x = CatchUpReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1951,7 @@ func (x *CatchUpReply) String() string {
 func (*CatchUpReply) ProtoMessage() {}
 
 func (x *CatchUpReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1964,7 @@ func (x *CatchUpReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatchUpReply.ProtoReflect.Descriptor instead.
 func (*CatchUpReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CatchUpReply) GetLastSeq() uint64 {
@@ -1900,7 +1989,7 @@ type FetchLogRequest struct {
 
 func (x *FetchLogRequest) Reset() {
 	*x = FetchLogRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2001,7 @@ func (x *FetchLogRequest) String() string {
 func (*FetchLogRequest) ProtoMessage() {}
 
 func (x *FetchLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2014,7 @@ func (x *FetchLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchLogRequest.ProtoReflect.Descriptor instead.
 func (*FetchLogRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FetchLogRequest) GetChunk() uint64 {
@@ -1984,7 +2073,7 @@ type LogHeader struct {
 
 func (x *LogHeader) Reset() {
 	*x = LogHeader{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2085,7 @@ func (x *LogHeader) String() string {
 func (*LogHeader) ProtoMessage() {}
 
 func (x *LogHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2098,7 @@ func (x *LogHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogHeader.ProtoReflect.Descriptor instead.
 func (*LogHeader) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LogHeader) GetLogOffset() int64 {
@@ -2064,7 +2153,7 @@ type LogFrame struct {
 
 func (x *LogFrame) Reset() {
 	*x = LogFrame{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2165,7 @@ func (x *LogFrame) String() string {
 func (*LogFrame) ProtoMessage() {}
 
 func (x *LogFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2178,7 @@ func (x *LogFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFrame.ProtoReflect.Descriptor instead.
 func (*LogFrame) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LogFrame) GetHeader() *LogHeader {
@@ -2119,7 +2208,7 @@ type CommittedRequest struct {
 
 func (x *CommittedRequest) Reset() {
 	*x = CommittedRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2131,7 +2220,7 @@ func (x *CommittedRequest) String() string {
 func (*CommittedRequest) ProtoMessage() {}
 
 func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2144,7 +2233,7 @@ func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedRequest.ProtoReflect.Descriptor instead.
 func (*CommittedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CommittedRequest) GetChunk() uint64 {
@@ -2185,7 +2274,7 @@ type CommittedReply struct {
 
 func (x *CommittedReply) Reset() {
 	*x = CommittedReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2197,7 +2286,7 @@ func (x *CommittedReply) String() string {
 func (*CommittedReply) ProtoMessage() {}
 
 func (x *CommittedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2210,7 +2299,7 @@ func (x *CommittedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedReply.ProtoReflect.Descriptor instead.
 func (*CommittedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CommittedReply) GetCommittedSeq() uint64 {
@@ -2239,7 +2328,7 @@ type ActivateRequest struct {
 
 func (x *ActivateRequest) Reset() {
 	*x = ActivateRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2340,7 @@ func (x *ActivateRequest) String() string {
 func (*ActivateRequest) ProtoMessage() {}
 
 func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2353,7 @@ func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateRequest.ProtoReflect.Descriptor instead.
 func (*ActivateRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ActivateRequest) GetConfig() *ChunkConfig {
@@ -2290,7 +2379,7 @@ type ActivateReply struct {
 
 func (x *ActivateReply) Reset() {
 	*x = ActivateReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2302,7 +2391,7 @@ func (x *ActivateReply) String() string {
 func (*ActivateReply) ProtoMessage() {}
 
 func (x *ActivateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2315,7 +2404,7 @@ func (x *ActivateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateReply.ProtoReflect.Descriptor instead.
 func (*ActivateReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ActivateReply) GetReplica() *ReplicaState {
@@ -2336,7 +2425,7 @@ type CopyReplicaRequest struct {
 
 func (x *CopyReplicaRequest) Reset() {
 	*x = CopyReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2437,7 @@ func (x *CopyReplicaRequest) String() string {
 func (*CopyReplicaRequest) ProtoMessage() {}
 
 func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2450,7 @@ func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CopyReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CopyReplicaRequest) GetConfig() *ChunkConfig {
@@ -2393,7 +2482,7 @@ type CopyReplicaReply struct {
 
 func (x *CopyReplicaReply) Reset() {
 	*x = CopyReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2494,7 @@ func (x *CopyReplicaReply) String() string {
 func (*CopyReplicaReply) ProtoMessage() {}
 
 func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2507,7 @@ func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaReply.ProtoReflect.Descriptor instead.
 func (*CopyReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{31}
 }
 
 type DeleteReplicasRequest struct {
@@ -2437,7 +2526,7 @@ type DeleteReplicasRequest struct {
 
 func (x *DeleteReplicasRequest) Reset() {
 	*x = DeleteReplicasRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2538,7 @@ func (x *DeleteReplicasRequest) String() string {
 func (*DeleteReplicasRequest) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2551,7 @@ func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteReplicasRequest) GetItems() []*DeleteReplicasRequest_Item {
@@ -2496,7 +2585,7 @@ type DeleteReplicasReply struct {
 
 func (x *DeleteReplicasReply) Reset() {
 	*x = DeleteReplicasReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2597,7 @@ func (x *DeleteReplicasReply) String() string {
 func (*DeleteReplicasReply) ProtoMessage() {}
 
 func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2610,7 @@ func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasReply.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteReplicasReply) GetDeleted() []uint64 {
@@ -2540,7 +2629,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2641,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2654,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ProbeRequest) GetServer() uint64 {
@@ -2584,7 +2673,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2685,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2698,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ProbeReply) GetReached() bool {
@@ -2629,7 +2718,7 @@ type DeleteReplicasRequest_Item struct {
 
 func (x *DeleteReplicasRequest_Item) Reset() {
 	*x = DeleteReplicasRequest_Item{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2730,7 @@ func (x *DeleteReplicasRequest_Item) String() string {
 func (*DeleteReplicasRequest_Item) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2743,7 @@ func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest_Item.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{30, 0}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *DeleteReplicasRequest_Item) GetChunk() uint64 {
@@ -2818,7 +2907,11 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x04mend\x18\x06 \x01(\bR\x04mend\x12\x16\n" +
 	"\x06permit\x18\a \x01(\fR\x06permit\"@\n" +
 	"\x0eChunkStatReply\x12.\n" +
-	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\">\n" +
+	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"-\n" +
+	"\x13StatReplicasRequest\x12\x16\n" +
+	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\"E\n" +
+	"\x11StatReplicasReply\x120\n" +
+	"\breplicas\x18\x01 \x03(\v2\x14.dfs.v1.ReplicaStateR\breplicas\">\n" +
 	"\x05Epoch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1b\n" +
 	"\tfirst_seq\x18\x02 \x01(\x04R\bfirstSeq\"\xcf\x01\n" +
@@ -2912,7 +3005,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"\x06APPEND\x10\x02\x12\b\n" +
 	"\x04ZERO\x10\x03\x12\f\n" +
-	"\bTRUNCATE\x10\x042\xb7\x06\n" +
+	"\bTRUNCATE\x10\x042\xff\x06\n" +
 	"\x05Chunk\x121\n" +
 	"\x05Write\x12\x12.dfs.v1.WriteFrame\x1a\x10.dfs.v1.WriteAck(\x010\x01\x120\n" +
 	"\x04Read\x12\x13.dfs.v1.ReadRequest\x1a\x11.dfs.v1.ReadFrame0\x01\x12:\n" +
@@ -2927,7 +3020,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x05Probe\x12\x14.dfs.v1.ProbeRequest\x1a\x12.dfs.v1.ProbeReply\x12:\n" +
 	"\bActivate\x12\x17.dfs.v1.ActivateRequest\x1a\x15.dfs.v1.ActivateReply\x12C\n" +
 	"\vCopyReplica\x12\x1a.dfs.v1.CopyReplicaRequest\x1a\x18.dfs.v1.CopyReplicaReply\x12L\n" +
-	"\x0eDeleteReplicas\x12\x1d.dfs.v1.DeleteReplicasRequest\x1a\x1b.dfs.v1.DeleteReplicasReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\x0eDeleteReplicas\x12\x1d.dfs.v1.DeleteReplicasRequest\x1a\x1b.dfs.v1.DeleteReplicasReply\x12F\n" +
+	"\fStatReplicas\x12\x1b.dfs.v1.StatReplicasRequest\x1a\x19.dfs.v1.StatReplicasReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_chunk_proto_rawDescOnce sync.Once
@@ -2942,7 +3036,7 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_dfs_v1_chunk_proto_goTypes = []any{
 	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
 	(*WriteHeader)(nil),                // 1: dfs.v1.WriteHeader
@@ -2961,80 +3055,85 @@ var file_dfs_v1_chunk_proto_goTypes = []any{
 	(*SyncReply)(nil),                  // 14: dfs.v1.SyncReply
 	(*ChunkStatRequest)(nil),           // 15: dfs.v1.ChunkStatRequest
 	(*ChunkStatReply)(nil),             // 16: dfs.v1.ChunkStatReply
-	(*Epoch)(nil),                      // 17: dfs.v1.Epoch
-	(*PrepareRequest)(nil),             // 18: dfs.v1.PrepareRequest
-	(*PrepareReply)(nil),               // 19: dfs.v1.PrepareReply
-	(*CatchUpRequest)(nil),             // 20: dfs.v1.CatchUpRequest
-	(*CatchUpReply)(nil),               // 21: dfs.v1.CatchUpReply
-	(*FetchLogRequest)(nil),            // 22: dfs.v1.FetchLogRequest
-	(*LogHeader)(nil),                  // 23: dfs.v1.LogHeader
-	(*LogFrame)(nil),                   // 24: dfs.v1.LogFrame
-	(*CommittedRequest)(nil),           // 25: dfs.v1.CommittedRequest
-	(*CommittedReply)(nil),             // 26: dfs.v1.CommittedReply
-	(*ActivateRequest)(nil),            // 27: dfs.v1.ActivateRequest
-	(*ActivateReply)(nil),              // 28: dfs.v1.ActivateReply
-	(*CopyReplicaRequest)(nil),         // 29: dfs.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),           // 30: dfs.v1.CopyReplicaReply
-	(*DeleteReplicasRequest)(nil),      // 31: dfs.v1.DeleteReplicasRequest
-	(*DeleteReplicasReply)(nil),        // 32: dfs.v1.DeleteReplicasReply
-	(*ProbeRequest)(nil),               // 33: dfs.v1.ProbeRequest
-	(*ProbeReply)(nil),                 // 34: dfs.v1.ProbeReply
-	(*DeleteReplicasRequest_Item)(nil), // 35: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 36: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 37: dfs.v1.ReplicaState
+	(*StatReplicasRequest)(nil),        // 17: dfs.v1.StatReplicasRequest
+	(*StatReplicasReply)(nil),          // 18: dfs.v1.StatReplicasReply
+	(*Epoch)(nil),                      // 19: dfs.v1.Epoch
+	(*PrepareRequest)(nil),             // 20: dfs.v1.PrepareRequest
+	(*PrepareReply)(nil),               // 21: dfs.v1.PrepareReply
+	(*CatchUpRequest)(nil),             // 22: dfs.v1.CatchUpRequest
+	(*CatchUpReply)(nil),               // 23: dfs.v1.CatchUpReply
+	(*FetchLogRequest)(nil),            // 24: dfs.v1.FetchLogRequest
+	(*LogHeader)(nil),                  // 25: dfs.v1.LogHeader
+	(*LogFrame)(nil),                   // 26: dfs.v1.LogFrame
+	(*CommittedRequest)(nil),           // 27: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 28: dfs.v1.CommittedReply
+	(*ActivateRequest)(nil),            // 29: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 30: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 31: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 32: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 33: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 34: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 35: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 36: dfs.v1.ProbeReply
+	(*DeleteReplicasRequest_Item)(nil), // 37: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 38: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 39: dfs.v1.ReplicaState
 }
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	1,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
 	1,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
 	0,  // 3: dfs.v1.ForwardHeader.kind:type_name -> dfs.v1.MutationKind
-	36, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
+	38, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
 	4,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
 	4,  // 6: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
 	8,  // 7: dfs.v1.ReadFrame.header:type_name -> dfs.v1.ReadHeader
 	11, // 8: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
-	37, // 9: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
-	36, // 10: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
-	17, // 11: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
-	36, // 12: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
-	23, // 13: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
-	36, // 14: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
-	37, // 15: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
-	36, // 16: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
-	35, // 17: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
-	2,  // 18: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
-	7,  // 19: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
-	10, // 20: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
-	13, // 21: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
-	15, // 22: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
-	5,  // 23: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
-	18, // 24: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
-	20, // 25: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
-	22, // 26: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
-	25, // 27: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
-	33, // 28: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
-	27, // 29: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
-	29, // 30: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
-	31, // 31: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
-	3,  // 32: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
-	9,  // 33: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
-	12, // 34: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
-	14, // 35: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
-	16, // 36: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
-	6,  // 37: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
-	19, // 38: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
-	21, // 39: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
-	24, // 40: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
-	26, // 41: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
-	34, // 42: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
-	28, // 43: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
-	30, // 44: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
-	32, // 45: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
-	32, // [32:46] is the sub-list for method output_type
-	18, // [18:32] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	39, // 9: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
+	39, // 10: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
+	38, // 11: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
+	19, // 12: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
+	38, // 13: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
+	25, // 14: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
+	38, // 15: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
+	39, // 16: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
+	38, // 17: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
+	37, // 18: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
+	2,  // 19: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
+	7,  // 20: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
+	10, // 21: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
+	13, // 22: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
+	15, // 23: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
+	5,  // 24: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
+	20, // 25: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
+	22, // 26: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
+	24, // 27: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
+	27, // 28: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
+	35, // 29: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
+	29, // 30: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
+	31, // 31: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
+	33, // 32: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
+	17, // 33: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
+	3,  // 34: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
+	9,  // 35: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
+	12, // 36: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
+	14, // 37: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
+	16, // 38: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
+	6,  // 39: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
+	21, // 40: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
+	23, // 41: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
+	26, // 42: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
+	28, // 43: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
+	36, // 44: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
+	30, // 45: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
+	32, // 46: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
+	34, // 47: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
+	18, // 48: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
+	34, // [34:49] is the sub-list for method output_type
+	19, // [19:34] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_chunk_proto_init() }
@@ -3050,7 +3149,7 @@ func file_dfs_v1_chunk_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_chunk_proto_rawDesc), len(file_dfs_v1_chunk_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

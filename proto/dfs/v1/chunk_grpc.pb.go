@@ -38,6 +38,7 @@ const (
 	Chunk_Activate_FullMethodName       = "/dfs.v1.Chunk/Activate"
 	Chunk_CopyReplica_FullMethodName    = "/dfs.v1.Chunk/CopyReplica"
 	Chunk_DeleteReplicas_FullMethodName = "/dfs.v1.Chunk/DeleteReplicas"
+	Chunk_StatReplicas_FullMethodName   = "/dfs.v1.Chunk/StatReplicas"
 )
 
 // ChunkClient is the client API for Chunk service.
@@ -68,6 +69,8 @@ type ChunkClient interface {
 	Activate(ctx context.Context, in *ActivateRequest, opts ...grpc.CallOption) (*ActivateReply, error)
 	CopyReplica(ctx context.Context, in *CopyReplicaRequest, opts ...grpc.CallOption) (*CopyReplicaReply, error)
 	DeleteReplicas(ctx context.Context, in *DeleteReplicasRequest, opts ...grpc.CallOption) (*DeleteReplicasReply, error)
+	// StatReplicas is Stat for many chunks. It may answer for only the first of them, but for at least one.
+	StatReplicas(ctx context.Context, in *StatReplicasRequest, opts ...grpc.CallOption) (*StatReplicasReply, error)
 }
 
 type chunkClient struct {
@@ -242,6 +245,16 @@ func (c *chunkClient) DeleteReplicas(ctx context.Context, in *DeleteReplicasRequ
 	return out, nil
 }
 
+func (c *chunkClient) StatReplicas(ctx context.Context, in *StatReplicasRequest, opts ...grpc.CallOption) (*StatReplicasReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StatReplicasReply)
+	err := c.cc.Invoke(ctx, Chunk_StatReplicas_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ChunkServer is the server API for Chunk service.
 // All implementations must embed UnimplementedChunkServer
 // for forward compatibility.
@@ -270,6 +283,8 @@ type ChunkServer interface {
 	Activate(context.Context, *ActivateRequest) (*ActivateReply, error)
 	CopyReplica(context.Context, *CopyReplicaRequest) (*CopyReplicaReply, error)
 	DeleteReplicas(context.Context, *DeleteReplicasRequest) (*DeleteReplicasReply, error)
+	// StatReplicas is Stat for many chunks. It may answer for only the first of them, but for at least one.
+	StatReplicas(context.Context, *StatReplicasRequest) (*StatReplicasReply, error)
 	mustEmbedUnimplementedChunkServer()
 }
 
@@ -321,6 +336,9 @@ func (UnimplementedChunkServer) CopyReplica(context.Context, *CopyReplicaRequest
 }
 func (UnimplementedChunkServer) DeleteReplicas(context.Context, *DeleteReplicasRequest) (*DeleteReplicasReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteReplicas not implemented")
+}
+func (UnimplementedChunkServer) StatReplicas(context.Context, *StatReplicasRequest) (*StatReplicasReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StatReplicas not implemented")
 }
 func (UnimplementedChunkServer) mustEmbedUnimplementedChunkServer() {}
 func (UnimplementedChunkServer) testEmbeddedByValue()               {}
@@ -559,6 +577,24 @@ func _Chunk_DeleteReplicas_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Chunk_StatReplicas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StatReplicasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChunkServer).StatReplicas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Chunk_StatReplicas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChunkServer).StatReplicas(ctx, req.(*StatReplicasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Chunk_ServiceDesc is the grpc.ServiceDesc for Chunk service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -605,6 +641,10 @@ var Chunk_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteReplicas",
 			Handler:    _Chunk_DeleteReplicas_Handler,
+		},
+		{
+			MethodName: "StatReplicas",
+			Handler:    _Chunk_StatReplicas_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
