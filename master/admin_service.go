@@ -50,7 +50,7 @@ func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamin
 		now := time.Now()
 		return s.dir.RecordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
 	}
-	return l.admin.SendBackup(stream)
+	return l.admin.SendBackup(r, stream)
 }
 
 func (s masterService) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {

@@ -3,6 +3,7 @@ package master
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -33,8 +34,10 @@ func (w *world) fill(size int) {
 	const value = 60_000
 	for i := range size / value {
 		file := w.create(fmt.Sprintf("fill-%d", i)).GetAttr().GetInode()
+		noise := make([]byte, value)
+		rand.Read(noise) // so that the backup is as large
 		_, err := w.client.SetXattr(w.ctx(),
-			&dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: make([]byte, value)})
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: noise})
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -65,6 +68,26 @@ func TestBackupIsTheStateOfOneMoment(t *testing.T) {
 		}
 		if f.Cluster != w.m.ClusterID() || f.Index != index || info.Index != index || info.Hash != hash || info.Keys != keys {
 			t.Errorf("the backup is of %+v with %+v, want index %d, %d keys", f.Header, info, index, keys)
+		}
+	})
+}
+
+// TestBackupFormatFollowsTheRequest: a command of an earlier release verifies what it fetches, and
+// knows only the uncompressed format.
+func TestBackupFormatFollowsTheRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		for _, compressed := range []bool{false, true} {
+			var check backup.Checker
+			stream, err := w.client.Backup(w.ctx(), &dfsv1.BackupRequest{Compressed: compressed})
+			for err == nil {
+				var part *dfsv1.BackupReply
+				if part, err = stream.Recv(); err == nil {
+					_, err = check.Write(part.GetData())
+				}
+			}
+			if h, closeErr := check.Close(); closeErr != nil || h.Uncompressed == compressed {
+				t.Errorf("compressed %v: got %+v, %v; the stream ended with %v", compressed, h, closeErr, err)
+			}
 		}
 	})
 }

@@ -27,11 +27,11 @@ const (
 )
 
 // SendBackup streams a backup of the current state.
-func (a *Service) SendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
+func (a *Service) SendBackup(r *dfsv1.BackupRequest, stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	taken, done := make(chan struct{}, 1), make(chan error, 1)
-	a.Go(func(context.Context) { done <- a.writeBackup(ctx, backupSender{stream, taken}) })
+	a.Go(func(context.Context) { done <- a.writeBackup(ctx, backupSender{stream, taken}, r.GetCompressed()) })
 	timeout := time.NewTimer(BackupSendTimeout)
 	defer timeout.Stop()
 	for {
@@ -68,13 +68,15 @@ func (s backupSender) Write(p []byte) (int, error) {
 
 // writeBackup writes a backup of everything that was acknowledged before the call. The master keeps
 // serving meanwhile.
-func (a *Service) writeBackup(ctx context.Context, w io.Writer) error {
+func (a *Service) writeBackup(ctx context.Context, w io.Writer, compressed bool) error {
 	index, err := a.pinState(ctx)
 	if err != nil {
 		return err
 	}
 	defer a.DB.Unpin(index)
-	return backup.Write(w, a.backupHeader(index), func(w io.Writer) error { return a.DB.WriteSnapshot(ctx, index, w) })
+	h := a.backupHeader(index)
+	h.Uncompressed = !compressed
+	return backup.Write(w, h, func(w io.Writer) error { return a.DB.WriteSnapshot(ctx, index, w) })
 }
 
 // pinState pins the state with everything that was acknowledged before the call.

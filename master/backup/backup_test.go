@@ -31,6 +31,13 @@ func stateOf(text string) func(io.Writer) error {
 	}
 }
 
+// noise returns n bytes that cannot be compressed.
+func noise(n int) string {
+	b := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // it never fails
+	return string(b)
+}
+
 func encode(t *testing.T, h Header, state string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -43,7 +50,9 @@ func encode(t *testing.T, h Header, state string) []byte {
 func openBytes(b []byte) (*File, error) { return Open(bytes.NewReader(b), int64(len(b))) }
 
 func TestGoldenFormat(t *testing.T) {
-	got := encode(t, header(7), "state")
+	h := header(7)
+	h.Uncompressed = true
+	got := encode(t, h, "state")
 	want := "dfs backup\nformat 1\ncluster 0123456789abcdef\nindex 7\ntime 2026-12-21T07:43:39Z\nsoftware 1.2-beta\ncrc d5084d98\nstate\nend 0000000000000073 12e66572\n"
 	if string(got) != want {
 		t.Errorf("a backup is\n%q, want\n%q", got, want)
@@ -78,12 +87,12 @@ func TestDamageIsFound(t *testing.T) {
 }
 
 func TestWhatIsNoBackupIsNamed(t *testing.T) {
-	newer := bytes.Replace(encode(t, header(7), "state"), []byte("format 1"), []byte("format 2"), 1)
+	newer := bytes.Replace(encode(t, header(7), "state"), []byte("format 2"), []byte("format 3"), 1)
 	for _, c := range []struct{ name, content, want string }{
 		{"empty", "", "empty"},
 		{"text", "hello", "not a dfs master backup"},
 		{"gzip", "\x1f\x8b\x08", "gzip: decompress"},
-		{"newer", string(newer), "format 2, but this version of dfs supports 1"},
+		{"newer", string(newer), "format 3, but this version of dfs supports 1 and 2"},
 	} {
 		if _, err := openBytes([]byte(c.content)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
@@ -140,7 +149,7 @@ func TestPutFailsAtEveryOperation(t *testing.T) {
 }
 
 func TestPutCrashesAfterEveryOperation(t *testing.T) {
-	write := func(w io.Writer) error { return Write(w, header(7), stateOf(strings.Repeat("state ", 300))) }
+	write := func(w io.Writer) error { return Write(w, header(7), stateOf(noise(1800))) }
 	for n := 0; ; n++ {
 		disk := vfstest.NewCrashable()
 		in := vfstest.NewInject(disk)
@@ -339,11 +348,11 @@ func TestKeeperOnAFullDisk(t *testing.T) {
 	k := &Keeper{FS: disk, Cluster: header(1).Cluster, Keep: 24}
 	disk.SetCapacity(64 << 10)
 	for i := range dfs.Index(9) {
-		if _, err := k.Add(header(1+i), stateOf(strings.Repeat("x", 20_000))); err != nil {
+		if _, err := k.Add(header(1+i), stateOf(noise(20_000))); err != nil {
 			t.Fatalf("backup %d: %v", i, err)
 		}
 	}
-	if _, err := k.Add(header(100), stateOf(strings.Repeat("x", 100_000))); !errors.Is(err, dfserr.ErrNoSpace) {
+	if _, err := k.Add(header(100), stateOf(noise(100_000))); !errors.Is(err, dfserr.ErrNoSpace) {
 		t.Errorf("a backup that does not fit at all: %v", err)
 	}
 	if list, err := k.List(); err != nil || len(list) != 1 || list[0].Index != 9 {

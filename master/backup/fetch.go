@@ -42,7 +42,7 @@ func (s *Source) Close() { s.pool.Close() }
 // which Checker and Open detect. It returns the errors of w, ErrUnavailable with a text that says
 // what happened to the master, or ErrUnsupported if the master is too old.
 func (s *Source) Take(ctx context.Context, w io.Writer) error {
-	return s.ask(ctx, &dfsv1.BackupRequest{}, w)
+	return s.ask(ctx, &dfsv1.BackupRequest{Compressed: true}, w)
 }
 
 // Stored notifies the master that the backup of an index has reached its destination, so that

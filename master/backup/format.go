@@ -11,8 +11,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// format is the version of the file's layout.
-const format = 1
+// The versions of the file's layout. They differ only in how they store the state.
+const (
+	formatPlain      = 1
+	formatCompressed = 2
+)
 
 // Header describes a backup.
 type Header struct {
@@ -20,6 +23,8 @@ type Header struct {
 	Index    dfs.Index // of the state
 	Time     time.Time // of the state, to the second; for a salvaged state, its last change
 	Software string    // version that wrote the backup, one word
+	// Uncompressed selects format 1, the only one that earlier releases read.
+	Uncompressed bool
 }
 
 const (
@@ -32,6 +37,10 @@ const (
 // encode returns the header's text. Its last line is the CRC of the preceding lines.
 func (h Header) encode() []byte {
 	software := strings.Join(strings.Fields(h.Software), "-")
+	format := formatCompressed
+	if h.Uncompressed {
+		format = formatPlain
+	}
 	b := fmt.Appendf(nil, magic+"format %d\ncluster %s\nindex %d\ntime %s\nsoftware %s\n",
 		format, h.Cluster, h.Index, h.Time.UTC().Format(time.RFC3339), software)
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
@@ -50,10 +59,12 @@ func parseHeader(b []byte) (h Header, err error) {
 	if _, err := fmt.Sscanf(string(b[len(magic):]), "format %d\n", &version); err != nil {
 		return bad(err)
 	}
-	if version != format {
+	if version != formatPlain && version != formatCompressed {
 		return Header{}, dfserr.Errorf(dfserr.ErrFormat,
-			"it has format %d, but this version of dfs supports %d (use the version that created it, or a later one)", version, format)
+			"it has format %d, but this version of dfs supports %d and %d (use the version that created it, or a later one)",
+			version, formatPlain, formatCompressed)
 	}
+	h.Uncompressed = version == formatPlain
 	text, _, _ := bytes.Cut(b, []byte("\ncrc "))
 	for line := range strings.Lines(string(text) + "\n") {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
@@ -115,6 +126,9 @@ func Write(w io.Writer, h Header, state func(w io.Writer) error) error {
 	s := &checksumWriter{w: w}
 	if _, err := s.Write(h.encode()); err != nil {
 		return err
+	}
+	if !h.Uncompressed {
+		state = compressed(state)
 	}
 	if err := state(s); err != nil {
 		return err
@@ -185,4 +199,10 @@ func Open(r io.ReaderAt, size int64) (*File, error) {
 }
 
 // State returns the stream of package kv, from its beginning.
-func (f *File) State() io.Reader { return io.NewSectionReader(f.r, f.begin, f.end-f.begin) }
+func (f *File) State() io.Reader {
+	stored := io.NewSectionReader(f.r, f.begin, f.end-f.begin)
+	if f.Uncompressed {
+		return stored
+	}
+	return &decompressor{stored: stored}
+}
