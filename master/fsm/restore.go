@@ -44,8 +44,9 @@ type Restoration struct {
 	NextInode dfs.InodeID
 	NextChunk dfs.ChunkID
 	Now       time.Time
-	// Find returns the replicas of a chunk that the backup knows, or false if none was found.
-	Find func(id dfs.ChunkID) (Found, bool)
+	// Find returns the replicas of a chunk that the backup knows, or false if none was found. Each
+	// pass over the backup calls it with ascending ids.
+	Find func(id dfs.ChunkID) (Found, bool, error)
 	// Unknown lists the chunks that were created after the backup, in ascending order. Each becomes
 	// a file in lost+found.
 	Unknown []UnknownChunk
@@ -235,9 +236,9 @@ func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedF
 		if err != nil {
 			return err
 		}
-		found, ok := r.Find(dfs.ChunkID(id))
-		if !ok || dfs.Index(found.TruncatedAt) <= r.Backup {
-			return nil
+		found, ok, err := r.Find(dfs.ChunkID(id))
+		if err != nil || !ok || dfs.Index(found.TruncatedAt) <= r.Backup {
+			return err
 		}
 		v, err := decode(key, value)
 		if err != nil {
@@ -382,7 +383,10 @@ func (p *restorer) pair(key, value []byte) error {
 			keep, err = p.fileChunk(key)
 		case *chunks.Record:
 			id, idErr := idAt(key, prefixLen)
-			keep, err = p.chunk(dfs.ChunkID(id), v), idErr
+			if idErr != nil {
+				return idErr
+			}
+			keep, err = p.chunk(dfs.ChunkID(id), v)
 		case counters:
 			v = p.counters(v)
 			changed = v
@@ -442,23 +446,24 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 
 // chunk adjusts a chunk's record, and reports whether the chunk still belongs to its file. A chunk
 // with no replicas found keeps its servers; their chunk reports will show that it is missing.
-func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) bool {
+func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
 	if c := p.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {
 			p.dropped++
-			return false
+			return false, nil
 		}
 		rec.Holes = 0
 	}
 	if u, ok := p.uploads[rec.Inode]; ok {
 		rec.Inode = u.inode
 	}
-	if found, ok := p.Find(id); ok {
+	found, ok, err := p.Find(id)
+	if ok {
 		p.confirm(rec, found)
 	} else {
 		rec.Version = dfs.Version(p.Index)
 	}
-	return true
+	return true, err
 }
 
 func (p *restorer) counters(c counters) counters {

@@ -54,7 +54,7 @@ func restorationOf(t *testing.T, m *machine) *Restoration {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Restoration{Find: func(dfs.ChunkID) (Found, bool) { return Found{}, false }}
+	r := &Restoration{Find: func(dfs.ChunkID) (Found, bool, error) { return Found{}, false, nil }}
 	r.Backup = m.db.Applied()
 	r.ChooseNumbers(r.Backup, nextInode, nextChunk, time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC))
 	return r
@@ -89,7 +89,7 @@ func TestRestoredState(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
-		r.Find = func(id dfs.ChunkID) (Found, bool) { f, ok := found[id]; return f, ok }
+		r.Find = func(id dfs.ChunkID) (Found, bool, error) { f, ok := found[id]; return f, ok, nil }
 		for i := range rng.IntN(5) {
 			r.Unknown = append(r.Unknown, UnknownChunk{
 				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
@@ -156,12 +156,12 @@ func TestRestoredTruncation(t *testing.T) {
 		ids = append(ids, dfs.ChunkID(m.addChunk(file, i, i*dfs.DefaultChunkSize).GetChunk()))
 	}
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool) {
+	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
 		f := Found{Replicas: []dfs.ServerID{7}, Written: true, Length: dfs.DefaultChunkSize}
 		if id == ids[1] {
 			f.Length, f.TruncatedAt = 1000, dfs.Version(r.Backup+5)
 		}
-		return f, id != ids[3]
+		return f, id != ids[3], nil
 	}
 	next := restoredFrom(t, m, r)
 	a := next.attr("/f")

@@ -48,7 +48,8 @@ func (r *Restoration) findUploads(backup Pairs) (map[dfs.InodeID]upload, error) 
 		case *namespace.Inode:
 			hasData = len(v.Inline) > 0
 		case *chunks.Record:
-			found, _ := r.Find(dfs.ChunkID(id))
+			var found Found
+			found, _, err = r.Find(dfs.ChunkID(id))
 			inode, hasData = v.Inode, found.Length > 0 || len(v.Seed) > 0
 		}
 		if at, ok := created[inode]; ok && hasData {

@@ -48,11 +48,11 @@ func TestRestoreChoosesUploads(t *testing.T) {
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: []uint64{halfReclaimed}, Limit: 1}}})
 
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool) {
+	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
 		if !stored[id] {
-			return Found{}, false
+			return Found{}, false, nil
 		}
-		return Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 5000}, true
+		return Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 5000}, true, nil
 	}
 	r.Unknown = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)

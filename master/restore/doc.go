@@ -8,4 +8,7 @@
 // An Inventory talks to chunkservers as a master does, but grants and changes nothing, so a restore
 // can be abandoned until the new state is written. Inventory.mu is the only lock. Take joins the
 // goroutines that it starts.
+//
+// What grows with the number of chunks in the backup is kept in a Scratch file. Only the chunks
+// that were created after the backup are in memory.
 package restore

@@ -124,10 +124,15 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	if err != nil {
 		return err
 	}
+	scratch, err := NewScratch(dir.Path())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = scratch.Close() }() // its contents are no longer needed
 	inventory, err := New(Config{
 		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
 		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.Identity.Without,
-		CheckIdentity: pki.CheckServerIdentity, Admissions: members.List,
+		CheckIdentity: pki.CheckServerIdentity, Admissions: members.List, Scratch: scratch,
 	})
 	if err != nil {
 		return err

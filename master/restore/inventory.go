@@ -35,6 +35,8 @@ type Config struct {
 	Pool    *rpc.Pool
 	Log     hclog.Logger
 	Backup  fsm.Pairs
+	// Scratch holds the chunk reports and the result of the inventory.
+	Scratch *Scratch
 	// Index is the backup's index.
 	Index dfs.Index
 	// Without lists chunkservers that are permanently lost.
@@ -69,7 +71,8 @@ type server struct {
 	incarnation uint64
 	streams     int // open heartbeat streams
 	reported    bool
-	chunks      []dfs.ChunkID // ascending
+	noBatches   bool // it runs a release without StatReplicas
+	chunks      chunkList
 }
 
 // New reads from the backup which chunkservers to wait for. Errors wrap ErrFormat for a backup of a
@@ -168,7 +171,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	if sv.incarnation != req.GetIncarnation() {
 		s.cfg.Log.Info("chunkserver registered for the inventory",
 			"server", id.String(), "addr", req.GetAddr(), "in_backup", s.inBackup[id])
-		sv.reported, sv.chunks = false, nil
+		sv.reported, sv.chunks = false, chunkList{}
 	}
 	sv.Server, sv.incarnation = fsm.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
 	sv.streams++
@@ -178,7 +181,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 
 // ReportChunks receives a chunk report.
 func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
-	var list []dfs.ChunkID
+	var list chunkList
 	var id dfs.ServerID
 	var incarnation uint64
 	for {
@@ -190,15 +193,13 @@ func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 			return err
 		}
 		id, incarnation = dfs.ServerID(msg.GetServer()), msg.GetIncarnation()
-		for _, c := range msg.GetChunks() {
-			if n := len(list); n > 0 && dfs.ChunkID(c) <= list[n-1] {
-				return dfserr.Errorf(dfserr.ErrInvalid, "chunk report of server %s: chunk %s after %s", id, dfs.ChunkID(c), list[n-1])
-			}
-			list = append(list, dfs.ChunkID(c))
+		if err := s.cfg.CheckIdentity(stream.Context(), id); err != nil {
+			return err
 		}
-	}
-	if err := s.cfg.CheckIdentity(stream.Context(), id); err != nil {
-		return err
+		if err := list.add(s.cfg.Scratch, msg.GetChunks()); err != nil {
+			s.cfg.Log.Warn("cannot store a chunk report; the chunkserver will send it again", "server", id.String(), "error", err)
+			return dfserr.Errorf(err, "chunk report of server %s", id)
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +208,7 @@ func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		return dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 	}
 	sv.reported, sv.chunks = true, list
-	s.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", len(list))
+	s.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", list.count)
 	s.notifyLocked()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
@@ -258,8 +259,9 @@ func (s *Inventory) remind(ctx context.Context, missing string) {
 		"if one is permanently lost, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
 }
 
-// await waits until all chunkservers have reported, and returns their reports.
-func (s *Inventory) await(ctx context.Context) (*merge, error) {
+// await waits until all chunkservers have reported, and returns their reports and the highest
+// master index that any of them has seen.
+func (s *Inventory) await(ctx context.Context) (lists map[dfs.ServerID]chunkList, highestIndex dfs.Index, err error) {
 	settled := time.NewTimer(reconnectTime)
 	defer settled.Stop()
 	tell := time.NewTicker(remindEvery)
@@ -268,9 +270,12 @@ func (s *Inventory) await(ctx context.Context) (*merge, error) {
 		s.mu.Lock()
 		changed, missing := s.changed, s.missingLocked()
 		if missing == "" && !early {
-			lists := s.listsLocked()
+			lists, highestIndex = map[dfs.ServerID]chunkList{}, s.highestIndex
+			for id, sv := range s.servers {
+				lists[id] = sv.chunks
+			}
 			s.mu.Unlock()
-			return lists, nil
+			return lists, highestIndex, nil
 		}
 		s.mu.Unlock()
 		select {
@@ -280,7 +285,7 @@ func (s *Inventory) await(ctx context.Context) (*merge, error) {
 		case <-tell.C:
 			s.remind(ctx, missing)
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, 0, ctx.Err()
 		}
 	}
 }
