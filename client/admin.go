@@ -3,12 +3,10 @@ package client
 import (
 	"context"
 	"errors"
-	"io"
 	"sync"
 	"time"
 
 	"dfs/client/files"
-	"dfs/client/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -272,6 +270,9 @@ type ClusterReport struct {
 	Moves                             Moves
 	UsedByDay                         []DayUsed                     // one per day of operation, up to 400, oldest first; see Growth
 	Disks                             map[dfs.ServerID][]DiskReport // each chunkserver's disks, as it last reported them
+	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
+	// space on its disk. Both are 0 if the leader's release does not report them.
+	MetadataBytes, MetadataFree int64
 }
 
 // BackupReport describes the state of the metadata backups.
@@ -297,6 +298,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
 	}
+	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
 	for _, d := range r.GetUsedByDay() {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})
@@ -501,55 +503,6 @@ type FsckTotals struct {
 	LiveServers         int64 `json:"live_servers"`
 	Racks               int64 `json:"racks"`
 	MinimallyReplicated int64 `json:"minimally_replicated"`
-}
-
-// Fsck walks the tree at path, calls each for every problem, and returns the totals. An error from
-// each stops the walk. Fsck does not retry once the leader has begun to reply.
-func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error) (*FsckTotals, error) {
-	r, err := ref(ctx, path, true)
-	if err != nil {
-		return nil, pathErr("fsck", path, err)
-	}
-	ready, err := c.masters.Await(ctx, masters.Committed)
-	if err != nil {
-		return nil, pathErr("fsck", path, err)
-	}
-	var totals *FsckTotals
-	var own error // from each, or from a stream that broke midway; not retried
-	octx, cancelOp := c.tasks.Op(ctx)
-	defer cancelOp()
-	err = ready.Call(octx, func(_ context.Context, m dfsv1.MasterClient) error {
-		sctx, cancel := context.WithCancel(ctx) // a walk may take longer than a call
-		defer cancel()
-		stream, err := m.Fsck(sctx, &dfsv1.FsckRequest{Caller: c.caller, Ref: r})
-		if err != nil {
-			return err
-		}
-		for n := 0; ; n++ {
-			msg, err := stream.Recv()
-			if err != nil {
-				if errors.Is(err, io.EOF) {
-					err = io.ErrUnexpectedEOF
-				}
-				if n == 0 {
-					return err
-				}
-				own = err
-				return nil
-			}
-			if t := msg.GetTotals(); t != nil {
-				totals = totalsOf(t)
-				return nil
-			}
-			if own = each(findingOf(msg.GetFinding())); own != nil {
-				return nil
-			}
-		}
-	})
-	if err == nil {
-		err = own
-	}
-	return totals, pathErr("fsck", path, err)
 }
 
 func findingOf(f *dfsv1.FsckReply_Finding) Finding {

@@ -28,7 +28,7 @@ func (f *stagedAdmin) Chunks(_ context.Context, path string) ([]client.ChunkInfo
 	return f.chunks[path], nil
 }
 
-func (f *stagedAdmin) Fsck(_ context.Context, _ string, each func(client.Finding) error) (*client.FsckTotals, error) {
+func (f *stagedAdmin) FsckWith(_ context.Context, _ string, _ client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
 	for _, x := range f.found {
 		if err := each(x); err != nil {
 			return nil, err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -180,28 +181,43 @@ func TestWalkAndPathOf(t *testing.T) {
 	mode := uint32(0o700)
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: c}, Mode: &mode}}})
 	m.inView(func(v *View) {
-		walk := func(caller *dfsv1.Caller, path string) (paths []string) {
-			if err := v.Walk(caller, &dfsv1.Ref{Path: []byte(path)}, func(path []byte, id dfs.InodeID, n *namespace.Inode) bool {
-				paths = append(paths, string(path))
-				if a, err := v.LookupPath(&dfsv1.Caller{}, &dfsv1.Ref{Path: path}); err != nil || a.GetInode() != uint64(id) || a.GetMode() != n.Mode {
-					t.Error(string(path), a, err)
-				}
-				return true
-			}); err != nil {
+		walk := func(uid uint32, start, from string, limit int) (paths []string) {
+			_, entries, err := v.Walk(&dfsv1.Caller{Uid: uid}, &dfsv1.Ref{Path: []byte(start)}, []byte(from), limit)
+			if err != nil {
 				t.Error(err)
+			}
+			for _, e := range entries {
+				path := strings.TrimSuffix(start+"/"+string(e.Path()), "/")
+				paths = append(paths, string(e.Path()))
+				a, err := v.LookupPath(&dfsv1.Caller{}, &dfsv1.Ref{Path: []byte(path)})
+				if err != nil || a.GetInode() != uint64(e.Inode) || a.GetMode()&namespace.TypeMask != e.Type {
+					t.Error(path, a, err)
+				}
 			}
 			return paths
 		}
-		if got := walk(&dfsv1.Caller{}, "/"); len(got) != 6+walkPageSize+5 ||
-			!slices.Equal(got[:6], []string{"/", "/a", "/a/b", "/a/b/c", "/a/b/c/0000", "/a/b/c/0001"}) || got[len(got)-1] != "/a/z" {
+		if got := walk(0, "/", "", 2*walkPageSize); len(got) != 6+walkPageSize+5 ||
+			!slices.Equal(got[:6], []string{"", "a", "a/b", "a/b/c", "a/b/c/0000", "a/b/c/0001"}) || got[len(got)-1] != "a/z" {
 			t.Error(len(got), got[:6])
 		}
-		// The user may not enter /a/b/c.
-		if got := walk(&dfsv1.Caller{Uid: 5}, "/a/b"); !slices.Equal(got, []string{"/a/b", "/a/b/c", "/a/b/f"}) {
-			t.Error(got)
-		}
-		if got := walk(&dfsv1.Caller{}, "/a/b/f"); !slices.Equal(got, []string{"/a/b/f"}) {
-			t.Error(got)
+		for _, c := range []struct {
+			uid         uint32
+			start, from string
+			want        []string
+		}{
+			{0, "/a/b/f", "", []string{""}},
+			{0, "/", "a/b", []string{"a/b", "a/b/c", "a/b/c/0000", "a/b/c/0001"}},
+			{0, "/", "a/b/c/1028", []string{"a/b/c/1028", "a/b/f", "a/z"}},
+			{0, "/", "a/b/d/gone", []string{"a/b/f", "a/z"}},
+			{0, "/", "a/b/f/was-a-directory", []string{"a/z"}},
+			{0, "/a/b", "../z", []string{"c", "c/0000", "c/0001", "c/0002"}},
+			// The user may not enter /a/b/c, and a cursor does not change that.
+			{5, "/a/b", "", []string{"", "c", "f"}},
+			{5, "/a/b", "c/0001", []string{"f"}},
+		} {
+			if got := walk(c.uid, c.start, c.from, 4); !slices.Equal(got, c.want) {
+				t.Errorf("%+v: got %q", c, got)
+			}
 		}
 		for id, want := range map[dfs.InodeID]string{dfs.RootInode: "/", dfs.InodeID(b): "/a/b", dfs.InodeID(c): "/a/b/c"} {
 			if p, err := v.PathOf(id); err != nil || string(p) != want {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -9,108 +10,143 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Walk calls fn with the inode that a reference names and, if that is a directory, with everything
-// below it, until fn returns false. It visits parents before children, and a directory's children
-// in byte order. Paths are absolute, and begin with the start's actual path in the tree. It visits
-// a hard-linked file once per name, and visits but does not enter directories that the caller may
-// not read and search. path is valid only during the call. The depth is unbounded, and memory use
-// is proportional to it. Errors are those of namespace.Resolve.
-func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs.InodeID, n *namespace.Inode) bool) error {
-	caller := CallerOf(c)
-	id, n, err := namespace.Resolve(v, caller, RefOf(ref))
+// WalkEntry is a name that a walk has visited.
+type WalkEntry struct {
+	Inode  dfs.InodeID
+	Type   uint32 // namespace.TypeDir and so on
+	name   []byte
+	parent *WalkEntry // nil for the start
+}
+
+// Path returns the entry's path relative to the start of the walk. That of the start is empty.
+func (e *WalkEntry) Path() []byte {
+	var names [][]byte
+	for ; e.parent != nil; e = e.parent {
+		names = append(names, e.name)
+	}
+	slices.Reverse(names)
+	return bytes.Join(names, []byte("/"))
+}
+
+// Walk lists the inode that a reference names and, if that is a directory, everything below it:
+// parents before children, and a directory's children in byte order. It returns at most limit
+// entries, beginning at the relative path from, or after the place where that would be. It lists a
+// hard-linked file once per name, and lists but does not enter directories that the caller may not
+// read and search. It reads the inodes of directories only. Errors are those of namespace.Resolve.
+func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, from []byte, limit int) (start dfs.InodeID, entries []WalkEntry, err error) {
+	w := walker{v: v, caller: CallerOf(c)}
+	start, n, err := namespace.Resolve(v, w.caller, RefOf(ref))
 	if err != nil {
-		return err
+		return 0, nil, err
 	}
-	within, err := namespace.LimitOf(v, caller)
-	if err != nil {
-		return err
+	if w.within, err = namespace.LimitOf(v, w.caller); err != nil {
+		return 0, nil, err
 	}
-	var path []byte
-	if n.IsDir() {
-		if path, err = v.PathOf(id); err != nil {
-			return err
+	if err := w.seek(WalkEntry{Inode: start, Type: n.Mode & namespace.TypeMask}, from); err != nil {
+		return 0, nil, err
+	}
+	for len(w.stack) > 0 && len(entries) < limit {
+		top := &w.stack[len(w.stack)-1]
+		switch {
+		case len(top.page) > 0:
+			e := top.page[0]
+			top.page, entries = top.page[1:], append(entries, e)
+			_, err = w.enter(e)
+		case top.end:
+			w.stack = w.stack[:len(w.stack)-1]
+		default:
+			err = w.readPage(top)
 		}
-	} else {
-		path = bytes.Clone(ref.GetPath())
-	}
-	if !fn(path, id, &n) || !n.IsDir() {
-		return nil
-	}
-	// Each level has a frame with one page of the directory, so that no iterator stays open while
-	// the children are walked.
-	type frame struct {
-		dir     dfs.InodeID
-		pathLen int
-		after   []byte
-		page    []walkEntry
-		end     bool
-	}
-	may := func(n *namespace.Inode, id dfs.InodeID) bool {
-		return namespace.Check(caller, id, n, namespace.Read|namespace.Exec) == nil
-	}
-	if !may(&n, id) {
-		return nil
-	}
-	if len(path) > 1 {
-		path = append(path, '/')
-	}
-	stack := []frame{{dir: id, pathLen: len(path)}}
-	for len(stack) > 0 {
-		top := &stack[len(stack)-1]
-		if len(top.page) == 0 {
-			if top.end {
-				stack = stack[:len(stack)-1]
-				continue
-			}
-			if top.page, top.end, err = v.walkPage(&within, top.dir, top.after); err != nil {
-				return err
-			}
-			if len(top.page) > 0 {
-				top.after = top.page[len(top.page)-1].name
-			}
-			continue
-		}
-		e := top.page[0]
-		top.page = top.page[1:]
-		child, err := v.inode(e.inode)
 		if err != nil {
-			return err
-		}
-		if child == nil {
-			return v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d points to inode %d, which does not exist",
-				e.name, top.dir, e.inode))
-		}
-		path = append(path[:top.pathLen], e.name...)
-		if !fn(path, e.inode, within.Shown(e.inode, child)) {
-			return nil
-		}
-		if child.IsDir() && may(child, e.inode) {
-			path = append(path, '/')
-			stack = append(stack, frame{dir: e.inode, pathLen: len(path)})
+			return 0, nil, err
 		}
 	}
+	return start, entries, nil
+}
+
+// walker is one call of Walk.
+type walker struct {
+	v      *View
+	caller namespace.Caller
+	within namespace.Limit
+	stack  []walkFrame
+}
+
+// walkFrame holds one page of a directory, so that no iterator stays open while the walk is in a
+// subdirectory.
+type walkFrame struct {
+	dir   *WalkEntry
+	after []byte
+	page  []WalkEntry
+	end   bool // no name follows the page
+}
+
+const walkPageSize = 1024
+
+// seek builds the stack with which the walk continues at a relative path. The path comes from the
+// client, so seek checks permissions on the way down as the walk itself does.
+func (w *walker) seek(at WalkEntry, from []byte) error {
+	w.stack = []walkFrame{{end: true}}
+	for len(from) > 0 {
+		if entered, err := w.enter(at); err != nil || !entered {
+			return err
+		}
+		top := &w.stack[len(w.stack)-1]
+		top.after, from, _ = bytes.Cut(from, []byte("/"))
+		d, ok, err := w.lookup(at.Inode, top.after)
+		if err != nil || !ok {
+			return err
+		}
+		at = WalkEntry{Inode: d.Inode, Type: d.Type, name: top.after, parent: top.dir}
+	}
+	w.stack[len(w.stack)-1].page = []WalkEntry{at}
 	return nil
 }
 
-// walkEntry is a name and its inode.
-type walkEntry struct {
-	name  []byte
-	inode dfs.InodeID
+// lookup finds a name among those that the caller can see.
+func (w *walker) lookup(dir dfs.InodeID, name []byte) (found namespace.Dentry, ok bool, err error) {
+	if !w.within.Above(dir) {
+		return w.v.Dentry(dir, name)
+	}
+	err = w.within.Dentries(w.v, dir, nil, func(visible []byte, d namespace.Dentry) bool {
+		found, ok = d, bytes.Equal(visible, name)
+		return !ok
+	})
+	return found, ok, err
 }
 
-const walkPageSize = 256
+// enter pushes a frame if e is a directory that has entries and that the caller may list.
+func (w *walker) enter(e WalkEntry) (entered bool, err error) {
+	if e.Type != namespace.TypeDir {
+		return false, nil
+	}
+	n, err := w.v.inode(e.Inode)
+	if err != nil {
+		return false, err
+	}
+	if n == nil {
+		return false, w.v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", e.name, e.Inode))
+	}
+	if n.Entries == 0 || namespace.Check(w.caller, e.Inode, n, namespace.Read|namespace.Exec) != nil {
+		return false, nil
+	}
+	dir := e // a copy, so that only directories escape to the heap
+	w.stack = append(w.stack, walkFrame{dir: &dir})
+	return true, nil
+}
 
-func (v *View) walkPage(within *namespace.Limit, dir dfs.InodeID, after []byte) (page []walkEntry, end bool, err error) {
-	end = true
-	err = within.Dentries(v, dir, after, func(name []byte, d namespace.Dentry) bool {
-		if len(page) == walkPageSize {
-			end = false
+// readPage reads a directory's next names into its frame.
+func (w *walker) readPage(f *walkFrame) error {
+	f.end = true
+	return w.within.Dentries(w.v, f.dir.Inode, f.after, func(name []byte, d namespace.Dentry) bool {
+		if len(f.page) == walkPageSize {
+			f.end = false
 			return false
 		}
-		page = append(page, walkEntry{bytes.Clone(name), d.Inode})
+		f.after = bytes.Clone(name)
+		f.page = append(f.page, WalkEntry{Inode: d.Inode, Type: d.Type, name: f.after, parent: f.dir})
 		return true
 	})
-	return page, end, err
 }
 
 // PathOf returns the absolute path of a directory by following its parents. Each level costs a scan

@@ -34,13 +34,21 @@ func share(n, all int64) string {
 }
 
 // fsckOptions have their own parser, because HDFS accepts them before and after the path.
-type fsckOptions struct{ files, blocks, locations, listCorrupt bool }
+type fsckOptions struct {
+	files, blocks, locations, listCorrupt bool
+	resume                                string // the cursor of an earlier run
+}
 
 func parseFsck(args []string) (fsckOptions, string, error) {
 	var o fsckOptions
 	path := ""
-	for _, a := range args {
-		switch a {
+	for i := 0; i < len(args); i++ {
+		switch a := args[i]; a {
+		case "-resume", "--resume":
+			if i++; i == len(args) || args[i] == "" {
+				return o, "", cli.Usagef("fsck: -resume requires the cursor that an interrupted run has printed")
+			}
+			o.resume = args[i]
 		case "-files":
 			o.files = true
 		case "-blocks":
@@ -83,11 +91,7 @@ func runFsck(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	o := items[0]
 	begin := sh.Env.Now()
-	var found []finding
-	totals, err := sh.FS.Fsck(ctx, o.Path, func(f client.Finding) error {
-		found = append(found, findingOf(f))
-		return nil
-	})
+	found, totals, err := checkTree(ctx, sh, o, opts)
 	if err != nil {
 		return cli.WithPath(o.Shown, err)
 	}
@@ -111,7 +115,11 @@ func runFsck(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		sh.PrintJSON(end)
 	case opts.listCorrupt:
-		listCorrupt(sh, o, found)
+		files := int64(listCorrupt(sh, found))
+		if opts.resume != "" { // the earlier run has listed its own
+			files = max(files, totals.MissingFiles)
+		}
+		sh.Printf("The filesystem under path '%s' has %d CORRUPT files\n", o.Shown, files)
 	default:
 		from := "(auth:SIMPLE) from /127.0.0.1" // the text that HDFS prints
 		if member := sh.FS.Member(); member != "" {
@@ -167,7 +175,8 @@ func lostAndFound(ctx context.Context, sh *shell.Shell, o shell.Operand) (map[st
 	return found, err
 }
 
-func listCorrupt(sh *shell.Shell, o shell.Operand, found []finding) {
+// listCorrupt prints the missing and corrupt chunks, and returns the number of their files.
+func listCorrupt(sh *shell.Shell, found []finding) int {
 	files := map[string]bool{}
 	for _, f := range found {
 		if f.Problem == "missing" || f.Problem == "corrupt" {
@@ -175,7 +184,7 @@ func listCorrupt(sh *shell.Shell, o shell.Operand, found []finding) {
 			files[f.Path] = true
 		}
 	}
-	sh.Printf("The filesystem under path '%s' has %d CORRUPT files\n", o.Shown, len(files))
+	return len(files)
 }
 
 // fsckFindings prints a line per problem, in HDFS's words.

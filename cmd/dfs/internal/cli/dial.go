@@ -33,7 +33,7 @@ type Admin interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)
-	Fsck(ctx context.Context, path string, each func(client.Finding) error) (*client.FsckTotals, error)
+	FsckWith(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error)
 	Revert(ctx context.Context, path string, plan bool) ([]client.Reverted, error)
 	ForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
 	MayForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)

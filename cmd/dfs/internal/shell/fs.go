@@ -234,8 +234,8 @@ func (c *FS) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error
 }
 
 // Fsck calls each for every problem under path and returns the totals.
-func (c *FS) Fsck(ctx context.Context, path string, each func(client.Finding) error) (*client.FsckTotals, error) {
-	t, err := c.Admin.Fsck(ctx, path, each)
+func (c *FS) Fsck(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
+	t, err := c.Admin.FsckWith(ctx, path, o, each)
 	return t, c.Explain(ctx, err, toList, path)
 }
 

@@ -1,0 +1,141 @@
+package client
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"io"
+	"math"
+
+	"dfs/client/masters"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// FsckOptions configures FsckWith. The zero value checks the whole tree.
+type FsckOptions struct {
+	// Resume is a cursor that Progress has received during an earlier check of the same path. The
+	// check continues there, and its totals include those of the earlier check.
+	Resume string
+	// PageSize is the most names that one call to the leader checks. 0 lets the leader choose.
+	PageSize int
+	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
+	// the next page. A leader of an earlier release checks the tree as one page.
+	Progress func(sofar *FsckTotals, cursor string)
+}
+
+// Fsck walks the tree at path, calls each for every problem, and returns the totals. An error from
+// each stops the walk. Fsck checks the tree page by page, and continues after a change of leader or
+// a broken connection, unless the leader runs an earlier release. Each page sees the tree as it is
+// then, so a file that is renamed meanwhile may be skipped or counted twice.
+func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error) (*FsckTotals, error) {
+	return c.FsckWith(ctx, path, FsckOptions{}, each)
+}
+
+// FsckWith is Fsck with options. It returns ErrInvalid for a cursor of another path, and
+// ErrUnsupported if it has to continue with a leader of an earlier release.
+func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each func(Finding) error) (*FsckTotals, error) {
+	r, err := ref(ctx, path, true)
+	if err != nil {
+		return nil, pathErr("fsck", path, err)
+	}
+	req := &dfsv1.FsckRequest{Caller: c.caller, Ref: r, PageSize: math.MaxInt32}
+	if o.PageSize > 0 {
+		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))
+	}
+	if req.Cursor, err = base64.RawURLEncoding.DecodeString(o.Resume); err != nil {
+		return nil, pathErr("fsck", path, dfserr.Errorf(dfserr.ErrInvalid, "the cursor is not one that fsck has returned"))
+	}
+	for {
+		end, err := c.fsckPage(ctx, req, each)
+		if err != nil {
+			return nil, pathErr("fsck", path, err)
+		}
+		totals := totalsOf(end.GetTotals())
+		if req.Cursor = end.GetCursor(); len(req.Cursor) == 0 {
+			return totals, nil
+		}
+		if o.Progress != nil {
+			o.Progress(totals, base64.RawURLEncoding.EncodeToString(req.Cursor))
+		}
+	}
+}
+
+// fsckPage checks one page, and returns the message with the totals. It passes findings to each only
+// when the page is complete, so that a retry does not repeat them.
+func (c *Client) fsckPage(ctx context.Context, req *dfsv1.FsckRequest, each func(Finding) error) (*dfsv1.FsckReply, error) {
+	ready, err := c.masters.Await(ctx, masters.Committed)
+	if err != nil {
+		return nil, err
+	}
+	var page []*dfsv1.FsckReply
+	retries, cancelRetries := c.tasks.Op(ctx)
+	defer cancelRetries()
+	var final error // not retried
+	err = ready.Call(retries, func(attempt context.Context, m dfsv1.MasterClient) error {
+		// A busy leader may need longer for a page than for other calls, so the stream ignores the
+		// attempt's deadline. It does end when another master is found to be the leader.
+		sctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		keep := context.AfterFunc(attempt, func() {
+			if errors.Is(attempt.Err(), context.Canceled) {
+				cancel()
+			}
+		})
+		defer keep()
+		stream, err := m.Fsck(sctx, req)
+		if err != nil {
+			return err
+		}
+		msg, err := nextFsckReply(stream)
+		switch {
+		case err != nil || msg.GetPaged():
+		case len(req.GetCursor()) > 0:
+			final = dfserr.Errorf(dfserr.ErrUnsupported, "the leader runs an earlier release, which cannot continue a check; start it again")
+			return nil
+		default:
+			keep()
+			msg, final = fsckUnpaged(stream, msg, each)
+			page = []*dfsv1.FsckReply{msg}
+			return nil
+		}
+		for page = nil; err == nil; msg, err = nextFsckReply(stream) {
+			if page = append(page, msg); msg.GetTotals() != nil {
+				break
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if final != nil {
+		return nil, final
+	}
+	for _, msg := range page[:len(page)-1] {
+		if err := each(findingOf(msg.GetFinding())); err != nil {
+			return nil, err
+		}
+	}
+	return page[len(page)-1], nil
+}
+
+// fsckUnpaged reads the reply of an earlier release, which covers the whole tree, from its first
+// message to the totals.
+func fsckUnpaged(stream dfsv1.Master_FsckClient, msg *dfsv1.FsckReply, each func(Finding) error) (end *dfsv1.FsckReply, err error) {
+	for err == nil && msg.GetTotals() == nil {
+		if err = each(findingOf(msg.GetFinding())); err == nil {
+			msg, err = nextFsckReply(stream)
+		}
+	}
+	return msg, err
+}
+
+// nextFsckReply receives a message. A stream must not end before its totals.
+func nextFsckReply(stream dfsv1.Master_FsckClient) (*dfsv1.FsckReply, error) {
+	msg, err := stream.Recv()
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	return msg, err
+}

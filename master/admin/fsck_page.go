@@ -1,0 +1,283 @@
+package admin
+
+import (
+	"bytes"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/fsm"
+	"dfs/master/replicas"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// fewChunks is the length, in chunks, up to which a file's chunks are looked up by index together
+// with those of other files. A longer file is worth an iterator of its own. A page ends early when
+// it has this many chunks for each name that it may have.
+const fewChunks = 4
+
+// fsckPage checks one page of a tree. It lists the names, and then reads their inodes, the files'
+// chunk ids and the chunk records, each kind in key order.
+type fsckPage struct {
+	view     *fsm.View // closed before send
+	replicas *replicas.Replicas
+	states   map[dfs.ServerID]cluster.Server
+	size     int               // the most names
+	at       *dfsv1.FsckCursor // where the page begins
+
+	entries []fsm.WalkEntry
+	files   []checkedFile  // in the order of the walk
+	chunks  []checkedChunk // in the order of the walk
+
+	totals    *dfsv1.FsckReply_Totals // includes the earlier pages
+	next      *dfsv1.FsckCursor       // nil after the last page
+	findings  []finding
+	startPath []byte // absolute; set only if there are findings
+}
+
+// checkedFile is one name of a regular file.
+type checkedFile struct {
+	*fsm.WalkEntry
+	length, chunkSize, chunks int64
+	few                       [fewChunks]dfs.ChunkID // if it has no more than these; 0 is a hole
+	found                     bool                   // its inode exists
+	missing                   bool                   // one of its chunks has no good replica
+}
+
+// checkedChunk is a chunk and its numbers of replicas.
+type checkedChunk struct {
+	file                *checkedFile
+	id                  dfs.ChunkID
+	index               int64
+	want, live, corrupt int // want is 0 until the record has been read
+}
+
+// finding is a problem whose path has not been built yet.
+type finding struct {
+	entry   *fsm.WalkEntry
+	message *dfsv1.FsckReply_Finding
+}
+
+// check fills in the totals, the findings and the next cursor.
+func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
+	// One more entry shows where the next page begins.
+	start, entries, err := p.view.Walk(r.GetCaller(), r.GetRef(), p.at.GetPath(), p.size+1)
+	if err != nil {
+		return err
+	}
+	if was := dfs.InodeID(p.at.GetStart()); was != 0 && was != start {
+		return dfserr.Errorf(dfserr.ErrInvalid, "the cursor belongs to another path, or the path has been replaced since the check began")
+	}
+	p.entries = entries
+	for _, step := range []func() error{p.readFiles, p.readFewChunks, p.selectChunks, p.countReplicas} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	need := p.replicas.Settings().MinReplicas
+	for i := range p.chunks {
+		if err := p.judge(&p.chunks[i], need); err != nil {
+			return err
+		}
+	}
+	if p.next != nil {
+		p.next.Start, p.next.Totals = uint64(start), p.totals
+		p.next.Missing = p.next.GetIndex() > 0 && p.chunks[len(p.chunks)-1].file.missing
+	}
+	if len(p.findings) == 0 {
+		return nil
+	}
+	if n, err := p.view.GetInode(start); err != nil || !n.IsDir() {
+		p.startPath = r.GetRef().GetPath()
+		return err
+	}
+	p.startPath, err = p.view.PathOf(start)
+	return err
+}
+
+// readFiles reads the inodes of the regular files.
+func (p *fsckPage) readFiles() error {
+	p.files = make([]checkedFile, 0, len(p.entries))
+	ids := make([]dfs.InodeID, 0, len(p.entries))
+	for i := range p.entries {
+		if e := &p.entries[i]; e.Type == namespace.TypeRegular {
+			p.files, ids = append(p.files, checkedFile{WalkEntry: e}), append(ids, e.Inode)
+		}
+	}
+	err := p.view.GatherInodes(ids, func(i int, n *namespace.Inode) {
+		f := &p.files[i]
+		f.found, f.length, f.chunkSize, f.chunks = true, n.Length, n.ChunkSize(), n.Chunks
+	})
+	if i := slices.IndexFunc(p.files, func(f checkedFile) bool { return !f.found }); err == nil && i >= 0 {
+		return dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", p.files[i].Path(), ids[i])
+	}
+	return err
+}
+
+// readFewChunks reads the chunk ids of the files that have few.
+func (p *fsckPage) readFewChunks() error {
+	at := make([]fsm.FileIndex, 0, len(p.files))
+	into := make([]*dfs.ChunkID, 0, len(p.files))
+	for i := range p.files {
+		if f := &p.files[i]; f.chunks <= fewChunks {
+			for index := range f.chunks {
+				at, into = append(at, fsm.FileIndex{Inode: f.Inode, Index: index}), append(into, &f.few[index])
+			}
+		}
+	}
+	return p.view.GatherFileChunks(at, func(i int, id dfs.ChunkID) { *into[i] = id })
+}
+
+// selectChunks counts entries and lists their chunks until the page is full, and sets the cursor.
+func (p *fsckPage) selectChunks() error {
+	p.chunks = make([]checkedChunk, 0, len(p.files))
+	files := p.files
+	for i := 0; i < len(p.entries) && p.next == nil; i++ {
+		switch e := &p.entries[i]; {
+		case i == p.size || p.full():
+			p.next = &dfsv1.FsckCursor{Path: e.Path()}
+		case e.Type == namespace.TypeDir:
+			p.totals.Directories++
+		case e.Type == namespace.TypeSymlink:
+			p.totals.Symlinks++
+		case e.Type == namespace.TypeRegular:
+			resumed := i == 0 && uint64(e.Inode) == p.at.GetInode() && bytes.Equal(e.Path(), p.at.GetPath())
+			if err := p.selectFile(&files[0], resumed); err != nil {
+				return err
+			}
+			files = files[1:]
+		}
+	}
+	return nil
+}
+
+func (p *fsckPage) full() bool { return len(p.chunks) >= fewChunks*p.size }
+
+// selectFile lists a file's chunks, and sets the cursor if they do not all fit. resumed says that
+// the previous page ended within this file.
+func (p *fsckPage) selectFile(f *checkedFile, resumed bool) error {
+	from := int64(0)
+	if resumed {
+		from, f.missing = p.at.GetIndex(), p.at.GetMissing()
+	} else {
+		p.totals.Files++
+		p.totals.Bytes += f.length
+	}
+	if f.chunks <= fewChunks {
+		for index := from; index < f.chunks; index++ {
+			if id := f.few[index]; id != 0 {
+				p.chunks = append(p.chunks, checkedChunk{file: f, id: id, index: index})
+			}
+		}
+		return nil
+	}
+	return p.view.FileChunks(f.Inode, from, func(index int64, id dfs.ChunkID) bool {
+		if p.full() {
+			p.next = &dfsv1.FsckCursor{Path: f.Path(), Inode: uint64(f.Inode), Index: index}
+			return false
+		}
+		p.chunks = append(p.chunks, checkedChunk{file: f, id: id, index: index})
+		return true
+	})
+}
+
+// countReplicas compares each chunk's record with the states of its replicas' servers.
+func (p *fsckPage) countReplicas() error {
+	ids := make([]dfs.ChunkID, len(p.chunks))
+	for i, c := range p.chunks {
+		ids[i] = c.id
+	}
+	return p.view.GatherChunks(ids, func(i int, r *chunks.Record) {
+		c := &p.chunks[i]
+		c.want = int(max(1, r.Replication))
+		c.live, c.corrupt = p.replicas.Count(c.id, r, p.states)
+	})
+}
+
+// judge adds a chunk to the totals and, if it is defective, to the findings. minReplicas is the
+// cluster's setting.
+func (p *fsckPage) judge(c *checkedChunk, minReplicas int) error {
+	f, t := c.file, p.totals
+	if c.want == 0 {
+		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of inode %d has no record", c.id, f.Inode)
+	}
+	length := max(0, min(f.chunkSize, f.length-c.index*f.chunkSize))
+	t.Chunks++
+	t.Replicas += int64(c.live)
+	t.MissingReplicas += int64(max(0, c.want-c.live))
+	problem := ""
+	if c.live > c.want {
+		t.OverReplicated++
+	}
+	if c.live >= dfs.MinReplicas(c.want, minReplicas) {
+		t.MinimallyReplicated++
+	}
+	if c.live < c.want && c.live > 0 {
+		t.UnderReplicated++
+		problem = "under-replicated"
+	}
+	if c.corrupt > 0 {
+		t.CorruptChunks++
+		problem = "corrupt"
+	}
+	if c.live == 0 {
+		t.MissingChunks++
+		t.MissingBytes += length
+		if !f.missing {
+			f.missing = true
+			t.MissingFiles++
+		}
+		if c.corrupt == 0 { // a corrupt replica is still partly readable
+			problem = "missing"
+		}
+	}
+	if problem == "" {
+		return nil
+	}
+	found := &dfsv1.FsckReply_Finding{
+		Inode: uint64(f.Inode), Chunk: uint64(c.id), Index: c.index, Problem: problem,
+		Live: uint32(c.live), Want: uint32(c.want), Length: length,
+	}
+	p.findings = append(p.findings, finding{f.WalkEntry, found})
+	if c.live > 0 {
+		return nil
+	}
+	r, _, err := p.view.Chunk(c.id)
+	if err != nil {
+		return err
+	}
+	left, revertible := p.replicas.Remains(c.id, &r)
+	found.Revertible = revertible
+	for _, m := range left {
+		found.Left = append(found.Left, remnant(m))
+	}
+	return nil
+}
+
+// send streams the findings. It holds only one path at a time, because paths can be long.
+func (p *fsckPage) send(stream grpc.ServerStreamingServer[dfsv1.FsckReply], paged bool) error {
+	for i, f := range p.findings {
+		f.message.Path = p.startPath
+		if below := f.entry.Path(); len(below) > 0 {
+			f.message.Path = slices.Concat(bytes.TrimSuffix(p.startPath, []byte("/")), []byte("/"), below)
+		}
+		if err := stream.Send(&dfsv1.FsckReply{Finding: f.message, Paged: paged}); err != nil {
+			return err
+		}
+		p.findings[i] = finding{}
+	}
+	return nil
+}
+
+func remnant(m replicas.Remnant) *dfsv1.Remnant {
+	out := &dfsv1.Remnant{Server: uint64(m.ID), Addr: m.Addr, State: m.Presence(), Worth: m.Worth()}
+	if !m.HeardAt.IsZero() {
+		out.HeardAtNs = m.HeardAt.UnixNano()
+	}
+	return out
+}
