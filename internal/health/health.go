@@ -97,6 +97,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	}
 	v.servers(r, now)
 	v.capacity()
+	v.metadata(r)
 	v.replicas(r)
 	if p, ok := Backups(r, now); ok {
 		v.add(Warning, p.What, strings.TrimPrefix(p.Text, p.What), p.Advice...)

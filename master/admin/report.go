@@ -37,7 +37,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
 		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
 		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
-		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas),
+		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
 	}
 	if full := a.CheckSpace(); full != nil {
 		reply.Refuses = full.Error()
