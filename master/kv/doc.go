@@ -43,10 +43,10 @@
 //
 // # Files
 //
-// dir/CURRENT names the live generation. dir/gen-…/ is a Badger directory that also holds SYNCED
-// and CLEAN. Installing a snapshot or renewing the state builds a new generation, verifies it, and
-// replaces CURRENT by a rename. Open views keep using the old generation, which is removed after
-// the last of them closes. See docs/format/metadata.md.
+// dir/CURRENT names the live generation. dir/gen-…/ is a Badger directory that also holds SYNCED,
+// CLEAN and SIZE. Installing a snapshot or renewing the state bulk-loads a new generation
+// (load.go), verifies it, and replaces CURRENT by a rename. Open views keep using the old
+// generation, which is removed after the last of them closes. See docs/format/metadata.md.
 //
 // # History
 //
@@ -58,12 +58,13 @@
 // NumVersionsToKeep is 1 because Badger counts only versions at or below the discard timestamp:
 // compaction keeps all above it, and below it only those visible at the floor. Values never exceed
 // the value threshold (1 MiB), so all data is in the LSM tree and the value log needs no garbage
-// collection.
+// collection. Between renewals, scans seek past the runs of tombstones that earlier scans have
+// found (gaps.go).
 //
 // # Concurrency
 //
 // Begin, Txn and Flush belong to one goroutine. Everything else is safe for concurrent use. The
-// lock order is DB.installMu, DB.batchMu, DB.mu. No disk I/O happens under mu, and no user callback
-// runs under it. The writer holds batchMu from Begin to Flush. The renewal and scrub loops run on
-// the caller's goroutines. Close waits for Badger's goroutines.
+// lock order is DB.installMu, DB.batchMu, DB.mu; gapIndex.mu is a leaf. No disk I/O happens under
+// mu, and no user callback runs under it. The writer holds batchMu from Begin to Flush. The renewal
+// and scrub loops run on the caller's goroutines. Close waits for Badger's goroutines.
 package kv

@@ -29,9 +29,9 @@ func pairBytes(key, value []byte) int64 {
 }
 
 // SnapshotSize returns an upper bound on the size of the stream that WriteSnapshot writes for
-// index, which is too large by less than a thousandth or ten bytes. Readers ignore what follows a
-// stream, so a sender can pad it. It usually reads nothing if index is the newest or was pinned as
-// the newest, and otherwise scans the state. Errors are those of ReadAt and of ctx.
+// index, which is too large by at most a few bytes per frame. Readers ignore what follows a stream,
+// so a sender can pad it. It usually reads nothing if index is the newest or was pinned as the
+// newest, and otherwise scans the state. Errors are those of ReadAt and of ctx.
 func (db *DB) SnapshotSize(ctx context.Context, index dfs.Index) (int64, error) {
 	view, err := db.ReadAt(index)
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -182,5 +184,66 @@ func TestStateAndLogTogether(t *testing.T) {
 				t.Fatal("the state was not damaged")
 			}
 		})
+	}
+}
+
+// restoreSignal is a setter that reports each snapshot that it has installed.
+type restoreSignal struct {
+	setter
+	restored chan error
+}
+
+func (s *restoreSignal) Restore(r io.ReadCloser) error {
+	err := s.setter.Restore(r)
+	select {
+	case s.restored <- err:
+	default:
+	}
+	return err
+}
+
+// TestFollowerLoadsSnapshotOnceItHasSpace adds a master whose disk is full at the first attempt.
+// It keeps running, and the second attempt gives it the leader's state.
+func TestFollowerLoadsSnapshotOnceItHasSpace(t *testing.T) {
+	var (
+		addrs  sync.Map
+		checks atomic.Int32
+	)
+	node := func(id string, checkSpace func(int64) error) (*raftlog.Node, *restoreSignal) {
+		db, err := kv.Open(t.TempDir(), kv.Options{CacheBytes: 8 << 20, CheckSpace: checkSpace})
+		must(t, err)
+		t.Cleanup(func() { must(t, db.Close()) })
+		fsm := &restoreSignal{setter{db: db}, make(chan error, 1)}
+		n, err := raftlog.Open(t.Context(), raftlog.Config{
+			FS: vfstest.NewMem(), ID: id, Bind: []string{"127.0.0.1:0"}, Network: loopback{}, Bootstrap: id == "a", FSM: fsm, State: db,
+			TrailingEntries: 1, CheckpointBytes: -1, SegmentBytes: 8 << 10, SnapshotInterval: time.Hour,
+			Address: func(id string) string {
+				addr, _ := addrs.LoadOrStore(id, "")
+				return addr.(string)
+			},
+		})
+		must(t, err)
+		t.Cleanup(func() { must(t, n.Close()) })
+		addrs.Store(id, n.Addr())
+		return n, fsm
+	}
+	leader, from := node("a", nil)
+	must(t, leader.WaitLeader(t.Context()))
+	for i := range 100 {
+		_, _, err := leader.Propose(t.Context(), fmt.Appendf(nil, "k%03d=%s", i, strings.Repeat("v", 10<<10)))
+		must(t, err)
+	}
+	must(t, leader.Snapshot(t.Context()))
+	follower, to := node("b", func(int64) error {
+		if checks.Add(1) == 1 {
+			return dfserr.Errorf(dfserr.ErrNoSpace, "full")
+		}
+		return nil
+	})
+	must(t, leader.Add(t.Context(), "b"))
+	must(t, <-to.restored)
+	must(t, follower.Err())
+	if checks.Load() < 2 || to.db.Hash() != from.db.Hash() {
+		t.Errorf("after %d attempts the follower has hash %s, want %s", checks.Load(), to.db.Hash(), from.db.Hash())
 	}
 }
