@@ -13,7 +13,9 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
+	"dfs/master/coherence"
 	"dfs/master/group"
+	"dfs/master/session"
 	"dfs/master/settings"
 )
 
@@ -83,6 +85,9 @@ type Config struct {
 	DiskUsage func() (capacity, free int64, err error)
 	// CacheBytes bounds the metadata caches together. [128 MiB]
 	CacheBytes int64
+	// HeapBytes is the heap size that the limits on clients are chosen for (see LimitsFor).
+	// [512 MiB]
+	HeapBytes int64
 
 	// Clock replaces the machine's date and time, in tests.
 	Clock func() time.Time
@@ -136,7 +141,7 @@ func (c *Config) Validate() error {
 	if c.HeartbeatInterval > 0 && c.HeartbeatInterval*2 > cmp.Or(c.ServingLease, dfs.ServingLease) {
 		bad("master: heartbeat_interval %v must be at most half of the serving lease", c.HeartbeatInterval)
 	}
-	if c.MinFree < 0 || c.CacheBytes < 0 {
+	if c.MinFree < 0 || c.CacheBytes < 0 || c.HeapBytes < 0 {
 		bad("master: min_free and cache sizes must not be negative")
 	}
 	return errors.Join(errs...)
@@ -160,6 +165,23 @@ func (c Config) withDefaults() Config {
 		c.Logger = hclog.NewNullLogger()
 	}
 	return c
+}
+
+// Limits bounds what the leader keeps in memory for its clients.
+type Limits struct {
+	Leases      int // cache leases of all clients together
+	Delegations int // of all clients together
+	Sessions    int // of one login
+}
+
+// LimitsFor returns the limits for a heap of the given size. Leases and delegations can fill about
+// a quarter of it. A heap below 512 MiB gets the limits of that size.
+func LimitsFor(heapBytes int64) Limits {
+	return Limits{
+		Leases:      max(coherence.DefaultLeases, int(heapBytes/dfs.KiB)),
+		Delegations: max(coherence.DefaultDelegations, int(heapBytes/(8*dfs.KiB))),
+		Sessions:    max(session.DefaultMemberSessions, int(heapBytes/(128*dfs.KiB))),
+	}
 }
 
 // RaftPort is the default port for Raft traffic of masters that other machines can join.

@@ -72,12 +72,15 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	admissions := func() *[]*dfsv1.Admission { return l.members.Admissions() }
 
 	l.sessions = session.NewTable(m.cfg.SessionTTL, handlesGone)
+	limits := LimitsFor(m.cfg.HeapBytes)
+	l.sessions.LimitSessions(limits.Sessions)
 	l.sessions.Load(owners)
 	m.intents.Retain(l.sessions.Alive)
 	prior.Recalled = meta.ReadRecallHint(m.cfg.Dir, m.ClusterID(), prior.Last, m.log)
 	l.Term, err = term.New(ctx, term.Config{
 		Log: m.log, Addr: m.group.PublicAddr(), ID: m.dir.Identity.Node, Cluster: m.ClusterID(), Dir: m.cfg.Dir,
 		DB: m.db, FSM: m.fsm, Raft: m.node, Space: m.space, HostClock: m.cfg.Clock, Commits: &m.counters.commits,
+		Limits: coherence.Limits{Leases: limits.Leases, Delegations: limits.Delegations},
 	}, v, prior)
 	if err != nil {
 		return nil, err

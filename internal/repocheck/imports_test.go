@@ -22,6 +22,7 @@ func mayImport() map[string][]string {
 		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
 		"internal/async":        {},
+		"internal/smallset":     {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
 		"internal/suite":        {},
@@ -54,7 +55,7 @@ func mayImport() map[string][]string {
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},
-		"master/coherence": {"internal/dfs", "internal/dfserr"},
+		"master/coherence": {"internal/dfs", "internal/dfserr", "internal/smallset"},
 		"master/placement": {"internal/dfs", "internal/dfserr"},
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},
@@ -63,7 +64,7 @@ func mayImport() map[string][]string {
 		"master/datadir":   {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
 		"master/pki":       {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
 		"master/admission": {"master/pki", "proto/…", "internal/…"},
-		"master/session":   {"proto/…", "internal/auth", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/session":   {"proto/…", "internal/auth", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/smallset"},
 		"master/lockwait":  {"master/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {

@@ -109,7 +109,7 @@ func (t *Table) queueAccessTimesLocked(c Change, now time.Time) {
 		if n == nil {
 			continue
 		}
-		for _, id := range slices.Clone(n.holders) {
+		for _, id := range slices.Clone(n.holders.Members()) {
 			s := t.sessions[id]
 			switch {
 			case id == c.By.Session:
@@ -140,7 +140,8 @@ func joinLocked(w *Wait, n *inode) *Wait {
 	if w == nil {
 		w = &Wait{done: make(chan struct{})}
 	}
-	if !slices.Contains(n.waits, w) {
+	// A Wait joins all its inodes under one hold of the lock, so only the last entry can be w.
+	if len(n.waits) == 0 || n.waits[len(n.waits)-1] != w {
 		n.waits = append(n.waits, w)
 		w.pending++
 	}

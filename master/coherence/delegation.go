@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/smallset"
 )
 
 const (
-	// MaxDelegations bounds the number of delegations, and the number of recently requested inodes
-	// that the table remembers.
-	MaxDelegations = 1 << 16
+	// MaxSessionDelegations bounds the delegations of one session. It is the same on all masters,
+	// because a new leader must accept those that its predecessor granted.
+	MaxSessionDelegations = 1 << 16
 	// MaxLocationAge exceeds the time for which a client may use cached chunk locations
 	// (Config.LocationTTL in package client), with or without an open handle. The leader therefore
 	// grants no delegation on a file for this long after another session asked about it.
@@ -65,7 +66,7 @@ func (t *Table) BeginGrant(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r 
 		}
 		return nil, 0
 	}
-	if t.requested.byOthers(ino, id, now) || len(t.delegations) >= MaxDelegations {
+	if t.requested.byOthers(ino, id, now) || len(t.delegations) >= t.limits.Delegations || len(t.heldLocked(id)) >= MaxSessionDelegations {
 		return nil, 0
 	}
 	return t.addLocked(ID{Inode: ino}, id, offered), 0
@@ -87,7 +88,19 @@ func (t *Table) FinishGrant(r *Delegation, number dfs.Index, now time.Time) bool
 func (t *Table) addLocked(id ID, holder dfs.SessionID, s state) *Delegation {
 	r := &Delegation{ID: id, Holder: holder, state: s, grants: uint64(min(id.Number, 1)), done: make(chan struct{})}
 	t.delegations[id.Inode] = r
+	if t.delegationsOf[holder] == nil {
+		t.delegationsOf[holder] = &smallset.Set[*Delegation]{}
+	}
+	t.delegationsOf[holder].Add(r)
 	return r
+}
+
+// heldLocked returns a session's delegations. The slice is valid until they change.
+func (t *Table) heldLocked(id dfs.SessionID) []*Delegation {
+	if held := t.delegationsOf[id]; held != nil {
+		return held.Members()
+	}
+	return nil
 }
 
 func (t *Table) removeLocked(r *Delegation, now time.Time) {
@@ -95,6 +108,10 @@ func (t *Table) removeLocked(r *Delegation, now time.Time) {
 		return
 	}
 	delete(t.delegations, r.Inode)
+	held := t.delegationsOf[r.Holder]
+	if held.Remove(r); held.Len() == 0 {
+		delete(t.delegationsOf, r.Holder)
+	}
 	if r.contended {
 		t.requested.record(r.Inode, r.contender, now)
 	}
@@ -187,9 +204,9 @@ func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refus
 		r.state = recalling // the holder knows that it must return it
 		kept[r] = true
 	}
-	for _, r := range t.delegations {
+	for _, r := range slices.Clone(t.heldLocked(id)) {
 		switch {
-		case r.Holder != id || r.state == fencing || kept[r]:
+		case r.state == fencing || kept[r]:
 		case r.Number == 0:
 			r.state = aborted // it was requested on an earlier stream
 		default:
@@ -292,10 +309,11 @@ type recentRequests struct {
 	by       [2]map[dfs.InodeID]dfs.SessionID // the requesting session, in the current and the previous window; 0: several
 	overflow [2]bool                          // the window overflowed, so every inode counts as requested
 	windowAt time.Time                        // start of the current window
+	limit    int                              // of inodes in a window
 }
 
-func newRecentRequests(now time.Time) recentRequests {
-	return recentRequests{by: [2]map[dfs.InodeID]dfs.SessionID{{}, {}}, windowAt: now}
+func newRecentRequests(limit int, now time.Time) recentRequests {
+	return recentRequests{by: [2]map[dfs.InodeID]dfs.SessionID{{}, {}}, windowAt: now, limit: limit}
 }
 
 // rotate starts a new window if the current one has ended.
@@ -318,7 +336,7 @@ func (q *recentRequests) record(ino dfs.InodeID, id dfs.SessionID, now time.Time
 	switch {
 	case known && before != id:
 		id = 0
-	case !known && len(q.by[0]) >= MaxDelegations:
+	case !known && len(q.by[0]) >= q.limit:
 		q.overflow[0] = true
 		return
 	}

@@ -13,6 +13,9 @@ import (
 // names when it gives up leases. The leader does not wait for a session whose trust period has
 // lapsed to invalidate its names.
 
+// maxKernelNames bounds the kernel names of one session.
+const maxKernelNames = 1 << 19
+
 // kernelName is a directory name that a session's kernel may still cache after the lease ended.
 type kernelName struct {
 	dir         dfs.InodeID
@@ -80,7 +83,7 @@ func (t *Table) UpdateKernelNames(id dfs.SessionID, stream uint64, forgotten, ke
 			t.kernelNames.drop(n)
 		}
 	}
-	if len(kept) > 0 && t.kernelNames.count[id]+len(kept) > maxLeases {
+	if len(kept) > 0 && t.kernelNames.count[id]+len(kept) > maxKernelNames {
 		for range len(t.kernelNames.order) / 2 {
 			t.kernelNames.expire(now)
 		}
@@ -148,7 +151,7 @@ func (t *Table) InvalidateKernelNames(dirs []dfs.InodeID, except dfs.SessionID, 
 func (t *Table) CachedByOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.inodes[ino]; t.unreconnected != nil || n != nil && (containsOther(n.holders, id) || containsOther(n.unconfirmed, id)) {
+	if n := t.inodes[ino]; t.unreconnected != nil || n != nil && (containsOther(n.holders.Members(), id) || containsOther(n.unconfirmed.Members(), id)) {
 		return true
 	}
 	for other, n := range t.kernelNames.byDir[ino] {

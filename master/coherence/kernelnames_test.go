@@ -46,7 +46,7 @@ func TestNames(t *testing.T) {
 	if len(w.InvalidateKernelNames(dirs, 1, w.now))+len(w.kernelNames.byDir)+len(w.kernelNames.order)+len(w.kernelNames.count) > 0 {
 		t.Errorf("left when all is over: %+v", w.kernelNames)
 	}
-	if err := w.UpdateKernelNames(2, 1, nil, make([]dfs.InodeID, maxLeases+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
+	if err := w.UpdateKernelNames(2, 1, nil, make([]dfs.InodeID, maxKernelNames+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Errorf("too many: %v", err)
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/smallset"
 )
 
 // Limits on leases.
 const (
-	maxLeases        = 1 << 19
 	maxSessionLeases = 1 << 17
 	// A session at the lease limit has its oldest 1/recallShare leases recalled.
 	recallShare = 16
@@ -17,15 +17,15 @@ const (
 
 // inode holds the lease state of one inode.
 type inode struct {
-	holders     []dfs.SessionID
-	unconfirmed []dfs.SessionID // sessions that have not confirmed the recall
-	truncations int             // truncations in progress
+	holders     smallset.Set[dfs.SessionID]
+	unconfirmed smallset.Set[dfs.SessionID] // sessions that have not confirmed the recall
+	truncations int                         // truncations in progress
 	waits       []*Wait
 }
 
 // blocked reports whether replies about the inode must wait. No lease is granted on a blocked
 // inode.
-func (n *inode) blocked() bool { return len(n.unconfirmed) > 0 || n.truncations > 0 }
+func (n *inode) blocked() bool { return n.unconfirmed.Len() > 0 || n.truncations > 0 }
 
 // Lease tries to grant a session a lease on an inode that was read as of index at, and reports
 // whether it did. The caller must call it before it sends its reply.
@@ -43,7 +43,7 @@ func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.
 	if n != nil && n.blocked() || containsOther(t.withheld[ino], id) {
 		return false
 	}
-	if t.leases >= maxLeases || len(s.leases) >= maxSessionLeases {
+	if t.leases >= t.limits.Leases || len(s.leases) >= maxSessionLeases {
 		t.shrinkLocked(id, s, now)
 		return false
 	}
@@ -51,7 +51,7 @@ func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.
 		n = &inode{}
 		t.inodes[ino] = n
 	}
-	n.holders = append(n.holders, id)
+	n.holders.Add(id)
 	s.leases[ino] = struct{}{}
 	s.order = append(s.order, ino)
 	t.leases++
@@ -86,7 +86,7 @@ func (t *Table) Recalling(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return n != nil && len(n.unconfirmed) > 0
+	return n != nil && n.unconfirmed.Len() > 0
 }
 
 // Leased reports whether any session holds a lease on an inode or has not confirmed its recall.
@@ -94,7 +94,7 @@ func (t *Table) Leased(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return n != nil && len(n.holders)+len(n.unconfirmed) > 0
+	return n != nil && n.holders.Len()+n.unconfirmed.Len() > 0
 }
 
 // Unshared reports whether only the given session can hold a lease on an inode. It recalls the
@@ -109,7 +109,7 @@ func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool 
 // recallLocked recalls all leases on an inode except that of session keep. It reports whether
 // replies about the inode must wait.
 func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now time.Time) bool {
-	for _, id := range slices.Clone(n.holders) {
+	for _, id := range slices.Clone(n.holders.Members()) {
 		s := t.sessions[id]
 		switch {
 		case id == keep:
@@ -124,15 +124,16 @@ func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now 
 
 // recallOneLocked recalls one session's lease on an inode.
 func (t *Table) recallOneLocked(ino dfs.InodeID, n *inode, id dfs.SessionID, s *session, now time.Time) {
-	n.holders = without(n.holders, id)
+	n.holders.Remove(id)
 	delete(s.leases, ino)
 	t.leases--
 	if !n.blocked() {
 		t.blocked.Add(1)
 	}
-	n.unconfirmed = append(n.unconfirmed, id)
+	n.unconfirmed.Add(id)
 	t.inodes[ino] = n // dropLeasesLocked may just have removed the entry
 	s.recalls[ino] = struct{}{}
+	t.watchExpiryLocked(id, s)
 	if len(s.queue) == 0 {
 		s.queueAt = now
 	}
@@ -147,7 +148,7 @@ func (t *Table) confirmLocked(id dfs.SessionID, s *session, ino dfs.InodeID) {
 	}
 	delete(s.recalls, ino)
 	n := t.inodes[ino]
-	n.unconfirmed = without(n.unconfirmed, id)
+	n.unconfirmed.Remove(id)
 	t.unblockLocked(ino, n)
 }
 
@@ -155,7 +156,7 @@ func (t *Table) confirmLocked(id dfs.SessionID, s *session, ino dfs.InodeID) {
 func (t *Table) dropLeasesLocked(id dfs.SessionID, s *session) {
 	for ino := range s.leases {
 		n := t.inodes[ino]
-		n.holders = without(n.holders, id)
+		n.holders.Remove(id)
 		t.dropIdleLocked(ino, n)
 	}
 	t.leases -= len(s.leases)
@@ -167,7 +168,7 @@ func (t *Table) dropLeasesLocked(id dfs.SessionID, s *session) {
 }
 
 func (t *Table) dropIdleLocked(ino dfs.InodeID, n *inode) {
-	if len(n.holders) == 0 && !n.blocked() {
+	if n.holders.Len() == 0 && !n.blocked() {
 		delete(t.inodes, ino)
 	}
 }

@@ -331,7 +331,7 @@ func (m *model) restart() {
 	for _, c := range m.clients {
 		ids = append(ids, c.id)
 	}
-	m.Table = New(PriorTerm{Sessions: ids, Last: m.index, Recalled: m.recalled}, m.now)
+	m.Table = New(PriorTerm{Sessions: ids, Last: m.index, Recalled: m.recalled}, Limits{}, m.now)
 	clear(m.asked)
 	m.saw["reigns"]++
 }
@@ -459,7 +459,7 @@ func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := time.Unix(1e9, 0)
 		m := &model{
-			T: t, Table: New(PriorTerm{Last: 100}, now), now: now, began: now, index: 100, saw: saw,
+			T: t, Table: New(PriorTerm{Last: 100}, Limits{}, now), now: now, began: now, index: 100, saw: saw,
 			version: map[dfs.InodeID]dfs.Index{}, delegated: map[dfs.InodeID]*holder{}, revealed: map[dfs.InodeID]dfs.Index{},
 			asked: map[dfs.InodeID]map[dfs.SessionID]time.Time{},
 		}

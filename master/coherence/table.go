@@ -20,11 +20,12 @@
 // Table.mu is the only mutex and is a leaf: the package calls nothing while it holds it. Raft's
 // goroutine takes it for each command.
 //
-// Memory is bounded by maxLeases leases of about 200 bytes, [MaxDelegations] delegations, and the
-// records of recently changed and recently requested inodes.
+// Memory is bounded by [Limits], and by the limit on the records of recently changed inodes. No
+// call walks over all sessions or all delegations, except once at the end of the grace period.
 package coherence
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,35 +33,51 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/smallset"
 )
 
 // ConfirmTimeout is how long a session may take to confirm a recall and still have its trust period
 // renewed. A change therefore waits at most ConfirmTimeout plus dfs.CacheWait, which is 3 s.
 const ConfirmTimeout = 200 * time.Millisecond
 
+// Limits bounds a Table's memory. A zero field means the default.
+type Limits struct {
+	Leases      int // of all sessions together, at about 200 bytes each
+	Delegations int // of all sessions together; it also bounds the recently requested inodes
+}
+
+// The defaults of Limits.
+const (
+	DefaultLeases      = 1 << 19
+	DefaultDelegations = 1 << 16
+)
+
 // Table holds the leases and delegations of one term. All methods are safe for concurrent use.
 type Table struct {
 	began   time.Time
 	prior   PriorTerm
+	limits  Limits
 	ready   chan struct{} // closed when no session can trust a lease from an earlier term
 	blocked atomic.Int64  // number of inodes that block replies
 
 	mu                  sync.Mutex
-	sessions            map[dfs.SessionID]*session      // guarded by mu: sessions that have attached a stream
-	unreconnected       map[dfs.SessionID]chan struct{} // guarded by mu: sessions that may hold leases from an earlier term; nil once ready
-	grace               graceChanges                    // guarded by mu
-	inodes              map[dfs.InodeID]*inode          // guarded by mu: inodes that are leased, under recall, or being truncated
-	leases              int                             // guarded by mu
-	kernelNames         kernelNameSet                   // guarded by mu: at most maxLeases per session
-	withheld            map[dfs.InodeID][]dfs.SessionID // guarded by mu: the exempt session of each active Withhold
-	delegations         map[dfs.InodeID]*Delegation     // guarded by mu: at most MaxDelegations
-	requested           recentRequests                  // guarded by mu
-	changed             recentChanges                   // guarded by mu
-	waits               map[dfs.Index]*Wait             // guarded by mu: by the command whose reply is blocked
-	waited              []dfs.Index                     // guarded by mu: commands that had a Wait, ascending; Recalled trims finished ones
-	last                dfs.Index                       // guarded by mu: the last command passed to Changed
-	truncations         map[dfs.Index]dfs.InodeID       // guarded by mu: truncations in progress, by command
-	finishedTruncations []uint64                        // guarded by mu: finished, but not yet recorded in the state
+	sessions            map[dfs.SessionID]*session                   // guarded by mu: sessions that have attached a stream
+	unreconnected       map[dfs.SessionID]chan struct{}              // guarded by mu: sessions that may hold leases from an earlier term; nil once ready
+	grace               graceChanges                                 // guarded by mu
+	inodes              map[dfs.InodeID]*inode                       // guarded by mu: inodes that are leased, under recall, or being truncated
+	leases              int                                          // guarded by mu
+	kernelNames         kernelNameSet                                // guarded by mu: at most maxKernelNames per session
+	withheld            map[dfs.InodeID][]dfs.SessionID              // guarded by mu: the exempt session of each active Withhold
+	delegations         map[dfs.InodeID]*Delegation                  // guarded by mu: at most limits.Delegations
+	delegationsOf       map[dfs.SessionID]*smallset.Set[*Delegation] // guarded by mu: the same, by holder; no set is empty
+	expiries            expiryHeap                                   // guarded by mu: includes every session with an unconfirmed recall
+	requested           recentRequests                               // guarded by mu
+	changed             recentChanges                                // guarded by mu
+	waits               map[dfs.Index]*Wait                          // guarded by mu: by the command whose reply is blocked
+	waited              []dfs.Index                                  // guarded by mu: commands that had a Wait, ascending; Recalled trims finished ones
+	last                dfs.Index                                    // guarded by mu: the last command passed to Changed
+	truncations         map[dfs.Index]dfs.InodeID                    // guarded by mu: truncations in progress, by command
+	finishedTruncations []uint64                                     // guarded by mu: finished, but not yet recorded in the state
 }
 
 // session holds one session's leases and its pending notifications.
@@ -70,6 +87,7 @@ type session struct {
 	leases            map[dfs.InodeID]struct{}
 	order             []dfs.InodeID            // leases, oldest first; may include ended ones
 	recalls           map[dfs.InodeID]struct{} // not yet confirmed
+	inExpiries        bool                     // it has an entry in Table.expiries
 	queue             []dfs.InodeID            // recalls not yet sent
 	queueAt           time.Time                // when queue became non-empty
 	sent              []batch                  // recalls sent but not yet confirmed, in order
@@ -109,11 +127,13 @@ func (s *session) notify() {
 }
 
 // New returns the table for a term that begins now.
-func New(f PriorTerm, now time.Time) *Table {
+func New(f PriorTerm, limits Limits, now time.Time) *Table {
+	limits = Limits{Leases: cmp.Or(limits.Leases, DefaultLeases), Delegations: cmp.Or(limits.Delegations, DefaultDelegations)}
 	t := &Table{
 		began: now, prior: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unreconnected: map[dfs.SessionID]chan struct{}{},
 		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Delegation{},
-		requested: newRecentRequests(now), changed: newRecentChanges(),
+		requested: newRecentRequests(limits.Delegations, now), changed: newRecentChanges(),
+		limits: limits, delegationsOf: map[dfs.SessionID]*smallset.Set[*Delegation]{},
 		waits: map[dfs.Index]*Wait{}, last: f.Last, truncations: map[dfs.Index]dfs.InodeID{},
 		kernelNames: kernelNameSet{byDir: map[dfs.InodeID]map[dfs.SessionID]*kernelName{}, count: map[dfs.SessionID]int{}},
 		withheld:    map[dfs.InodeID][]dfs.SessionID{},
@@ -247,25 +267,6 @@ func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	defer t.mu.Unlock()
 	s := t.sessionOnStreamLocked(id, stream)
 	return s != nil && !s.lapsed(now)
-}
-
-// Expire drops the leases of lapsed sessions that have unconfirmed recalls. It returns the delay
-// until it should be called again.
-func (t *Table) Expire(now time.Time) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	next := dfs.CacheWait
-	for id, s := range t.sessions {
-		if len(s.recalls) == 0 {
-			continue
-		}
-		if s.lapsed(now) {
-			t.dropLeasesLocked(id, s)
-			continue
-		}
-		next = min(next, s.renewedAt.Add(dfs.CacheWait).Sub(now))
-	}
-	return next + time.Millisecond
 }
 
 // Counts holds a Table's metrics, for tests and reports.

@@ -19,7 +19,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	now := time.Unix(1e9, 0)
-	w := &fixture{t, New(PriorTerm{Last: 100}, now), now}
+	w := &fixture{t, New(PriorTerm{Last: 100}, Limits{}, now), now}
 	for id := dfs.SessionID(1); id <= 2; id++ {
 		w.attach(id, 1)
 		w.keepAlive(id, 0, true)
@@ -359,7 +359,7 @@ func TestCacheNewTerm(t *testing.T) {
 		"outlasted":       {[]dfs.SessionID{1, 2}, (*Table).EndGracePeriod, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := New(PriorTerm{Sessions: c.unknown}, time.Unix(1e9, 0))
+			w := New(PriorTerm{Sessions: c.unknown}, Limits{}, time.Unix(1e9, 0))
 			c.do(w)
 			if got := closed(w.Ready()); got != c.want {
 				t.Fatalf("ready: %v, want %v", got, c.want)
@@ -376,7 +376,7 @@ func TestCachePriorTerm(t *testing.T) {
 		inodes   []dfs.InodeID
 	}
 	now := time.Unix(1e9, 0)
-	w := &fixture{t, New(PriorTerm{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
+	w := &fixture{t, New(PriorTerm{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, Limits{}, now), now}
 	w.attach(2, 5)
 	w.change(101, Author{Session: 2}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)

@@ -197,9 +197,9 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 func (s *Service) Resume(
 	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
 ) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
-	if len(dirty) > coherence.MaxDelegations {
+	if len(dirty) > coherence.MaxSessionDelegations {
 		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d reports write-back on %d files, the limit is %d",
-			id, len(dirty), coherence.MaxDelegations)
+			id, len(dirty), coherence.MaxSessionDelegations)
 	}
 	if len(dirty) > 0 {
 		// Confirm the leadership, so that the state is current.

@@ -31,7 +31,7 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 	open()
 	now := time.Now()
 	for range 50_000 {
-		s.Coherence = coherence.New(coherence.PriorTerm{}, now)
+		s.Coherence = coherence.New(coherence.PriorTerm{}, coherence.Limits{}, now)
 		r, _ := s.Coherence.BeginGrant(ino, session, now)
 		s.Coherence.FinishGrant(r, 1, now)
 		closed := make(chan struct{})
@@ -64,7 +64,7 @@ func (s *sentOn) Send(r *dfsv1.KeepAliveReply) error {
 func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const holder, ino = 1, 7
-		table := coherence.New(coherence.PriorTerm{}, time.Now())
+		table := coherence.New(coherence.PriorTerm{}, coherence.Limits{}, time.Now())
 		svc := &Service{Term: &term.Term{Coherence: table}}
 		var streams [2]sentOn
 		var senders [2]keepAliveSender

@@ -2,9 +2,8 @@ package meta
 
 import (
 	"context"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -16,9 +15,9 @@ func (s *Service) sessionLoop(ctx context.Context) {
 	defer tick.Stop()
 	stray := time.NewTicker(s.sessionTTL)
 	defer stray.Stop()
-	var g errgroup.Group
-	defer func() { _ = g.Wait() }() // its functions return no errors
-	g.SetLimit(endParallel)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	slots := make(chan struct{}, endParallel)
 	for {
 		select {
 		case <-tick.C:
@@ -29,10 +28,15 @@ func (s *Service) sessionLoop(ctx context.Context) {
 		}
 		for _, id := range s.sessions.Expired(time.Now()) {
 			// End them concurrently, so that a session whose files cannot be fenced delays no
-			// other.
-			if !g.TryGo(func() error { s.endExpired(ctx, id); return nil }) {
-				s.sessions.Revive(id) // the next check finds it again
-			}
+			// other. Expired does not return a session again while it waits for a slot.
+			wg.Go(func() {
+				select {
+				case slots <- struct{}{}:
+					s.endExpired(ctx, id)
+					<-slots
+				case <-ctx.Done():
+				}
+			})
 		}
 	}
 }

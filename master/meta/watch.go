@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/smallset"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,8 +29,8 @@ const (
 // watchers tracks the calls that wait for inodes to change. It is safe for concurrent use.
 type watchers struct {
 	mu    sync.Mutex
-	of    map[dfs.InodeID][]chan struct{} // guarded by mu
-	count int                             // guarded by mu: total number of channels in of
+	of    map[dfs.InodeID]smallset.Set[chan struct{}] // guarded by mu
+	count int                                         // guarded by mu: total number of channels in of
 }
 
 // add signals changed whenever a command changes one of the inodes, until remove is called. It
@@ -41,17 +42,21 @@ func (w *watchers) add(inodes []dfs.InodeID, changed chan struct{}) (remove func
 		return nil
 	}
 	if w.count += len(inodes); w.of == nil {
-		w.of = map[dfs.InodeID][]chan struct{}{}
+		w.of = map[dfs.InodeID]smallset.Set[chan struct{}]{}
 	}
 	for _, id := range inodes {
-		w.of[id] = append(w.of[id], changed)
+		set := w.of[id]
+		set.Add(changed)
+		w.of[id] = set
 	}
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.count -= len(inodes)
 		for _, id := range inodes {
-			if w.of[id] = slices.DeleteFunc(w.of[id], func(c chan struct{}) bool { return c == changed }); len(w.of[id]) == 0 {
+			set := w.of[id]
+			set.Remove(changed)
+			if w.of[id] = set; set.Len() == 0 {
 				delete(w.of, id)
 			}
 		}
@@ -63,7 +68,8 @@ func (w *watchers) changed(inodes []dfs.InodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, id := range inodes {
-		for _, c := range w.of[id] {
+		set := w.of[id]
+		for _, c := range set.Members() {
 			async.Wake(c)
 		}
 	}

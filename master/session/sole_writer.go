@@ -21,6 +21,9 @@ import "dfs/internal/dfs"
 // not finalized yet.
 const maxSole = 1 << 17
 
+// soleSweepEvery is the least number of claims between two walks over a full table.
+const soleSweepEvery = 1024
+
 // SoleClaim is a session's claim to be the only writer of a file.
 type SoleClaim struct {
 	session dfs.SessionID
@@ -38,14 +41,16 @@ func (t *Table) ClaimSole(id dfs.SessionID, ino dfs.InodeID) *SoleClaim {
 		s.opens[ino].writers != total.writers || total.writers == 0 || t.sole[ino] != nil {
 		return nil
 	}
-	if len(t.sole) >= maxSole {
+	if t.soleSweepIn = max(0, t.soleSweepIn-1); len(t.sole) >= maxSole && t.soleSweepIn == 0 {
 		t.forgetIdleSoleLocked()
+		t.soleSweepIn = soleSweepEvery
 	}
 	if len(t.sole) >= maxSole {
 		return nil
 	}
 	c := &SoleClaim{session: id}
 	t.sole[ino] = c
+	s.sole.Add(ino)
 	return c
 }
 
@@ -58,7 +63,7 @@ func (t *Table) ProveSole(ino dfs.InodeID, c *SoleClaim, ok bool) {
 	case ok:
 		c.proven = true
 	default:
-		delete(t.sole, ino)
+		t.dropSoleLocked(ino)
 	}
 }
 
@@ -66,7 +71,7 @@ func (t *Table) ProveSole(ino dfs.InodeID, c *SoleClaim, ok bool) {
 func (t *Table) forgetIdleSoleLocked() {
 	for ino := range t.sole {
 		if total := t.inodes[ino]; total == nil || total.writers == 0 {
-			delete(t.sole, ino)
+			t.dropSoleLocked(ino)
 		}
 	}
 }
@@ -98,7 +103,7 @@ func (t *Table) RecordWriter(ino dfs.InodeID, id dfs.SessionID) (sole bool) {
 func (t *Table) recordWriterLocked(ino dfs.InodeID, id dfs.SessionID) {
 	t.recentWriters.record(ino, id)
 	if c := t.sole[ino]; c != nil && c.session != id {
-		delete(t.sole, ino)
+		t.dropSoleLocked(ino)
 	}
 }
 
@@ -146,12 +151,18 @@ func (t *Table) OtherWriterSince(ino dfs.InodeID, id dfs.SessionID, since uint64
 	return t.recentWriters.others(ino, id, since)
 }
 
-// dropSoleClaimsLocked drops all claims of a session.
-func (t *Table) dropSoleClaimsLocked(id dfs.SessionID) {
-	for ino, c := range t.sole {
-		if c.session == id {
-			delete(t.sole, ino)
-		}
+// dropSoleLocked drops the claim on an inode, if there is one.
+func (t *Table) dropSoleLocked(ino dfs.InodeID) {
+	if c := t.sole[ino]; c != nil {
+		t.sessions[c.session].sole.Remove(ino)
+		delete(t.sole, ino)
+	}
+}
+
+// dropSoleClaimsLocked drops all claims of a session that ends.
+func (t *Table) dropSoleClaimsLocked(s *session) {
+	for _, ino := range s.sole.Members() {
+		delete(t.sole, ino)
 	}
 }
 
@@ -161,6 +172,6 @@ func (t *Table) ForgetSole(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if total := t.inodes[ino]; total == nil || total.writers == 0 {
-		delete(t.sole, ino)
+		t.dropSoleLocked(ino)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/smallset"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -18,8 +19,9 @@ import (
 //
 // Memory: one entry per session and one per inode open in it.
 type Table struct {
-	ttl        time.Duration
-	memberOpen int // maxMemberOpen, except in tests
+	ttl            time.Duration
+	memberOpen     int // maxMemberOpen, except in tests
+	memberSessions int // the limit on one member's sessions
 
 	mu            sync.Mutex
 	sessions      map[dfs.SessionID]*session            // guarded by mu
@@ -28,6 +30,7 @@ type Table struct {
 	finalizing    map[dfs.InodeID]chan struct{}         // guarded by mu; tails being finalized; closed when done
 	using         map[dfs.InodeID]int                   // guarded by mu; calls in progress that return write locations
 	sole          map[dfs.InodeID]*SoleClaim            // guarded by mu; at most maxSole; see sole_writer.go
+	soleSweepIn   int                                   // guarded by mu; claims until forgetIdleSoleLocked may run again
 	recentWriters writerRing                            // guarded by mu
 	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
 	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open their file
@@ -35,6 +38,7 @@ type Table struct {
 	orphans       map[dfs.InodeID]uint64                // guarded by mu; last ticket issued when each was first seen
 	members       map[string]*memberUsage               // guarded by mu; of each member that has a session
 	checkedAt     time.Time                             // guarded by mu; of the last call of Expired
+	earliest      time.Time                             // guarded by mu; no session that is not ending has an earlier deadline
 	onClosed      func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
 }
 
@@ -49,6 +53,7 @@ type session struct {
 	opens    map[dfs.InodeID]*handles
 	count    int // number of handles in opens
 	named    namedHandles
+	sole     smallset.Set[dfs.InodeID] // the inodes of its claims in Table.sole
 }
 
 // memberUsage counts a member's sessions, and the handles in all of them.
@@ -56,8 +61,9 @@ type memberUsage struct{ sessions, handles int }
 
 // Limits per member.
 const (
-	maxSessions   = 10_000
-	maxMemberOpen = 4 * dfs.MaxOpen
+	// DefaultMemberSessions applies unless LimitSessions is called.
+	DefaultMemberSessions = 10_000
+	maxMemberOpen         = 4 * dfs.MaxOpen
 )
 
 // handles counts open handles on an inode.
@@ -79,21 +85,26 @@ const staleOpenAfter = time.Minute
 // their last writer or their last handle.
 func NewTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *Table {
 	return &Table{
-		ttl:         ttl,
-		memberOpen:  maxMemberOpen,
-		sessions:    map[dfs.SessionID]*session{},
-		inodes:      map[dfs.InodeID]*handles{},
-		reclaiming:  map[dfs.InodeID]struct{}{},
-		finalizing:  map[dfs.InodeID]chan struct{}{},
-		using:       map[dfs.InodeID]int{},
-		sole:        map[dfs.InodeID]*SoleClaim{},
-		unannounced: map[dfs.SessionID]struct{}{},
-		creates:     map[uint64]struct{}{},
-		members:     map[string]*memberUsage{},
-		orphans:     map[dfs.InodeID]uint64{},
-		onClosed:    left,
+		ttl:            ttl,
+		memberOpen:     maxMemberOpen,
+		memberSessions: DefaultMemberSessions,
+		sessions:       map[dfs.SessionID]*session{},
+		inodes:         map[dfs.InodeID]*handles{},
+		reclaiming:     map[dfs.InodeID]struct{}{},
+		finalizing:     map[dfs.InodeID]chan struct{}{},
+		using:          map[dfs.InodeID]int{},
+		sole:           map[dfs.InodeID]*SoleClaim{},
+		unannounced:    map[dfs.SessionID]struct{}{},
+		creates:        map[uint64]struct{}{},
+		members:        map[string]*memberUsage{},
+		orphans:        map[dfs.InodeID]uint64{},
+		onClosed:       left,
 	}
 }
+
+// LimitSessions sets how many sessions one member may have. The caller must call it before it
+// shares the table.
+func (t *Table) LimitSessions(n int) { t.memberSessions = n }
 
 // Load adds the sessions from the state, with their owners, at the start of a term. Each gets a
 // full TTL.
@@ -102,7 +113,7 @@ func (t *Table) Load(members map[dfs.SessionID]string) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	for id, member := range members {
-		t.beginLocked(id, member).deadline = now.Add(t.ttl)
+		t.setDeadlineLocked(t.beginLocked(id, member), now.Add(t.ttl))
 		t.unannounced[id] = struct{}{}
 	}
 }
@@ -115,7 +126,13 @@ func (t *Table) Add(id dfs.SessionID, member string) {
 	if s == nil {
 		s = t.beginLocked(id, member)
 	}
-	s.deadline = time.Now().Add(t.ttl)
+	t.setDeadlineLocked(s, time.Now().Add(t.ttl))
+}
+
+func (t *Table) setDeadlineLocked(s *session, deadline time.Time) {
+	if s.deadline = deadline; deadline.Before(t.earliest) {
+		t.earliest = deadline
+	}
 }
 
 func (t *Table) beginLocked(id dfs.SessionID, member string) *session {
@@ -133,7 +150,7 @@ func (t *Table) beginLocked(id dfs.SessionID, member string) *session {
 func (t *Table) MayBegin(member string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if all := t.members[member]; member != "" && all != nil && all.sessions >= maxSessions {
+	if all := t.members[member]; member != "" && all != nil && all.sessions >= t.memberSessions {
 		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d sessions", member, all.sessions)
 	}
 	return nil
@@ -172,7 +189,7 @@ func (t *Table) Renew(id dfs.SessionID) error {
 	if s == nil || s.ending {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
 	}
-	s.deadline = time.Now().Add(t.ttl)
+	t.setDeadlineLocked(s, time.Now().Add(t.ttl))
 	return nil
 }
 
@@ -401,7 +418,7 @@ func (t *Table) End(id dfs.SessionID) {
 			gone = append(gone, ino)
 		}
 	}
-	t.dropSoleClaimsLocked(id)
+	t.dropSoleClaimsLocked(s)
 	delete(t.sessions, id)
 	delete(t.unannounced, id)
 	if s.all.sessions--; s.all.sessions == 0 {
@@ -430,11 +447,19 @@ func (t *Table) Expired(now time.Time) []dfs.SessionID {
 		}
 	}
 	t.checkedAt = now
+	if !now.After(t.earliest) {
+		return nil // while all sessions are renewed, the walk below runs about once per TTL
+	}
+	t.earliest = now.Add(t.ttl)
 	var ids []dfs.SessionID
 	for id, s := range t.sessions {
-		if !s.ending && now.After(s.deadline) {
+		switch {
+		case s.ending:
+		case now.After(s.deadline):
 			s.ending = true
 			ids = append(ids, id)
+		case s.deadline.Before(t.earliest):
+			t.earliest = s.deadline
 		}
 	}
 	return ids
@@ -446,6 +471,7 @@ func (t *Table) Revive(id dfs.SessionID) {
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
 		s.ending = false
+		t.setDeadlineLocked(s, s.deadline)
 	}
 }
 

@@ -117,7 +117,7 @@ func TestHeldUpMasterEndsNoSession(t *testing.T) {
 // TestSessionsOfAMember: a member that leaks sessions hits a limit, which does not affect others.
 func TestSessionsOfAMember(t *testing.T) {
 	s := NewTable(time.Minute, func(_, _ []dfs.InodeID) {})
-	for i := range maxSessions {
+	for i := range DefaultMemberSessions {
 		if err := s.MayBegin("ws1"); err != nil {
 			t.Fatalf("session %d: %v", i, err)
 		}

@@ -20,7 +20,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Config is what a term takes over from its process. All fields are required.
+// Config is what a term takes over from its process. All fields but Limits are required.
 type Config struct {
 	Log       hclog.Logger
 	Addr      string // at which clients reach this master
@@ -33,6 +33,7 @@ type Config struct {
 	Space     *kv.Space
 	HostClock func() time.Time // the machine's date and time; services use Now
 	Commits   *meter.Histogram // gets the latency of each command
+	Limits    coherence.Limits // on cache leases and delegations; zero means the defaults
 }
 
 // Term is one term of a leader. Its methods are safe for concurrent use, and only its atomic fields
@@ -68,7 +69,7 @@ func New(ctx context.Context, cfg Config, v *fsm.View, prior coherence.PriorTerm
 		return nil, err
 	}
 	t := &Term{
-		Config: cfg, Coherence: coherence.New(prior, time.Now()), Started: time.Now(), BeganAt: v.Index(), Level: level,
+		Config: cfg, Coherence: coherence.New(prior, cfg.Limits, time.Now()), Started: time.Now(), BeganAt: v.Index(), Level: level,
 		clock: NewClock(cfg.HostClock, latest), ctx: ctx,
 	}
 	t.MultiMaster.Store(len(cfg.Raft.Members()) > 1)

@@ -34,8 +34,9 @@ type Master struct {
 	AuditLog        string       `toml:"audit_log" empty:"allowed" usage:"audit log file, or empty to disable it; the master logs each namespace request with its user, address and operation, and whether it was allowed"`
 	settings.Values              // the cluster-wide settings
 	Configured      []conf.Given `toml:"-"` // those that this configuration sets
-	CacheSize       conf.Size    `toml:"cache_size" range:"1MiB to 1TiB" usage:"memory for metadata caches"`
-	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"soft limit on the heap size, above which the Go garbage collector runs more often; 0 means no limit"`
+	CacheSize       conf.Size    `toml:"cache_size" range:"1MiB to 1TiB" usage:"memory for metadata caches; if it is not set, the master raises the default to a sixteenth of memory_limit, up to 1GiB"`
+	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"soft limit on the heap size, above which the Go garbage collector runs more often; 0 means no limit; if it is not set, the master raises the default to an eighth of the machine's memory, up to 16GiB"`
+	HeapBudget      conf.Size    `toml:"-"` // the heap size that the limits on clients are chosen for; 0: the smallest
 	LogSettings
 }
 

@@ -153,6 +153,9 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
 				return err
 			}
+			machine := machineMemory(os.DirFS("/"))
+			*settings = sizeMaster(*settings, l.Origin, machine)
+			logMemory(log, settings, machine)
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
 			raiseGCPercent(env)
 			raiseMaxProcs(env)
@@ -195,7 +198,8 @@ func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error)
 		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
 		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
 		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured,
-		CacheBytes: int64(s.CacheSize), UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
+		CacheBytes: int64(s.CacheSize), HeapBytes: int64(s.HeapBudget),
+		UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
 	})
 	if err != nil {
 		return nil, err
