@@ -30,7 +30,9 @@ type row struct {
 
 // rows returns all rows in the order in which they run.
 func rows() []row {
-	return []row{}
+	return []row{
+		{"clients", clientsRow},
+	}
 }
 
 // role is the main function of a child process that env.startRole starts.
@@ -38,7 +40,9 @@ type role func(ctx context.Context, args []string) error
 
 // roles returns the roles by name.
 func roles() map[string]role {
-	return map[string]role{}
+	return map[string]role{
+		"clients": clientsRole,
+	}
 }
 
 // sizes are the largest sizes of a run. Rows compare them with a tenth.
