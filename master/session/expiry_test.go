@@ -3,16 +3,16 @@ package session
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 )
 
 // Expired skips most checks, and still finds each session at the first check after its deadline. It
 // finds a revived session again.
 func TestExpiredAtFirstCheck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const checksPerTTL, renewedUntil = 16, 20
 		table := NewTable(checksPerTTL*time.Second, func(_, _ []dfs.InodeID) {})
 		table.Load(map[dfs.SessionID]string{1: "", 2: ""})
