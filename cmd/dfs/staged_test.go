@@ -18,6 +18,7 @@ type stagedAdmin struct {
 	totals   client.FSStats
 	fsck     client.FsckTotals
 	found    []client.Finding
+	fsckErr  error                         // ends a check that is not resumed, after its first page
 	chunks   map[string][]client.ChunkInfo // by path
 	masters  []client.MasterInfo
 	settings []client.Setting
@@ -28,11 +29,21 @@ func (f *stagedAdmin) Chunks(_ context.Context, path string) ([]client.ChunkInfo
 	return f.chunks[path], nil
 }
 
-func (f *stagedAdmin) FsckWith(_ context.Context, _ string, _ client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
+// stagedCursor follows the page that has all findings.
+const stagedCursor = "CAESAWE"
+
+func (f *stagedAdmin) FsckWith(_ context.Context, _ string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
+	if o.Resume == stagedCursor {
+		return new(f.fsck), nil
+	}
 	for _, x := range f.found {
 		if err := each(x); err != nil {
 			return nil, err
 		}
+	}
+	if f.fsckErr != nil {
+		o.Progress(new(f.fsck), stagedCursor)
+		return nil, f.fsckErr
 	}
 	return new(f.fsck), nil
 }
