@@ -28,6 +28,9 @@ type Config struct {
 	Existing bool
 	// LogFS, if not nil, holds the Raft log instead of Dir. Tests use it to simulate crashes.
 	LogFS vfs.FS
+	// PartialScans makes repair use the server index however few chunks there are, as it otherwise
+	// does only in large clusters. Tests use it.
+	PartialScans bool
 	// Listen is the address ("host:port"; port 0 picks one) that clients and chunkservers dial.
 	Listen string
 	// RaftListen is the address that other masters dial. [Listen's host and the previous port; at

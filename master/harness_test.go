@@ -235,6 +235,7 @@ type fakeServer struct {
 	corrupt    []uint64
 	released   []uint64 // leases to return
 	unsynced   []uint64 // chunks that it is primary of, with data to be synced
+	noReports  bool     // it ignores requests for its chunk report
 	silent     bool     // it does not reach the master
 	tidy       bool     // it syncs idle chunks, and returns their leases
 	diskFree   int64    // negative: the disk is not open yet
@@ -485,7 +486,11 @@ func (s *fakeServer) sendReport(ctx context.Context) {
 	for id := range s.replicas {
 		ids = append(ids, id)
 	}
+	ignored := s.noReports
 	s.mu.Unlock()
+	if ignored {
+		return
+	}
 	slices.Sort(ids)
 	stream, err := s.cluster().ReportChunks(ctx)
 	if err != nil {

@@ -313,6 +313,17 @@ func (m *Master) verifyInBackground() {
 	}
 }
 
+// CheckServerIndex compares the index from chunkservers to chunks with all chunk records, and
+// returns an error for the first difference.
+func (m *Master) CheckServerIndex() error {
+	v, err := m.fsm.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	return v.CheckServerIndex()
+}
+
 // logFS returns the disk with the Raft log.
 func (m *Master) logFS() (vfs.FS, error) {
 	if m.cfg.LogFS != nil {

@@ -112,6 +112,7 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 			c.LogFS, c.GarbageGrace = l.log, 10*time.Minute
 			c.ServingLease = 6 * time.Second // fewer heartbeats, which are most of an idle cluster's work
 			c.Ballast, c.MinFree = -1, dfs.MiB
+			c.PartialScans = seed%3 == 0
 		},
 		Chunkserver: func(i int, c *chunkserver.Config) {
 			c.Reserve, c.ScrubInterval = dfs.MiB, lifeScrub
@@ -134,6 +135,7 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 		}()
 		l.cl, l.trace = cl, newTrace(t, seed)
 		l.run(ctx, length)
+		cl.checkServerIndex(t)
 		t.Logf("seed %d: %v", seed, l.done)
 		t.Logf("seed %d: trace %s", seed, l.trace.end())
 	})

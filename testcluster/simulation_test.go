@@ -145,6 +145,7 @@ func simulate(t *testing.T, seed uint64) {
 		Faults:       s.fate,
 		Master: func(c *master.Config) {
 			c.DeadAfter, c.GarbageGrace = 10*time.Second, 5*time.Second
+			c.PartialScans = seed%3 == 0
 			if s.masters != nil {
 				s.masters.configure(c)
 			}
@@ -276,12 +277,25 @@ func (s *sim) run(ctx context.Context) {
 		s.check(ctx, c)
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
+		s.cl.checkServerIndex(s.t)
 	}
 	s.must(c.Close())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.fired) < 3 {
 		s.t.Errorf("seed %d: only these faults fired: %v", s.seed, s.fired)
+	}
+}
+
+// checkServerIndex compares the server index of every running master with its chunk records.
+func (cl *Cluster) checkServerIndex(t *testing.T) {
+	for i, m := range cl.masters {
+		if m.running == nil || m.running.Err() != nil {
+			continue
+		}
+		if err := m.running.CheckServerIndex(); err != nil {
+			t.Errorf("master %d: %v", i, err)
+		}
 	}
 }
 

@@ -73,7 +73,7 @@ type Config struct {
 
 	// MaxReports bounds the full chunk reports in progress. [16]
 	MaxReports int
-	// ReportTimeout is how long a requested report counts as in progress. [2 min]
+	// ReportTimeout is how long a requested report may go without progress. [2 min]
 	ReportTimeout time.Duration
 }
 
@@ -429,6 +429,13 @@ func (s *State) AskReport(stream StreamID, now time.Time) bool {
 	}
 	s.asked[sv.id], sv.reportLate = now, false
 	return true
+}
+
+// ReportProgressed restarts the timeout of a report in progress.
+func (s *State) ReportProgressed(id dfs.ServerID, now time.Time) {
+	if _, ok := s.asked[id]; ok {
+		s.asked[id] = now
+	}
 }
 
 // WantReport makes another full chunk report due. A report in progress does not satisfy it.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -145,6 +146,18 @@ func (p *Planner) Running() int { return len(p.running) }
 
 // Queued returns the number of queued tasks.
 func (p *Planner) Queued() int { return len(p.byChunk) }
+
+// WantsRepairs reports whether less than half of the queue is taken by chunks that lack replicas
+// and have at most good ones. Tasks that back off after a failure do not count.
+func (p *Planner) WantsRepairs(good int) bool { return p.wants(classCopy, good) }
+
+// WantsDrains is WantsRepairs for the chunks on draining servers.
+func (p *Planner) WantsDrains() bool { return p.wants(classDrain, math.MaxInt) }
+
+func (p *Planner) wants(c class, good int) bool {
+	q, half := p.queues[c], p.limits.Queue/2
+	return len(q) <= half || q[half].failed || q[half].good > good
+}
 
 // Urgent reports whether any queued or running task is more urgent than rebalancing.
 func (p *Planner) Urgent() bool {

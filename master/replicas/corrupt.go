@@ -55,7 +55,8 @@ const inPlaceParallelism = 2
 // repairCorruptChunks repairs the corrupt replicas of every chunk that has no good replica, each
 // from the intact blocks of the others.
 func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
-	_, failed = r.rs.maintain(ctx, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	in, _ := r.problemScope()
+	_, failed = r.rs.maintain(ctx, in, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		some := false

@@ -118,7 +118,7 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 	leaving := states[id]
 	leaving.Draining = true
 	states[id] = leaving
-	err := rs.eachChunk(ctx, func(c *repair.Chunk) {
+	err := rs.eachChunk(ctx, onServers(slices.Collect(maps.Keys(drainingIn(states)))...), func(c *repair.Chunk) {
 		if slices.ContainsFunc(c.Members, func(m repair.Replica) bool { return m.Health == repair.Draining }) {
 			sketch.Replace(c)
 		}
@@ -126,10 +126,10 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 	return sketch, err
 }
 
-// eachChunk calls fn for every chunk, as the planner would see it with the servers in the given
+// eachChunk calls fn for every chunk in the scope, as the planner would see it with the servers in the given
 // states. fn runs under repairs.mu and must not block.
-func (rs *Replicas) eachChunk(ctx context.Context, fn func(c *repair.Chunk), states serverStates) error {
-	return rs.walk(ctx, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+func (rs *Replicas) eachChunk(ctx context.Context, in scope, fn func(c *repair.Chunk), states serverStates) error {
+	return rs.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		rs.repairs.mu.Lock()
 		defer rs.repairs.mu.Unlock()
 		c := rs.repairs.chunkLocked(id, r, bytesOf(v, r), states)

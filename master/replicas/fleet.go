@@ -73,7 +73,8 @@ type registration struct {
 	kick        chan struct{} // capacity 1; requests an immediate reply
 	end         chan struct{} // closed when the stream must end
 
-	load atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
+	hasReply atomic.Bool                // the server has processed a reply on this stream
+	load     atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
 }
 
 func newFleet(cfg Config, now time.Time) *fleet {

@@ -65,10 +65,7 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 // chunksOf counts the chunks that list a server (listed), and those among them that have no replica
 // on any other server that is not dead (last).
 func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last int64, err error) {
-	err = rs.walk(ctx, func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
-		if !slices.Contains(r.Replicas, id) {
-			return
-		}
+	err = rs.walk(ctx, onServers(id), func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
 		listed++
 		if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
 			return s != id && states[s].State != cluster.Dead && rs.repairs.defectsOf(c, s)&defectMissing == 0

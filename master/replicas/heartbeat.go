@@ -353,6 +353,7 @@ func (rs *Replicas) heartbeats(
 			if err := rs.processHeartbeat(id, r.req); err != nil {
 				return err
 			}
+			reg.hasReply.Store(r.req.GetSwitched())
 			if r.req.GetSwitched() && !r.req.GetSettling() {
 				rs.fleet.switched(reg)
 			}

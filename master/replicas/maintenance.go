@@ -17,50 +17,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The jobs that a scan starts walk the chunk records themselves, and handle every chunk that needs
+// The jobs that a scan starts walk the chunks with problems themselves, and handle every chunk that needs
 // them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does not
 // block the others.
 
-// serverStates is the state of all servers, by id.
-type serverStates map[dfs.ServerID]cluster.Server
-
-// walk calls each for every chunk record in order of id, and calls between after every page.
-func (rs *Replicas) walk(ctx context.Context, each func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates), between func()) error {
-	for after, n := dfs.ChunkID(0), scanPage; n == scanPage; {
-		v, err := rs.meta.View()
-		if err != nil {
-			return err
-		}
-		n = 0
-		states := rs.servers()
-		err = v.Chunks(after, func(id dfs.ChunkID, r *chunks.Record) bool {
-			each(v, id, r, states)
-			after = id
-			n++
-			return n < scanPage
-		})
-		v.Close()
-		if err != nil {
-			return err
-		}
-		between()
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// maintain calls do for every chunk that wants selects, with bounded parallelism, and returns the
+// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and returns the
 // number of successes and failures. An error of the walk itself is only logged, because another
 // walk will follow.
 func (rs *Replicas) maintain(
-	ctx context.Context, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
+	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
 	do func(ctx context.Context, id dfs.ChunkID) error,
 ) (done, failed int64) {
 	var page []dfs.ChunkID
 	var successes, failures atomic.Int64
-	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
+	err := rs.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
 		if wants(id, r, states) {
 			page = append(page, id)
 		}
@@ -153,7 +123,8 @@ func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (fai
 
 // activateChunks activates every chunk that needs it.
 func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
-	_, failed = r.rs.maintain(ctx, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	in, _ := r.problemScope()
+	_, failed = r.rs.maintain(ctx, in, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.needsActivationLocked(id, rec, states)
@@ -186,7 +157,8 @@ func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
 // server once more, because the replica may have been created since its chunk report.
 func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	rs := r.rs
-	_, failed = rs.maintain(ctx, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+	in, _ := r.problemScope()
+	_, failed = rs.maintain(ctx, in, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.hasMissingLocked(id, rec)

@@ -72,7 +72,7 @@ func (rs *Replicas) markPowerLoss(ctx context.Context) error {
 	if len(servers) == 0 {
 		return nil
 	}
-	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+	err := rs.walk(ctx, onServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		for _, s := range r.Replicas {
 			if slices.Contains(servers, s) && rs.fleet.mayLackUnsynced(s, r) {
 				rs.repairs.updateDefects(id, s, defectUnsynced, 0)

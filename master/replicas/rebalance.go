@@ -112,7 +112,7 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Move, error) {
 	sketch := repair.NewSketch(rs.spaces())
 	var moves []repair.Move
-	err := rs.eachChunk(ctx, func(c *repair.Chunk) {
+	err := rs.eachChunk(ctx, allChunks(), func(c *repair.Chunk) {
 		if m, ok := sketch.Rebalance(c); ok && len(moves) < maxMoves {
 			moves = append(moves, m)
 		}

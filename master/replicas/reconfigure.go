@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -46,6 +49,9 @@ func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
 	}
 }
 
+// reasonRepair begins the reason for a configuration that the repair planner has asked for.
+const reasonRepair = "repair: "
+
 // reconfigure replaces the configuration in r with the given servers, primary first, and starts
 // fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
 func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
@@ -85,7 +91,11 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	if err != nil {
 		return r, err
 	}
-	rs.cfg.Log.Info("chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,
+	level := hclog.Info
+	if strings.HasPrefix(why, reasonRepair) && rs.repairs.status().Chunks > fewChunks {
+		level = hclog.Debug // logCopies sums these up
+	}
+	rs.cfg.Log.Log(level, "chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,
 		"replicas", len(now.Replicas), "dropped", len(dropped), "reason", why)
 	rs.repairs.changed(id)
 	return now, nil
@@ -272,7 +282,7 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 		return r, nil
 	}
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
-	if !rs.mayReduceTo(c.chunk, &r, left) {
+	if !rs.mayReduceTo(c.chunk, &r, left) && !rs.mayReduceGiven(c.chunk, &r, left, rs.askUnreported(ctx, c.chunk, &r, left)) {
 		if rs.keptLogThrottle.allow(c.chunk, c.server) {
 			rs.cfg.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)

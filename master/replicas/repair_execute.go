@@ -23,13 +23,15 @@ func (r *repairs) executeLoop(ctx context.Context) {
 		select {
 		case <-r.act:
 		case <-tick.C:
+			r.updateLimits()
+			r.pollCopies()
+			r.logCopies()
 		case <-ctx.Done():
 			return
 		}
 		if r.rs.fleet.safeMode().On {
 			continue
 		}
-		r.pollCopies()
 		r.mu.Lock()
 		r.updatePlacerLocked()
 		if r.planner.Queued() == 0 && r.planner.Running() == 0 {
@@ -45,6 +47,45 @@ func (r *repairs) executeLoop(ctx context.Context) {
 		for _, c := range commands {
 			r.rs.background(func(ctx context.Context) { r.execute(ctx, c) })
 		}
+		if len(commands) > 0 {
+			async.Wake(r.hungry)
+		}
+	}
+}
+
+// copySum counts the copies that have ended since a time.
+type copySum struct {
+	since               time.Time
+	done, failed, bytes int64
+}
+
+func (s *copySum) add(size int64, failed bool) {
+	if s.since.IsZero() {
+		s.since = time.Now()
+	}
+	if failed {
+		s.failed++
+	} else {
+		s.done++
+		s.bytes += size
+	}
+}
+
+// copyLogInterval is the period whose copies one log line sums up.
+const copyLogInterval = 10 * time.Second
+
+// logCopies logs the sum of the recent copies. A line for each would flood the log when a server
+// dies.
+func (r *repairs) logCopies() {
+	r.mu.Lock()
+	sum := r.copied
+	due := !sum.since.IsZero() && time.Since(sum.since) >= copyLogInterval
+	if due {
+		r.copied = copySum{}
+	}
+	r.mu.Unlock()
+	if due {
+		r.rs.cfg.Log.Info("replicas copied", "replicas", sum.done, "bytes", sum.bytes, "failed", sum.failed)
 	}
 }
 
@@ -182,7 +223,7 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
 	}
-	_, err = r.rs.reconfigure(ctx, c.Chunk, rec, c.Replicas, "repair: "+c.Reason)
+	_, err = r.rs.reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err
 }
 
@@ -302,7 +343,7 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 	if len(left) < len(r.Replicas) && !rs.mayReduceTo(id, &r, left) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
-	if _, err = rs.reconfigure(ctx, id, r, replicas, "replica copied"); err == nil {
+	if _, err = rs.reconfigure(ctx, id, r, replicas, reasonRepair+"replica copied"); err == nil {
 		rs.repairs.replaced(id, target)
 	}
 	return err

@@ -144,7 +144,7 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 // replica is as good.
 func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
-	_, failed := rs.maintain(ctx, releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
+	_, failed := rs.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
 		return slices.Contains(r.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
 		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())

@@ -53,6 +53,12 @@ func (r *repairs) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
 	return 0
 }
 
+// hasDefectsLocked reports whether any replica of a server has a recorded defect.
+func (r *repairs) hasDefectsLocked(server dfs.ServerID) bool {
+	d := r.defects[server]
+	return d != nil && len(d.byChunk) > 0
+}
+
 // defectsOf is defectsOfLocked for callers that do not hold mu.
 func (r *repairs) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
 	r.mu.Lock()
@@ -90,6 +96,7 @@ func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	server := by.server
+	r.coverage.reportedAt = time.Now()
 	r.rs.fleet.reported(server, by.incarnation)
 	if d := r.defects[server]; d != nil {
 		for id, before := range d.byChunk {
@@ -147,6 +154,11 @@ const unsyncedTimeout = 15 * time.Minute
 // best remaining replica must be at least as good as the best one that may return. A replica that
 // may be newer is never replaced automatically; an administrator must decide that (Revert).
 func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	return rs.mayReduceGiven(id, r, left, nil)
+}
+
+// mayReduceGiven is mayReduceTo with the answers of servers that have sent no chunk report.
+func (rs *Replicas) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID, answers map[dfs.ServerID]answer) bool {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
 	states := make([]defect, len(r.Replicas))
@@ -154,9 +166,13 @@ func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.Ser
 	best, unsyncedCount := defectMissing, 0
 	for i, s := range r.Replicas {
 		states[i] = rs.stateOfLocked(id, s, r)
-		unsyncedCount += btoi(states[i] == defectUnsynced)
 		server, _ := rs.fleet.lookup(s)
-		if counts[i] = slices.Contains(left, s) && server.Reported && aliveNow(server, time.Now()); counts[i] {
+		known := server.Reported
+		if a, ok := answers[s]; ok && !known && a.incarnation == server.Incarnation {
+			known, states[i] = true, max(states[i], a.defects.worst())
+		}
+		unsyncedCount += btoi(states[i] == defectUnsynced)
+		if counts[i] = slices.Contains(left, s) && known && aliveNow(server, time.Now()); counts[i] {
 			best = min(best, states[i])
 		}
 	}

@@ -13,7 +13,8 @@
 //     fleet).
 //   - Replicas are not dropped in favour of worse ones while a better one may return (mayReduceTo),
 //     unless an administrator orders it (Revert).
-//   - A server's replicas count as good only after its chunk report has been processed.
+//   - A server's replicas count as good only after its chunk report has been processed, or it
+//     has answered for the one chunk in question (askUnreported).
 //
 // # Locks
 //
@@ -34,12 +35,13 @@
 // # Goroutines
 //
 // Handlers run on their callers' goroutines. Start runs tickLoop, garbageLoop, scanLoop,
-// executeLoop, unsyncedLoop and diskIndexLoop. These and all other background work start through
+// feedLoop, executeLoop, unsyncedLoop and diskIndexLoop. These and all other background work start through
 // Replicas.background, and Close waits for them.
 package replicas
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -95,6 +97,7 @@ type Config struct {
 	Device            string          // the file system of this master's directory, as vfs.Device names it
 	MinFreeBytes      int64           // free bytes that this master needs on Device
 	Settings          settings.Values // initial values; Adopt changes them
+	PartialScans      bool            // treat the cluster as large, and never prefer a full scan for its cost
 	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
 	// another pointer whenever the list has changed.
 	Admissions func() *[]*dfsv1.Admission
@@ -134,7 +137,9 @@ type Replicas struct {
 	locks           keyed.Locks[dfs.ChunkID]
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
-	beganAt         dfs.Index // the applied index at the start of the term
+	beganAt         dfs.Index     // the applied index at the start of the term
+	lacksIndex      bool          // the server index was incomplete at the start of the term
+	reportSlots     chan struct{} // holds a token for each chunk report that is being compared
 
 	ctx context.Context // ends with the term
 	wg  sync.WaitGroup
@@ -145,7 +150,7 @@ type Replicas struct {
 // New returns the Replicas for a term that ends with ctx, initialized with the servers in the
 // metadata. The caller must call Start, and later Close.
 func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
-	rs := &Replicas{cfg: cfg, meta: meta, ctx: ctx}
+	rs := &Replicas{cfg: cfg, meta: meta, ctx: ctx, reportSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
 	rs.settings.Store(&cfg.Settings)
 	rs.fleet = newFleet(cfg, time.Now())
 	rs.repairs = newRepairs(rs)
@@ -161,6 +166,9 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	if err != nil {
 		return nil, err
 	}
+	if rs.lacksIndex, err = lacksIndex(v); err != nil {
+		return nil, err
+	}
 	rs.beganAt = v.Index()
 	rs.detector = rpc.NewFailureDetector(rs.ping)
 	async.Wake(rs.repairs.trigger)
@@ -169,8 +177,13 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 
 // Start starts the background loops.
 func (rs *Replicas) Start() {
-	for _, loop := range []func(context.Context){rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.executeLoop, rs.unsyncedLoop, rs.diskIndexLoop} {
+	for _, loop := range []func(context.Context){
+		rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.feedLoop, rs.repairs.executeLoop, rs.unsyncedLoop, rs.diskIndexLoop,
+	} {
 		rs.background(loop)
+	}
+	if rs.lacksIndex {
+		rs.background(rs.buildIndex)
 	}
 }
 
@@ -236,7 +249,7 @@ func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.fleet.chunksMade(made) }
 
 // Check requests a scan of all chunks, because the actual or wanted replication of some has
 // changed.
-func (rs *Replicas) Check() { rs.repairs.wake() }
+func (rs *Replicas) Check() { rs.repairs.wakeFull() }
 
 // SafeMode returns whether chunks must not be changed yet because too few servers have registered
 // in this term.

@@ -14,23 +14,26 @@ import (
 	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/repair"
+	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Bounds on what a chunk report may keep in memory.
+// Bounds on the memory and the time of a chunk report.
 const (
 	reportPage  = 4096 // ids compared under one read view
 	strayBatch  = 1024 // replicas deleted or fenced per call
 	reportRetry = 5 * time.Second
+	// reportStall is how long a report may pause between two messages. Its total time has no limit.
+	reportStall = 2 * time.Minute
 )
 
-// ReportChunks compares a server's full list of replicas with the chunk records, page by page, so
-// that memory does not grow with either. A replica that its chunk's record does not list is a
+// ReportChunks compares a server's full list of replicas with the chunks that the metadata lists on
+// it, page by page, so that memory does not grow with either. It reads a chunk's record only if the
+// two differ or the server doubts its replica. A replica that its chunk's record does not list is a
 // stray. This is safe because the record is read after the list was made, and chunk ids and
 // memberships are committed before a replica is created. For the replicas that the records do list,
 // the report determines their defects.
-func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
+func (rs *Replicas) ReportChunks(stream reportStream) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
@@ -51,7 +54,8 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]defect{}}
+	from := reporter{server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince())}
+	j := &reportJoin{rs: rs, reporter: from, found: map[dfs.ChunkID]defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
 		rs.fleet.reportFailed(id, streamID)
@@ -65,15 +69,22 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
-// reportJoin is the merge join of one report with the chunk records.
-type reportJoin struct {
-	rs       *Replicas
+// reporter is a chunkserver that says which replicas it has.
+type reporter struct {
 	server   dfs.ServerID
 	complete bool      // the server's disks have everything ever written to them
 	since    dfs.Index // the first index that the process got from a master; 0 if unknown
+}
 
-	last    dfs.ChunkID   // ids up to this one have been compared
-	started bool          // last is an id of the report
+// reportJoin is the merge join of one report with the chunks that list its server.
+type reportJoin struct {
+	reporter
+	rs *Replicas
+
+	listed    []dfs.ChunkID // chunks that list the server and have not been compared yet, ascending
+	listedEnd dfs.ChunkID   // listed is complete up to this id
+
+	last    dfs.ChunkID   // the report's highest id so far
 	seen    int64         // number of ids in the report
 	strays  int64         // replicas that no record lists
 	newer   int64         // strays that are newer than their records
@@ -83,19 +94,25 @@ type reportJoin struct {
 	found           map[dfs.ChunkID]defect // defects of the replicas that the records list on this server
 }
 
-func (j *reportJoin) run(ctx context.Context, stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply], msg *dfsv1.ChunkReport) error {
+type reportStream = grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]
+
+func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.ChunkReport) error {
 	for {
-		ids := msg.GetChunks()
 		j.stale, j.readOnly = msg.GetOld(), msg.GetStuck()
-		for len(ids) > 0 {
-			n := min(len(ids), reportPage)
-			if err := j.page(ctx, ids[:n]); err != nil {
+		if err := j.checkOrder(msg.GetChunks()); err != nil {
+			return err
+		}
+		for ids := msg.GetChunks(); len(ids) > 0; {
+			err := j.step(ctx, func(v *fsm.View) (err error) {
+				ids, err = j.merge(v, ids)
+				return err
+			})
+			if err != nil {
 				return err
 			}
-			ids = ids[n:]
 		}
 		var err error
-		msg, err = stream.Recv()
+		msg, err = j.receive(stream)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -103,130 +120,163 @@ func (j *reportJoin) run(ctx context.Context, stream grpc.ClientStreamingServer[
 			return err
 		}
 	}
-	if err := j.rest(ctx); err != nil {
-		return err
+	for len(j.listed) > 0 || j.listedEnd < lastChunk {
+		if err := j.step(ctx, func(v *fsm.View) error { return j.notHeldBelow(v, lastChunk) }); err != nil {
+			return err
+		}
 	}
 	return j.flush(ctx)
 }
 
-// page compares one ascending run of ids with the records up to the last of them.
-func (j *reportJoin) page(ctx context.Context, ids []uint64) error {
-	previous := j.last
-	for i, id := range ids {
-		if c := dfs.ChunkID(id); c <= previous && (j.started || i > 0) || c == 0 {
-			return dfserr.Errorf(dfserr.ErrInvalid, "chunk report of server %s: chunk %s after %s", j.server, c, previous)
+// receive returns the report's next message, or fails if none arrives within reportStall.
+func (j *reportJoin) receive(stream reportStream) (*dfsv1.ChunkReport, error) {
+	var msg *dfsv1.ChunkReport
+	done := make(chan error, 1)
+	j.rs.background(func(context.Context) { // Recv returns at the latest when the handler does
+		var err error
+		msg, err = stream.Recv()
+		done <- err
+	})
+	stall := time.NewTimer(reportStall)
+	defer stall.Stop()
+	select {
+	case err := <-done:
+		return msg, err
+	case <-stall.C:
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s: no message for %v", j.server, reportStall)
+	case <-j.rs.ctx.Done():
+		return nil, j.rs.ctx.Err()
+	}
+}
+
+// checkOrder returns ErrInvalid unless the ids continue the report in ascending order.
+func (j *reportJoin) checkOrder(ids []uint64) error {
+	for _, id := range ids {
+		if dfs.ChunkID(id) <= j.last {
+			return dfserr.Errorf(dfserr.ErrInvalid, "chunk report of server %s: chunk %s after %s", j.server, dfs.ChunkID(id), j.last)
 		}
-		previous = dfs.ChunkID(id)
+		j.last = dfs.ChunkID(id)
+	}
+	j.seen += int64(len(ids))
+	return nil
+}
+
+// step runs one bounded comparison under a view, after it has read the next listed chunks if
+// necessary. All reports together use at most half of the processors for this.
+func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) error {
+	select {
+	case j.rs.reportSlots <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 	v, err := j.rs.meta.View()
+	if err == nil {
+		if len(j.listed) == 0 && j.listedEnd < lastChunk {
+			j.listed, j.listedEnd, err = chunksOn(v, []dfs.ServerID{j.server}, j.listedEnd)
+		}
+		if err == nil {
+			err = compare(v)
+		}
+		v.Close()
+	}
+	<-j.rs.reportSlots
 	if err != nil {
 		return err
 	}
-	next := 0
-	end := dfs.ChunkID(ids[len(ids)-1])
-	err = v.Chunks(j.last, func(id dfs.ChunkID, r *chunks.Record) bool {
-		if id > end {
-			return false
-		}
-		for next < len(ids) && dfs.ChunkID(ids[next]) < id {
-			j.unknown(dfs.ChunkID(ids[next]), v.Index())
-			next++
-		}
-		held := next < len(ids) && dfs.ChunkID(ids[next]) == id
-		if held {
-			next++
-		}
-		j.compare(id, r, held)
-		return true
-	})
-	for ; next < len(ids); next++ {
-		j.unknown(dfs.ChunkID(ids[next]), v.Index())
-	}
-	v.Close()
-	if err != nil {
-		return err
-	}
-	j.last, j.started = end, true
-	j.seen += int64(len(ids))
+	j.rs.fleet.reportProgressed(j.server)
 	if len(j.pending) >= strayBatch {
 		return j.flush(ctx)
 	}
 	return ctx.Err()
 }
 
-// rest checks the records after the report's last id.
-func (j *reportJoin) rest(ctx context.Context) error {
-	for {
-		v, err := j.rs.meta.View()
-		if err != nil {
-			return err
+// merge compares the first of the reported ids with the listed chunks that have been read, and
+// returns the remaining ids.
+func (j *reportJoin) merge(v *fsm.View, ids []uint64) (rest []uint64, err error) {
+	for n := 0; n < reportPage && len(ids) > 0 && err == nil; n++ {
+		id := dfs.ChunkID(ids[0])
+		if err := j.notHeldBelow(v, id); err != nil || id > j.listedEnd {
+			return ids, err
 		}
-		n := 0
-		err = v.Chunks(j.last, func(id dfs.ChunkID, r *chunks.Record) bool {
-			j.compare(id, r, false)
-			j.last = id
-			n++
-			return n < reportPage
-		})
-		v.Close()
-		if err != nil || n < reportPage {
-			return err
+		ids = ids[1:]
+		facts := replicaFacts{held: true}
+		_, facts.stale = slices.BinarySearch(j.stale, uint64(id))
+		_, facts.readOnly = slices.BinarySearch(j.readOnly, uint64(id))
+		listed := len(j.listed) > 0 && j.listed[0] == id
+		if listed {
+			j.listed = j.listed[1:]
 		}
-		if err := ctx.Err(); err != nil {
-			return err
+		if !listed || facts.stale || facts.readOnly {
+			err = j.compare(v, id, facts)
 		}
 	}
+	return ids, err
 }
 
-func (j *reportJoin) compare(id dfs.ChunkID, r *chunks.Record, held bool) {
-	if !slices.Contains(r.Replicas, j.server) {
-		if held {
-			j.strays++
-			j.pending = append(j.pending, replicaItem{id, r.Version})
+// notHeldBelow handles the listed chunks below an id, which the report has passed over.
+func (j *reportJoin) notHeldBelow(v *fsm.View, id dfs.ChunkID) error {
+	for ; len(j.listed) > 0 && j.listed[0] < id; j.listed = j.listed[1:] {
+		if err := j.compare(v, j.listed[0], replicaFacts{}); err != nil {
+			return err
 		}
-		return
 	}
-	if d := j.defectsOf(id, r, held); d != 0 {
-		j.found[id] = d
-	}
+	return nil
 }
 
-// defectsOf returns the defects of a replica that a record lists; held means that the report has
-// it. A chunk's only replica is never stale, because no other can be newer.
-func (j *reportJoin) defectsOf(id dfs.ChunkID, r *chunks.Record, held bool) defect {
-	in := func(list []uint64) bool {
-		_, found := slices.BinarySearch(list, uint64(id))
-		return found
+// compare reads a chunk's record, which may be newer than j.listed, and records a stray or a defect.
+func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts replicaFacts) error {
+	r, exists, err := v.Chunk(id)
+	switch {
+	case err != nil:
+		return err
+	case slices.Contains(r.Replicas, j.server):
+		if d := j.rs.judge(j.reporter, id, &r, facts); d != 0 {
+			j.found[id] = d
+		}
+	case facts.held:
+		if !exists {
+			r.Version = dfs.Version(v.Index())
+		}
+		j.strays++
+		j.pending = append(j.pending, replicaItem{id, r.Version})
 	}
+	return nil
+}
+
+// replicaFacts is what a chunkserver says about one replica.
+type replicaFacts struct {
+	held     bool // it has the replica
+	stale    bool // the replica's disk has missed writes
+	readOnly bool // the replica's disk has failed
+}
+
+// judge returns the defects of a replica that a record lists. A chunk's only replica is never
+// stale, because no other can be newer.
+func (rs *Replicas) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
 	onlyReplica := len(r.Replicas) == 1
-	if held {
+	if facts.held {
 		var d defect
-		if in(j.readOnly) && !planted.Bug("a condemned disk counts") {
+		if facts.readOnly && !planted.Bug("a condemned disk counts") {
 			d |= defectReadOnly
 		}
-		if in(j.stale) && !onlyReplica {
+		if facts.stale && !onlyReplica {
 			d |= defectStale
 		}
 		return d
 	}
-	switch fresh, unsynced := j.rs.fleet.used(id); {
+	switch fresh, unsynced := rs.fleet.used(id); {
 	case fresh:
 		return 0
-	case r.Born || unsynced && !j.complete:
+	case r.Born || unsynced && !from.complete:
 		return defectMissing
 	case onlyReplica:
 		return 0
-	case j.complete && j.since != 0 && r.Birth > j.since:
+	case from.complete && from.since != 0 && r.Birth > from.since:
 		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
 		// acknowledged write.
 		return 0
 	}
 	return defectStale // the replica may never have existed; comparing the others will show
-}
-
-func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
-	j.strays++
-	j.pending = append(j.pending, replicaItem{id, dfs.Version(index)})
 }
 
 // flush makes the server delete or fence the pending strays.
@@ -243,93 +293,6 @@ func (j *reportJoin) flush(ctx context.Context) error {
 	return nil
 }
 
-// dropStrays stops a server from serving the given strays. Those of deleted chunks are deleted
-// lazily, and those that are not needed at once. A stray is only fenced if its chunk lacks
-// replicas, because it is the cheapest to complete, or if it is to be reused. Each record is read
-// again under its chunk's lock.
-func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items []replicaItem, newer *int64) error {
-	var deleted, gone, keep []replicaItem
-	var unlocks []func()
-	defer func() {
-		for _, u := range unlocks {
-			u()
-		}
-	}()
-	for _, it := range items {
-		// items is sorted by chunk id, which is the lock order for chunk locks.
-		unlock, err := rs.locks.Lock(ctx, it.chunk)
-		if err != nil {
-			return err
-		}
-		unlocks = append(unlocks, unlock)
-		r, err := rs.chunkRecord(it.chunk)
-		switch {
-		case errors.Is(err, dfserr.ErrNotExist):
-			deleted = append(deleted, it)
-		case err != nil:
-			return err
-		case slices.Contains(r.Replicas, server) || rs.repairs.copying(it.chunk, server):
-		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.reusesStray(it.chunk, server, &r):
-			keep = append(keep, replicaItem{it.chunk, r.Version})
-		default:
-			gone = append(gone, replicaItem{it.chunk, r.Version})
-		}
-	}
-	for _, part := range []struct {
-		items []replicaItem
-		how   removal
-	}{{deleted, deleteLazily}, {gone, deleteNow}, {keep, fenceOnly}} {
-		if len(part.items) == 0 {
-			continue
-		}
-		done, err := rs.deleteReplicas(ctx, server, part.items, part.how)
-		if err != nil {
-			return err
-		}
-		for _, it := range part.items {
-			if done[it.chunk] {
-				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
-					rs.fleet.fenced(it.chunk, server)
-				}
-				if part.how != fenceOnly {
-					rs.repairs.replaced(it.chunk, server)
-				}
-				continue
-			}
-			switch err := rs.explainKept(ctx, server, it, newer); {
-			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
-				keep = append(keep, it) // it cannot be served either, and is deleted later
-			case err != nil:
-				return err
-			}
-		}
-	}
-	for _, it := range keep {
-		rs.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
-	}
-	return nil
-}
-
-// explainKept examines a replica that the server did not delete. If the replica is newer than its
-// record, this master has lost committed state or the server belongs to another cluster. The
-// replica is then kept, and an error is logged.
-func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
-	state, err := rs.statReplica(ctx, server, it.chunk)
-	if errors.Is(err, dfserr.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if dfs.Version(state.GetVersion()) > it.version {
-		*newer++
-		rs.cfg.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
-			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
-		return nil
-	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s did not delete replica %s", server, it.chunk)
-}
-
 // complete reports whether a server's disks have everything ever written to them: no disk has
 // missed writes or is new, and the machine has not lost power.
 func (f *fleet) complete(id dfs.ServerID) bool {
@@ -337,6 +300,13 @@ func (f *fleet) complete(id dfs.ServerID) bool {
 	defer f.mu.Unlock()
 	s := f.registrations[id]
 	return s != nil && !s.mayLackWrites
+}
+
+// reportProgressed keeps a report from being requested again while it makes progress.
+func (f *fleet) reportProgressed(id dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.ReportProgressed(id, time.Now())
 }
 
 // reportFailed makes the server's report due again after reportRetry.

@@ -19,7 +19,8 @@ func (rs *Replicas) Settings() *settings.Values { return rs.settings.Load() }
 func (rs *Replicas) Adopt(v settings.Values) {
 	rs.settings.Store(&v)
 	rs.fleet.adopt(clusterConfig(rs.cfg.Config, &v), v.MinReplicas)
-	rs.repairs.adopt(limits(&v))
+	rs.repairs.updateLimits()
+	async.Wake(rs.repairs.act)
 }
 
 func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
@@ -30,11 +31,11 @@ func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
 	f.announceLocked() // fences may now end earlier
 }
 
-func (r *repairs) adopt(l repair.Limits) {
+// updateLimits gives the planner the limits for the current settings and number of servers.
+func (r *repairs) updateLimits() {
 	r.mu.Lock()
-	r.planner.SetLimits(l)
-	r.mu.Unlock()
-	async.Wake(r.act)
+	defer r.mu.Unlock()
+	r.planner.SetLimits(limits(r.rs.Settings(), r.placer.Len()))
 }
 
 // clusterConfig derives the configuration of package cluster from the settings.
@@ -46,9 +47,9 @@ func clusterConfig(c cluster.Config, v *settings.Values) cluster.Config {
 }
 
 // limits derives the repair planner's limits from the settings.
-func limits(v *settings.Values) repair.Limits {
+func limits(v *settings.Values, servers int) repair.Limits {
 	return repair.Limits{
-		Copies: v.RepairCopies, CopiesPerServer: v.RepairCopiesPerServer, BytesPerSecond: int64(v.RepairRate),
+		Copies: v.RepairCopiesFor(servers), CopiesPerServer: v.RepairCopiesPerServer, BytesPerSecond: int64(v.RepairRate),
 		CopyUnit: 16 * dfs.MiB, CopyTimeout: 5 * time.Minute,
 	}
 }

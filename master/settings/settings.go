@@ -20,7 +20,7 @@ type Values struct {
 	DeadAfter             time.Duration `toml:"dead_after" range:"1s to 8760h" usage:"time without heartbeats after which a chunkserver is declared dead and its chunks are re-replicated"`
 	GarbageGrace          time.Duration `toml:"garbage_grace" range:"0s to 8760h" usage:"how long chunkservers keep the replicas of deleted chunks; these count as free space, and are removed earlier if the space is needed"`
 	SafeModeTimeout       time.Duration `toml:"safe_mode_timeout" range:"0s to 8760h" usage:"time after which a new leader leaves safe mode even if some chunkservers have not reported"`
-	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster"`
+	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster; the default grows to a quarter of the chunkservers when there are more than 128"`
 	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver"`
 	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies in the cluster, in bytes per second; 0 means no limit"`
 }
@@ -31,6 +31,15 @@ func Default() Values {
 		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", DeadAfter: time.Minute,
 		GarbageGrace: 24 * time.Hour, SafeModeTimeout: 30 * time.Second, RepairCopies: 32, RepairCopiesPerServer: 2,
 	}
+}
+
+// RepairCopiesFor returns the limit on concurrent copies in a cluster with this many chunkservers.
+// Only the default grows with them.
+func (v Values) RepairCopiesFor(servers int) int {
+	if v.RepairCopies != Default().RepairCopies {
+		return v.RepairCopies
+	}
+	return max(v.RepairCopies, servers/4)
 }
 
 // OrDefault returns v with zero fields replaced by their defaults.

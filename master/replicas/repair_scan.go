@@ -1,0 +1,346 @@
+package replicas
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/fsm"
+	"dfs/master/repair"
+)
+
+// A scan passes chunks to the planner, counts those with problems and starts the jobs that they
+// need (docs/design/repair.md). A full scan reads all chunk records. A partial scan reads only the
+// chunks that can have a problem, and finds the same counts:
+//
+//   - the chunks of servers that have a problem, or had one during the previous scan, and
+//   - the watched chunks: those that were last seen with a problem that no such server explains.
+//
+// A full scan is needed once in a term, after a change that may concern any chunk, and as a
+// periodic audit. It also replaces a partial scan that would be no cheaper.
+
+const (
+	scanMinPause = 200 * time.Millisecond
+	// scanPauseFactor limits each kind of scan to about a tenth of one core under continuous change.
+	scanPauseFactor = 10
+	// scanEvery is the scan interval when nothing is known to have changed. Beyond 300,000 chunks
+	// the interval of full scans is scanIntervalPerChunk for each chunk. A record takes about 5 µs,
+	// so these use at most 0.25% of one core.
+	scanEvery            = 10 * time.Minute
+	scanIntervalPerChunk = 2 * time.Millisecond
+
+	// fewChunks is the number of chunks up to which every scan is a full one.
+	fewChunks = 10_000
+	// lookupCost is how many records a full scan reads in the time of one lookup by id.
+	lookupCost = 5
+	// maxWatched bounds the watched chunks. With more of them, scans are full ones.
+	maxWatched = 1 << 19
+	// reportWait is how long after the last chunk report a full scan waits for further ones.
+	reportWait = time.Minute
+)
+
+// coverage is what a partial scan must read besides the servers that have a problem now.
+// repairs.mu guards it.
+type coverage struct {
+	servers []dfs.ServerID         // the servers that had a problem when the last scan began
+	watched map[dfs.ChunkID]uint64 // the value of scans when each was last seen with a problem
+	scans   uint64                 // the number of scans that have begun
+	// complete means that servers and watched cover all chunks with a problem, apart from changes
+	// that have set fullWanted.
+	complete   bool
+	overflowed bool      // a chunk did not fit into watched since the last full scan began
+	fullWanted bool      // a change may have given any chunk a problem
+	racks      bool      // there were several racks when the last full scan began
+	reportedAt time.Time // when the last chunk report ended, or the term began
+}
+
+// watchLocked makes the next partial scan read a chunk.
+func (r *repairs) watchLocked(id dfs.ChunkID) {
+	c := &r.coverage
+	if _, ok := c.watched[id]; ok || len(c.watched) < maxWatched {
+		c.watched[id] = c.scans
+	} else {
+		c.complete, c.overflowed = false, true
+	}
+}
+
+// wakeFull requests a full scan.
+func (r *repairs) wakeFull() {
+	r.mu.Lock()
+	r.coverage.fullWanted = true
+	r.mu.Unlock()
+	r.wake()
+}
+
+// troubledLocked returns the servers on which some replica may not count as good, ascending.
+func (r *repairs) troubledLocked(states serverStates) (ids []dfs.ServerID) {
+	for id, s := range states {
+		if s.State != cluster.Live || !s.Reported || s.Draining || r.hasDefectsLocked(id) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// chunkCount returns the number of chunks, and whether the cluster is large: it has more than
+// fewChunks, and the server index is complete.
+func (rs *Replicas) chunkCount() (n int64, large bool) {
+	v, err := rs.meta.View()
+	if err != nil {
+		return 0, false
+	}
+	defer v.Close()
+	totals, err := v.ChunkTotals()
+	if err != nil || totals.Chunks <= fewChunks && !rs.cfg.PartialScans {
+		return totals.Chunks, false
+	}
+	indexed, err := v.ServerIndexComplete()
+	return totals.Chunks, indexed && err == nil
+}
+
+// problemScope returns the cheapest scope that has all chunks with a problem, and the servers that
+// have one now.
+func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
+	total, large := r.rs.chunkCount()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	states := r.rs.servers()
+	troubled = r.troubledLocked(states)
+	if !large || !r.coverage.complete {
+		return allChunks(), troubled
+	}
+	in = onServers(slices.Concat(troubled, r.coverage.servers)...)
+	in.servers = slices.Compact(in.servers)
+	lookups := int64(len(r.coverage.watched))
+	for _, id := range in.servers {
+		if s := states[id]; s.Incarnation != 0 {
+			lookups += s.Chunks
+		} else { // it has sent no heartbeat in this term
+			lookups += total * dfs.DefaultReplication / int64(max(1, len(states)))
+		}
+	}
+	if lookups*lookupCost > total && !r.rs.cfg.PartialScans {
+		return allChunks(), troubled
+	}
+	in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
+	return in, troubled
+}
+
+// awaitsReports reports whether a large cluster should postpone a full scan because most servers
+// are still sending their chunk reports. The scan would be slow, and its counts wrong.
+func (r *repairs) awaitsReports() bool {
+	if n, _ := r.rs.chunkCount(); n <= fewChunks {
+		return false
+	}
+	states, unreported := r.rs.servers(), 0
+	for _, s := range states {
+		unreported += btoi(s.State == cluster.Live && !s.Reported)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return unreported*dfs.DefaultReplication*lookupCost > len(states) && time.Since(r.coverage.reportedAt) < reportWait
+}
+
+// scanLoop scans when triggered, and periodically.
+func (r *repairs) scanLoop(ctx context.Context) {
+	var fullAt, fullAllowedAt time.Time // when the last full scan ended, and when the next may begin
+	// The pause comes first, so that a burst of changes costs only one scan.
+	for pause := scanMinPause; async.Sleep(ctx, pause) == nil && r.awaitTrigger(ctx); {
+		pause = scanMinPause
+		if r.rs.fleet.safeMode().On {
+			async.Wake(r.trigger)
+			pause = repairTick
+			continue
+		}
+		began := time.Now()
+		in, troubled := r.problemScope()
+		r.mu.Lock()
+		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.totals.Chunks)*scanIntervalPerChunk)
+		in.all = in.all || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
+		r.mu.Unlock()
+		if in.all && (began.Before(fullAllowedAt) || r.awaitsReports()) {
+			async.Wake(r.trigger)
+			continue
+		}
+		if err := r.scan(ctx, in, troubled); err != nil && ctx.Err() == nil {
+			r.rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
+		}
+		factor := time.Duration(scanPauseFactor)
+		if r.status().Missing > 0 {
+			factor = 1 // an operator may be waiting to see the missing chunks return
+		}
+		if rest := factor * time.Since(began); in.all {
+			fullAt, fullAllowedAt = time.Now(), time.Now().Add(rest)
+		} else {
+			pause = max(pause, rest)
+		}
+	}
+}
+
+// awaitTrigger waits until a scan is requested or due, and returns false if ctx ends first.
+func (r *repairs) awaitTrigger(ctx context.Context) bool {
+	every := max(scanEvery, time.Duration(r.status().Chunks)*scanIntervalPerChunk)
+	if len(drainingIn(r.rs.servers())) > 0 {
+		every = drainScanEvery
+	}
+	wait := time.NewTimer(every)
+	defer wait.Stop()
+	select {
+	case <-r.trigger:
+	case <-wait.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// scanResult is what one scan has found so far.
+type scanResult struct {
+	totals   repair.Totals
+	findings map[repair.Problem]int64
+	bytes    toCopy
+	left     chunksLeft
+
+	toActivate, gone, corrupt int // chunks that need each of the jobs
+
+	severalRacks bool
+	inherited    bool // the leader has not yet ruled out inherited unsynced data
+	unknown      bool // some chunk may have such data
+}
+
+// scan passes the chunks of a scope to the planner, updates the totals and starts the jobs that are
+// needed. troubled holds the servers that had a problem when the scope was chosen.
+func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) error {
+	if err := r.rs.markPowerLoss(ctx); err != nil {
+		return err
+	}
+	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.rs.servers()), inherited: r.rs.fleet.hasInherited()}
+	r.mu.Lock()
+	r.updatePlacerLocked()
+	found.severalRacks = r.placer.Ring().Racks() > 1
+	began := r.changes
+	r.coverage.begin(in.all, found.severalRacks)
+	if !in.all { // a partial scan must not miss what changed after its scope was chosen
+		in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
+		in.servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.servers, r.troubledLocked(r.rs.servers())))))
+	}
+	r.mu.Unlock()
+	covered := onServers(troubled...)
+	err := r.rs.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) {
+		unknown := found.inherited && r.rs.mayInheritUnsynced(rec)
+		found.unknown = found.unknown || unknown
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if problem := r.examineLocked(&found, v, id, rec, states); (problem || unknown) && !covered.hasMember(rec) {
+			r.watchLocked(id)
+		}
+	}, func() { async.Wake(r.act) })
+	if err != nil {
+		r.mu.Lock()
+		r.coverage.complete = false
+		r.mu.Unlock()
+		return err
+	}
+	if !in.all {
+		found.totals.Chunks, _ = r.rs.chunkCount()
+		maps.DeleteFunc(found.left, func(id dfs.ServerID, _ int64) bool { return !slices.Contains(in.servers, id) })
+	}
+	if found.inherited && !found.unknown {
+		r.rs.fleet.endInherited()
+	}
+	r.mu.Lock()
+	r.coverage.end(in.all, troubled)
+	r.scanned = began
+	if r.coverage.fullWanted {
+		r.changes++ // the totals are not exact, and executeLoop requests another scan
+	}
+	same := maps.Equal(r.findings, found.findings)
+	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
+	r.planner.TakeDropped()
+	if r.strayN < maxStrays/2 {
+		for id := range r.strayOverflow {
+			r.rs.fleet.wantReport(id)
+		}
+		clear(r.strayOverflow)
+	}
+	r.mu.Unlock()
+	if !same {
+		r.rs.cfg.Log.Info("some chunks cannot be repaired by copying at the moment", "chunks", found.findings)
+	}
+	r.startJob(&r.activateJob, found.toActivate, r.activateChunks)
+	r.startJob(&r.missingJob, found.gone, r.dropMissing)
+	r.startJob(&r.corruptJob, found.corrupt, r.repairCorruptChunks)
+	return nil
+}
+
+// begin records that a scan begins.
+func (c *coverage) begin(full, severalRacks bool) {
+	c.scans++
+	if full {
+		c.fullWanted, c.overflowed, c.racks = false, false, severalRacks
+	} else if severalRacks && !c.racks {
+		c.fullWanted = true // any chunk may now be in too few racks
+	}
+}
+
+// end records that the scan has finished, and stops watching the chunks in which it found no problem.
+func (c *coverage) end(full bool, troubled []dfs.ServerID) {
+	c.servers, c.complete = troubled, (full || c.complete) && !c.overflowed
+	maps.DeleteFunc(c.watched, func(_ dfs.ChunkID, seen uint64) bool { return seen < c.scans })
+}
+
+// examineLocked passes one chunk to the planner, adds it to a scan's result, and reports whether it
+// has a problem.
+func (r *repairs) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) (problem bool) {
+	found.left.count(rec.Replicas)
+	activate := r.needsActivationLocked(id, rec, states)
+	found.toActivate += btoi(activate)
+	healthy := r.healthyLocked(id, rec, states)
+	if healthy && (!found.severalRacks || spansRacks(rec, states)) {
+		found.totals.Chunks++
+		r.planner.Forget(id)
+		return activate || rec.NeedsActivation || !rec.Born
+	}
+	size := int64(1) << rec.ChunkSizeLog2
+	if !healthy {
+		size = bytesOf(v, rec)
+		found.gone += btoi(r.hasMissingLocked(id, rec))
+	}
+	c := r.chunkLocked(id, rec, size, states)
+	a := r.planner.Observe(c)
+	found.bytes.count(&c, a, states)
+	found.totals.Add(a)
+	found.corrupt += btoi(a.Corrupt && a.Good == 0)
+	for _, f := range a.Findings {
+		found.findings[f.Problem]++
+	}
+	return true
+}
+
+// healthyLocked is a cheap check that a chunk needs no repair, apart from rack diversity.
+func (r *repairs) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	if len(rec.Replicas) != int(max(1, rec.Replication)) || len(r.strays[id]) > 0 {
+		return false
+	}
+	if _, ok := r.balance.moving[id]; ok {
+		return false
+	}
+	for _, s := range rec.Replicas {
+		if st, ok := states[s]; !ok || st.State != cluster.Live || !st.Reported || st.Draining || r.defectsOfLocked(id, s) != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// spansRacks reports whether a chunk's replicas are in several racks. It is true for a single
+// replica.
+func spansRacks(rec *chunks.Record, states serverStates) bool {
+	first := states[rec.Replicas[0]].Rack
+	return len(rec.Replicas) == 1 || slices.ContainsFunc(rec.Replicas[1:], func(s dfs.ServerID) bool { return states[s].Rack != first })
+}

@@ -1,0 +1,105 @@
+package replicas
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file answers which chunks list a server. It reads the server index in the metadata, or the
+// chunk records for as long as the index is incomplete.
+
+// lastChunk is the end of the last page.
+const lastChunk dfs.ChunkID = math.MaxUint64
+
+// chunksOn returns one page of the chunks above after that list any of the servers, ascending. A
+// chunk appears once for each of the servers that it lists. The page covers the ids up to end, and
+// may be empty although more follow.
+func chunksOn(v *fsm.View, servers []dfs.ServerID, after dfs.ChunkID) (ids []dfs.ChunkID, end dfs.ChunkID, err error) {
+	indexed, err := v.ServerIndexComplete()
+	if err != nil {
+		return nil, 0, err
+	}
+	end = lastChunk
+	if !indexed {
+		n := 0
+		err = v.Chunks(after, func(id dfs.ChunkID, r *chunks.Record) bool {
+			for _, s := range r.Replicas {
+				if slices.Contains(servers, s) {
+					ids = append(ids, id)
+				}
+			}
+			if n++; n == scanPage {
+				end = id
+			}
+			return id < end
+		})
+		return ids, end, err
+	}
+	// The page ends where the first server has contributed its share.
+	share := max(minShare, scanPage/max(1, len(servers)))
+	for _, s := range servers {
+		n := 0
+		err := v.ServerChunks(s, after, func(id dfs.ChunkID) bool {
+			ids = append(ids, id)
+			if n++; n == share {
+				end = min(end, id)
+			}
+			return id < end
+		})
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	ids = slices.DeleteFunc(ids, func(id dfs.ChunkID) bool { return id > end })
+	slices.Sort(ids)
+	return ids, end, nil
+}
+
+// minShare is the least number of index keys per server and page. It makes the seek worthwhile.
+const minShare = 128
+
+// indexRetryDelay is the delay after a command that builds the index has failed.
+const indexRetryDelay = 5 * time.Second
+
+// buildIndex completes the server index after an upgrade or a restore. Its position is in the
+// metadata, so the next leader continues the work. It pauses for as long as each command took,
+// which leaves half of the log's throughput to clients.
+func (rs *Replicas) buildIndex(ctx context.Context) {
+	began := time.Now()
+	rs.cfg.Log.Info("building the index from chunkservers to chunks")
+	for {
+		sent := time.Now()
+		res, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_IndexChunks{IndexChunks: &dfsv1.IndexChunksCommand{}}})
+		pause := time.Since(sent)
+		switch {
+		case err != nil:
+			pause = indexRetryDelay
+			rs.cfg.Log.Debug("cannot extend the index from chunkservers to chunks", "error", err)
+		case !res.GetMore():
+			rs.cfg.Log.Info("the index from chunkservers to chunks is complete", "took", time.Since(began).Round(time.Millisecond))
+			return
+		}
+		if async.Sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// lacksIndex reports whether the server index can be built and is incomplete. A term keeps the
+// apply level with which it began.
+func lacksIndex(v *fsm.View) (bool, error) {
+	level, err := v.Level()
+	if err != nil || level < fsm.LevelServerIndex {
+		return false, err
+	}
+	complete, err := v.ServerIndexComplete()
+	return !complete, err
+}

@@ -1,0 +1,98 @@
+package replicas
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/repair"
+)
+
+// dropStrays stops a server from serving the given strays. Those of deleted chunks are deleted
+// lazily, and those that are not needed at once. A stray is only fenced if its chunk lacks
+// replicas, because it is the cheapest to complete, or if it is to be reused. Each record is read
+// again under its chunk's lock.
+func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items []replicaItem, newer *int64) error {
+	var deleted, gone, keep []replicaItem
+	var unlocks []func()
+	defer func() {
+		for _, u := range unlocks {
+			u()
+		}
+	}()
+	for _, it := range items {
+		// items is sorted by chunk id, which is the lock order for chunk locks.
+		unlock, err := rs.locks.Lock(ctx, it.chunk)
+		if err != nil {
+			return err
+		}
+		unlocks = append(unlocks, unlock)
+		r, err := rs.chunkRecord(it.chunk)
+		switch {
+		case errors.Is(err, dfserr.ErrNotExist):
+			deleted = append(deleted, it)
+		case err != nil:
+			return err
+		case slices.Contains(r.Replicas, server) || rs.repairs.copying(it.chunk, server):
+		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.reusesStray(it.chunk, server, &r):
+			keep = append(keep, replicaItem{it.chunk, r.Version})
+		default:
+			gone = append(gone, replicaItem{it.chunk, r.Version})
+		}
+	}
+	for _, part := range []struct {
+		items []replicaItem
+		how   removal
+	}{{deleted, deleteLazily}, {gone, deleteNow}, {keep, fenceOnly}} {
+		if len(part.items) == 0 {
+			continue
+		}
+		done, err := rs.deleteReplicas(ctx, server, part.items, part.how)
+		if err != nil {
+			return err
+		}
+		for _, it := range part.items {
+			if done[it.chunk] {
+				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
+					rs.fleet.fenced(it.chunk, server)
+				}
+				if part.how != fenceOnly {
+					rs.repairs.replaced(it.chunk, server)
+				}
+				continue
+			}
+			switch err := rs.explainKept(ctx, server, it, newer); {
+			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
+				keep = append(keep, it) // it cannot be served either, and is deleted later
+			case err != nil:
+				return err
+			}
+		}
+	}
+	for _, it := range keep {
+		rs.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
+	}
+	return nil
+}
+
+// explainKept examines a replica that the server did not delete. If the replica is newer than its
+// record, this master has lost committed state or the server belongs to another cluster. The
+// replica is then kept, and an error is logged.
+func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
+	state, err := rs.statReplica(ctx, server, it.chunk)
+	if errors.Is(err, dfserr.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if dfs.Version(state.GetVersion()) > it.version {
+		*newer++
+		rs.cfg.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
+			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
+		return nil
+	}
+	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s did not delete replica %s", server, it.chunk)
+}

@@ -1,0 +1,108 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/fsm"
+)
+
+// scanPage is about the number of chunks that a walk reads under one view.
+const scanPage = 1024
+
+// serverStates is the state of all servers, by id.
+type serverStates map[dfs.ServerID]cluster.Server
+
+// scope selects chunks: all of them, or those that list one of servers together with those in ids.
+type scope struct {
+	all     bool
+	servers []dfs.ServerID // ascending
+	ids     []dfs.ChunkID  // ascending
+}
+
+func allChunks() scope { return scope{all: true} }
+
+// onServers selects the chunks that list one of the servers.
+func onServers(servers ...dfs.ServerID) scope {
+	return scope{servers: slices.Sorted(slices.Values(servers))}
+}
+
+// hasMember reports whether one of the scope's servers is a member of a chunk's configuration.
+func (s *scope) hasMember(r *chunks.Record) bool {
+	return slices.ContainsFunc(r.Replicas, func(id dfs.ServerID) bool {
+		_, ok := slices.BinarySearch(s.servers, id)
+		return ok
+	})
+}
+
+// visitor receives a chunk's record, with the view that it is from and the servers' current states.
+type visitor func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates)
+
+// walk calls each for every chunk record in the scope, in order of id, and calls between after
+// every page.
+func (rs *Replicas) walk(ctx context.Context, in scope, each visitor, between func()) error {
+	for after := dfs.ChunkID(0); after < lastChunk; {
+		v, err := rs.meta.View()
+		if err != nil {
+			return err
+		}
+		states := rs.servers()
+		after, err = in.page(v, after, func(id dfs.ChunkID, r *chunks.Record) { each(v, id, r, states) })
+		v.Close()
+		if err != nil {
+			return err
+		}
+		between()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// page calls each for the scope's next records above after, and returns the id up to which it has
+// covered the scope.
+func (s *scope) page(v *fsm.View, after dfs.ChunkID, each func(dfs.ChunkID, *chunks.Record)) (end dfs.ChunkID, err error) {
+	if s.all {
+		n := 0
+		end = lastChunk
+		err = v.Chunks(after, func(id dfs.ChunkID, r *chunks.Record) bool {
+			each(id, r)
+			if n++; n == scanPage {
+				end = id
+			}
+			return id < end
+		})
+		return end, err
+	}
+	ids, end, err := chunksOn(v, s.servers, after)
+	if err != nil {
+		return 0, err
+	}
+	first, _ := slices.BinarySearch(s.ids, after+1)
+	single := s.ids[first:]
+	if len(single) > scanPage {
+		single = single[:scanPage]
+		end = min(end, single[scanPage-1])
+	}
+	ids = slices.DeleteFunc(append(ids, single...), func(id dfs.ChunkID) bool { return id > end })
+	slices.Sort(ids)
+	return end, readRecords(v, slices.Compact(ids), each)
+}
+
+// readRecords calls each with the records of those chunks that exist.
+func readRecords(v *fsm.View, ids []dfs.ChunkID, each func(dfs.ChunkID, *chunks.Record)) error {
+	for _, id := range ids {
+		r, ok, err := v.Chunk(id)
+		if err != nil {
+			return err
+		}
+		if ok {
+			each(id, &r)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,190 @@
+package master
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+func partialScans(c *Config) { c.PartialScans, c.DeadAfter = true, 20*time.Second }
+
+// closedFiles writes n files of one chunk each, and returns their inodes.
+func (w *world) closedFiles(prefix string, n int) (inodes []uint64) {
+	w.t.Helper()
+	for i := range n {
+		ino, c := w.newChunk(fmt.Sprint(prefix, i), 1000)
+		if err := w.commit(ino, c, 1000, true); err != nil {
+			w.t.Fatal(err)
+		}
+		inodes = append(inodes, ino)
+	}
+	return inodes
+}
+
+func (s *fakeServer) held() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return int64(len(s.replicas))
+}
+
+func (s *fakeServer) holdReports() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noReports = true
+}
+
+func (w *world) recordsRead() int64 { return w.m.Counts().RecordsRead }
+
+// A server that holds nothing restarts. Neither its report nor the scans that follow may read the
+// chunks of the others.
+func TestRestartCostsWhatTheServerHolds(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.addServers(3)
+		defer w.keepAlive(w.session)()
+		const files = 400
+		w.closedFiles("f", files)
+		empty := w.addServer(4)
+		time.Sleep(time.Minute)
+		w.eventually("first scan", time.Minute, w.healed)
+		before := w.recordsRead()
+		empty.kill()
+		time.Sleep(time.Second)
+		empty.back()
+		time.Sleep(2 * time.Second)
+		if read := w.recordsRead() - before; read >= files || !w.healed() {
+			t.Fatalf("%d records read in a cluster with %d chunks; healed: %v", read, files, w.healed())
+		}
+	}, partialScans)
+}
+
+// Partial scans count what a full one would, while servers die, chunks are repaired in part, and a
+// server returns.
+func TestPartialScansCountEverything(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.addServers(8)
+		defer w.keepAlive(w.session)()
+		inodes := w.closedFiles("f", 40)
+		wantUnder := func(down ...uint64) {
+			t.Helper()
+			want := int64(0)
+			for _, ino := range inodes {
+				up := slices.DeleteFunc(ids(w.config(ino, 0)), func(id uint64) bool { return slices.Contains(down, id) })
+				if len(up) < 3 {
+					want++
+				}
+			}
+			if want == 0 {
+				t.Fatal("no chunk lacks a replica")
+			}
+			w.eventually(fmt.Sprint(want, " under-replicated chunks"), 5*time.Second, func() bool {
+				r := w.report()
+				return r.GetRepairsCounted() && r.GetUnderReplicated() == want
+			})
+		}
+		w.eventually("first scan", time.Minute, w.healed)
+		w.noCopies()
+		first, second := w.servers[0], w.servers[1]
+		first.kill()
+		second.kill()
+		time.Sleep(30 * time.Second)
+		wantUnder(first.id, second.id)
+		for _, ino := range inodes { // chunks that drop the server still lack a replica when it returns
+			if c := w.config(ino, 0); slices.Contains(ids(c)[1:], first.id) && ids(c)[0] != second.id {
+				w.reportFailure(c, first.id, ids(c)[0], false)
+			}
+		}
+		first.back()
+		time.Sleep(5 * time.Second)
+		wantUnder(second.id)
+		for _, s := range w.servers {
+			s.mu.Lock()
+			s.copyErr = ""
+			s.mu.Unlock()
+		}
+		w.eventually("repair", 15*time.Minute, w.healed)
+		if err := w.m.CheckServerIndex(); err != nil {
+			t.Fatal(err)
+		}
+	}, partialScans)
+}
+
+// After a change of leader a writer's replica dies, and no report has arrived. The leader drops the
+// replica if another member says that it has the chunk.
+func TestFailedReplicaIsDroppedWithoutReports(t *testing.T) {
+	for _, othersHaveIt := range []bool{true, false} {
+		t.Run(fmt.Sprint("others have it: ", othersHaveIt), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, w *world) {
+				w.addServers(3)
+				c := w.config(w.closedFiles("f", 1)[0], 0)
+				victim := w.server(ids(c)[2])
+				for _, s := range w.servers {
+					s.holdReports()
+					if s.mu.Lock(); !othersHaveIt && s != victim {
+						clear(s.replicas)
+					}
+					s.mu.Unlock()
+				}
+				w.restart(false)
+				time.Sleep(5 * time.Second)
+				victim.kill()
+				now := w.reportFailure(c, victim.id, ids(c)[0], false)
+				if dropped := !slices.Contains(ids(now), victim.id); dropped != othersHaveIt {
+					t.Fatalf("the configuration is %v", ids(now))
+				}
+			})
+		})
+	}
+}
+
+// A report may take any time while it makes progress, and ends when it stalls.
+func TestSlowAndStalledReports(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		s := w.addServers(1)[0]
+		for _, c := range []struct {
+			pause time.Duration
+			want  error
+		}{{100 * time.Second, nil}, {150 * time.Second, dfserr.ErrUnavailable}} {
+			stream, err := s.cluster().ReportChunks(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i := range uint64(3) {
+				if err := stream.Send(&dfsv1.ChunkReport{Server: s.id, Incarnation: s.incarnation, Chunks: []uint64{1 + i}}); err == io.EOF {
+					break
+				}
+				time.Sleep(c.pause)
+			}
+			_, err = stream.CloseAndRecv()
+			wantErr(t, fmt.Sprint("pauses of ", c.pause), err, c.want)
+		}
+	})
+}
+
+// A report of many unknown chunks is handled in batches, and leaves the known ones alone.
+func TestReportOfManyUnknownChunks(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		s := w.addServers(3)[0]
+		w.closedFiles("f", 3)
+		report := &dfsv1.ChunkReport{Server: s.id, Incarnation: s.incarnation}
+		for id := range uint64(10_000) {
+			if id >= 3 {
+				s.put(1+id, 1, dfs.KiB)
+			}
+			report.Chunks = append(report.Chunks, 1+id)
+		}
+		stream, err := s.cluster().ReportChunks(t.Context())
+		if err == nil {
+			_ = stream.Send(report) // CloseAndRecv returns any error
+			_, err = stream.CloseAndRecv()
+		}
+		if err != nil || s.held() != 3 {
+			t.Fatalf("%d replicas are left: %v", s.held(), err)
+		}
+	})
+}
