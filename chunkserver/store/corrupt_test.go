@@ -78,7 +78,7 @@ func replaceLog(t testing.TB, s *Store, file []byte) {
 	must(t, err)
 	must(t, f.Close())
 	s.mu.Lock()
-	s.replicas[testChunk] = &Replica{s: s, id: testChunk, disk: s.disks[0]}
+	s.putLocked(&Replica{s: s, id: testChunk, disk: s.disks[0]})
 	s.mu.Unlock()
 }
 

@@ -37,11 +37,17 @@ type disk struct {
 	garbageQueue []*garbage   // oldest first, and may have obsolete entries; guarded by Store.mu
 
 	// Guarded by Store.mu.
+	replicas           int // listed in Store.replicas
+	discarded          int // those that are garbage
+	removable          int // those that were discarded in the current Store.garbageRound
 	toCompact          []*Replica
 	compacting         bool      // compactDisk is running
 	nothingToReclaimAt time.Time // when it last found no space to reclaim
 
-	overwrittenKnown bool // Replica.overwritten is known for all logs; owned by compactDisk
+	// Owned by compactDisk.
+	overwrittenKnown bool    // Replica.overwritten is known for all logs
+	toLearn          ranking // logs for which it is not
+	toMove           ranking // logs to move to other disks
 
 	packs   *packs
 	latency latencies

@@ -28,5 +28,6 @@
 // blocks. Logs are opened on first use; beyond Options.MaxOpen the least recently used are closed.
 // A Store starts goroutines to compact logs, to close logs before it reaches that limit, and to
 // probe disks. They end when their work is done, and Close and Kill wait for them. The lock order
-// is documented on openLog and packs.
+// is documented on openLog and packs. Work that visits all replicas holds the store's lock only
+// for short pieces (scan.go).
 package store

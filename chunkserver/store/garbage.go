@@ -35,6 +35,10 @@ type garbage struct {
 	round      uint64 // Store.garbageRound at the last Discard
 }
 
+// current reports whether a queue entry still describes its replica; Store.mu is held. A scan finds
+// nil entries where another call has shortened the queue while the scan yielded.
+func (g *garbage) current() bool { return g != nil && g.r.garbage == g }
+
 // Discard marks a replica as garbage, unless its version is above maxVersion (ErrStaleVersion). The
 // store removes garbage, oldest first, when its disk needs the space, and in any case after keep.
 // Until then the replica is readable, and a version above maxVersion revives it. Discard returns
@@ -73,6 +77,8 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	r.garbage = &garbage{r: r, maxVersion: maxVersion, bytes: r.bytes.Load(), since: now, until: now.Add(keep), round: s.garbageRound}
 	r.disk.garbageQueue = append(r.disk.garbageQueue, r.garbage)
 	r.disk.garbage.Add(r.garbage.bytes)
+	r.disk.discarded++
+	r.disk.removable++
 	return nil
 }
 
@@ -83,6 +89,9 @@ func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Dur
 	g := r.garbage
 	if g == nil {
 		return false
+	}
+	if g.round != s.garbageRound {
+		r.disk.removable++
 	}
 	g.maxVersion, g.until, g.round = max(g.maxVersion, maxVersion), g.since.Add(keep), s.garbageRound
 	return true
@@ -102,6 +111,10 @@ func (r *Replica) reviveIfNewer(v dfs.Version) {
 func (r *Replica) unmarkGarbageLocked() {
 	if r.garbage != nil {
 		r.disk.garbage.Add(-r.garbage.bytes)
+		r.disk.discarded--
+		if r.garbage.round == r.s.garbageRound {
+			r.disk.removable--
+		}
 		r.garbage = nil
 	}
 }
@@ -112,6 +125,9 @@ func (s *Store) SuspendGarbage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.garbageRound++
+	for _, d := range s.disks {
+		d.removable = 0
+	}
 }
 
 // GarbageRound returns how often SuspendGarbage has been called.
@@ -126,12 +142,15 @@ func (s *Store) GarbageRound() uint64 {
 func (s *Store) ReviveUnconfirmed(round uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.garbageRound != round {
-		return
-	}
-	for _, r := range s.replicas {
-		if r.garbage != nil && r.garbage.round < round {
-			r.unmarkGarbageLocked()
+	for _, d := range s.disks {
+		for _, g := range d.garbageQueue {
+			if s.garbageRound != round || d.removable == d.discarded {
+				break
+			}
+			if g.current() && g.round < round {
+				g.r.unmarkGarbageLocked()
+			}
+			s.yieldLocked()
 		}
 	}
 }
@@ -175,23 +194,25 @@ func (d *disk) sweepPacks() {
 func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
-		return nil
-	}
-	now := time.Now()
-	for len(d.garbageQueue) > 0 && d.garbageQueue[0].r.garbage != d.garbageQueue[0] {
+	for len(d.garbageQueue) > 0 && !d.garbageQueue[0].current() {
 		d.garbageQueue[0] = nil
 		d.garbageQueue = d.garbageQueue[1:]
+		s.yieldLocked()
 	}
+	now := time.Now()
 	for _, g := range d.garbageQueue {
-		if now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until) {
+		if s.closed || d.removable == 0 {
+			return nil
+		}
+		if g != nil && (now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until)) {
 			return nil // all later entries are younger
 		}
-		if g.r.garbage == g && g.round == s.garbageRound && g.r.pins == 0 && !d.packs.has(g.r.id) {
+		if g.current() && g.round == s.garbageRound && g.r.pins == 0 && !d.packs.has(g.r.id) {
 			g.r.gone = true
 			g.r.unmarkGarbageLocked()
 			return g
 		}
+		s.yieldLocked()
 	}
 	return nil
 }

@@ -67,7 +67,10 @@ func openStore(t testing.TB, fsys vfs.FS, opts Options) *Store {
 	t.Helper()
 	s, err := Open(context.Background(), []Disk{{Name: "/disk", FS: fsys}}, opts)
 	must(t, err)
-	t.Cleanup(s.Kill)
+	t.Cleanup(func() {
+		s.Kill()
+		s.checkCounts(t)
+	})
 	return s
 }
 

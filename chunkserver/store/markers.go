@@ -142,17 +142,18 @@ func (r *Replica) staleLocked() bool { return r.disk.stale.Load() && r.CaughtUpV
 // SuspectReplicas returns the chunks with stale replicas, and those with replicas on failed disks,
 // each in ascending order.
 func (s *Store) SuspectReplicas() (stale, readOnly []dfs.ChunkID) {
+	if !slices.ContainsFunc(s.disks, func(d *disk) bool { return d.stale.Load() || d.failed() != nil }) {
+		return nil, nil
+	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, r := range s.replicas {
+	s.scanLocked(s.replicas, func(r *Replica) {
 		if r.staleLocked() {
-			stale = append(stale, id)
+			stale = append(stale, r.id)
 		}
 		if r.disk.failed() != nil {
-			readOnly = append(readOnly, id)
+			readOnly = append(readOnly, r.id)
 		}
-	}
-	slices.Sort(stale)
-	slices.Sort(readOnly)
-	return stale, readOnly
+	})
+	s.mu.Unlock()
+	return sortedSet(stale), sortedSet(readOnly)
 }

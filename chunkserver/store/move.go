@@ -57,6 +57,10 @@ func (r *Replica) changeDisk(to *disk) {
 		r.disk.toCompact = slices.DeleteFunc(r.disk.toCompact, func(o *Replica) bool { return o == r })
 		r.queued = false
 	}
+	if r.s.replicas[r.id] == r {
+		r.disk.replicas--
+		to.replicas++
+	}
 	r.disk = to
 }
 
@@ -239,16 +243,22 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 	}) {
 		return false
 	}
-	longest := s.topReplicas(d, func(r *Replica) int64 { return r.bytes.Load() })
+	longest := d.toMove.batch(d, func(r *Replica) int64 { return r.bytes.Load() })
 	for _, c := range longest {
 		share := d.shortage()
 		if share == 0 || s.background.Err() != nil {
 			return true
 		}
+		if c.r.left(d) || c.r.Discarded() {
+			d.toMove.pop()
+			continue
+		}
 		began := time.Now()
-		if err := c.r.move(); errors.Is(err, dfserr.ErrNoSpace) {
+		err := c.r.move()
+		if errors.Is(err, dfserr.ErrNoSpace) {
 			return moved
-		} else if err != nil {
+		}
+		if d.toMove.pop(); err != nil {
 			s.logger.Debug("cannot move replica to another disk", "chunk", c.r.id, "disk", d.Name, "error", err)
 			continue
 		}

@@ -51,6 +51,7 @@ func (s *server) open(t *testing.T, order ...int) *Store {
 	}
 	st, err := Open(context.Background(), disks, testOptions())
 	must(t, err)
+	t.Cleanup(func() { st.checkCounts(t) })
 	return st
 }
 

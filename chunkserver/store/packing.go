@@ -60,18 +60,18 @@ func (s *Store) PackIdle(ctx context.Context) {
 func (s *Store) takeIdle(d *disk) []*Replica {
 	var idle []*Replica
 	s.mu.Lock()
-	for _, r := range s.replicas {
+	s.scanLocked(s.replicas, func(r *Replica) {
 		if r.disk != d || r.bytes.Load() > maxPacked || r.packed.Load() != nil {
-			continue
+			return
 		}
 		if !r.recent && r.pins == 0 && r.garbage == nil {
 			idle = append(idle, r)
 		}
 		r.recent = false
-	}
+	})
 	s.mu.Unlock()
 	slices.SortFunc(idle, func(a, b *Replica) int { return cmp.Compare(a.id, b.id) })
-	return idle
+	return slices.CompactFunc(idle, func(a, b *Replica) bool { return a.id == b.id })
 }
 
 // pack moves the first n replicas, as many as fit, into a new pack. It skips those that are in use.

@@ -209,19 +209,19 @@ func readPack(f vfs.File, want packHeader) (h packHeader, logs []*packed, lost i
 	return h, logs, lost, nil
 }
 
-// load lists the replicas in a disk's packs. It runs after the unpacked replicas are listed.
-func (p *packs) load() error {
+// load reads the tables of a disk's packs, and returns the packs, the latest first.
+func (p *packs) load() (list []*pack, err error) {
 	d := p.d
 	entries, err := d.FS.ReadDir(packsDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return diskError(d.Disk, "list", err)
+		return nil, diskError(d.Disk, "list", err)
 	}
 	if d.failed() == nil { // an earlier process may have died right after it removed a pack
 		if err := d.FS.SyncDir(packsDir); err != nil {
-			return diskError(d.Disk, "sync "+packsDir+" of", err)
+			return nil, diskError(d.Disk, "sync "+packsDir+" of", err)
 		}
 	}
 	slices.Reverse(entries) // if two packs have a log of the same chunk, the later pack wins
@@ -237,33 +237,46 @@ func (p *packs) load() error {
 			continue
 		}
 		p.exist, p.last = true, max(p.last, number)
-		if err := p.loadPack(name, number); err != nil && !errors.Is(err, dfserr.ErrCorrupt) {
-			return diskError(d.Disk, "read "+name+" of", err)
-		} else if err != nil {
+		if k, err := p.loadPack(name, number); err == nil {
+			list = append(list, k)
+		} else if !errors.Is(err, dfserr.ErrCorrupt) {
+			return nil, diskError(d.Disk, "read "+name+" of", err)
+		} else {
 			d.logger.Error("cannot read pack; keeping the file and treating its replicas as missing",
 				"disk", d.Name, "file", name, "error", err)
 		}
 	}
-	return nil
+	return list, nil
 }
 
-func (p *packs) loadPack(name string, number uint64) error {
+func (p *packs) loadPack(name string, number uint64) (*pack, error) {
 	d, s := p.d, p.d.s
 	f, err := d.FS.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	h, logs, lost, err := readPack(f, packHeader{cluster: uint64(s.cluster), disk: d.id, number: number})
 	if err = errors.Join(err, f.Close()); err != nil {
-		return err
+		return nil, err
 	}
 	if lost > 0 {
 		d.logger.Error("replicas are missing: their entries in a pack are damaged", "disk", d.Name, "file", name, "replicas", lost)
 	}
 	k := &pack{packHeader: h, live: make([]*packed, h.slots), logs: len(logs) + lost, lost: lost}
 	for _, e := range logs {
-		d.hadReplicas = true
 		e.pack, k.live[e.slot] = k, e
+	}
+	return k, nil
+}
+
+// addReplicas adds the logs of a loaded pack to the store, after the disk's unpacked replicas.
+func (p *packs) addReplicas(k *pack) {
+	d, s := p.d, p.d.s
+	for _, e := range k.live {
+		if e == nil {
+			continue
+		}
+		d.hadReplicas = true
 		switch r := s.replicas[e.id]; {
 		case e.gone:
 			p.scheduleWipe(e, false)
@@ -271,7 +284,7 @@ func (p *packs) loadPack(name string, number uint64) error {
 			r = &Replica{s: s, id: e.id, disk: d}
 			r.packed.Store(e)
 			r.setBytes(e.size)
-			s.replicas[e.id] = r
+			s.putLocked(r)
 		case r.disk == d:
 			p.scheduleWipe(e, false)
 			p.needSync = true
@@ -280,7 +293,6 @@ func (p *packs) loadPack(name string, number uint64) error {
 			p.scheduleWipe(e, true) // until the replica chooses its log, or gets another on this disk
 		}
 	}
-	return nil
 }
 
 // section is an open, read-only log inside a pack.

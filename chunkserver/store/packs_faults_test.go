@@ -22,7 +22,7 @@ func waitPins(t *testing.T, r *Replica, n int) {
 		r.s.mu.Lock()
 		pins := r.pins
 		r.s.mu.Unlock()
-		if pins == n {
+		if int(pins) == n {
 			return
 		}
 		time.Sleep(time.Millisecond)

@@ -332,7 +332,7 @@ func (rc *Receiver) commitNew() error {
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
 	r.st = st
-	s.replicas[rc.id] = r // copying[id] has kept other calls from creating one
+	s.putLocked(r) // copying[id] has kept other calls from creating one
 	s.open = append(s.open, r)
 	rc.r = r
 	return nil

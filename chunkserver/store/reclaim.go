@@ -1,9 +1,7 @@
 package store
 
 import (
-	"cmp"
 	"errors"
-	"slices"
 	"time"
 
 	"dfs/internal/async"
@@ -33,8 +31,6 @@ const (
 	// reclaimBackoff is how long the store does not retry after it found nothing to reclaim on a
 	// disk.
 	reclaimBackoff = 3 * time.Second
-	// scanBatch bounds how many replicas one pass over all replicas selects.
-	scanBatch = 64
 )
 
 // updateOverwritten records how many bytes a compaction would free: none for a corrupt log, which
@@ -44,7 +40,15 @@ func (st *openLog) updateOverwritten() {
 	if st.corrupt != nil {
 		n = 0
 	}
-	st.r.overwritten.Store(max(1, n))
+	r := st.r
+	if before := r.overwritten.Swap(max(1, n)); before >= minOverwritten || n < minOverwritten {
+		return
+	}
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	if !r.gone {
+		r.s.wasteful[r.id] = r
+	}
 }
 
 // headroom returns how many bytes a disk can take until it is low on space, which is negative once
@@ -110,13 +114,16 @@ func (s *Store) reclaimSpace(d *disk, share int64) (won bool) {
 	if s.moveLogsAway(d) {
 		return true
 	}
-	worth := s.topReplicas(d, func(r *Replica) int64 {
-		if n := r.overwritten.Load(); n >= minOverwritten && n*share >= r.bytes.Load() {
+	worth := s.rank(s.wasteful, d, func(r *Replica) int64 {
+		switch n := r.overwritten.Load(); {
+		case n < minOverwritten:
+			delete(s.wasteful, r.id)
+		case n*share >= r.bytes.Load() && s.replicas[r.id] == r: // a new copy is not listed at once
 			return n
 		}
 		return 0
 	})
-	for _, c := range worth {
+	for _, c := range worth[:min(len(worth), scanBatch)] {
 		if s.background.Err() != nil || d.shortage() == 0 {
 			return true
 		}
@@ -137,7 +144,7 @@ func (s *Store) learnOverwritten(d *disk) bool {
 	if d.overwrittenKnown {
 		return false
 	}
-	unknown := s.topReplicas(d, func(r *Replica) int64 {
+	unknown := d.toLearn.batch(d, func(r *Replica) int64 {
 		if r.overwritten.Load() == 0 && r.bytes.Load() >= minOverwritten {
 			return r.bytes.Load()
 		}
@@ -145,6 +152,7 @@ func (s *Store) learnOverwritten(d *disk) bool {
 	})
 	work := pace{began: time.Now()}
 	for _, c := range unknown {
+		d.toLearn.pop()
 		if _, err := c.r.pin(); err == nil { // this opens the log
 			c.r.unpin()
 		}
@@ -153,30 +161,4 @@ func (s *Store) learnOverwritten(d *disk) bool {
 	}
 	d.overwrittenKnown = len(unknown) == 0
 	return !d.overwrittenKnown
-}
-
-// candidate is a replica with the value by which topReplicas ranks it.
-type candidate struct {
-	r     *Replica
-	bytes int64
-}
-
-// topReplicas returns up to scanBatch replicas of a disk, in descending order of value. It omits
-// garbage and replicas whose value is 0.
-func (s *Store) topReplicas(d *disk, value func(r *Replica) int64) []candidate {
-	var list []candidate
-	s.mu.Lock()
-	for _, r := range s.replicas {
-		if r.disk != d || r.garbage != nil {
-			continue
-		}
-		if n := value(r); n > 0 {
-			list = append(list, candidate{r, n})
-		}
-	}
-	s.mu.Unlock()
-	slices.SortFunc(list, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(b.bytes, a.bytes), cmp.Compare(a.r.id, b.r.id))
-	})
-	return list[:min(len(list), scanBatch)]
 }

@@ -19,13 +19,13 @@ import (
 // wrote it, ErrNotExist if the replica was deleted or its creation never became durable, or
 // ErrClosed if the store is closed.
 type Replica struct {
+	// The store keeps one for each replica on its disks. The fields are ordered to fit 128 bytes.
+
 	s  *Store
 	id dfs.ChunkID
 	// Changing disk needs Store.mu, and also appendMu and mu of the openLog, or openMu while the
 	// log is closed.
 	disk *disk
-
-	allocated atomic.Bool // the log may have blocks beyond the end of its file (allocate.go)
 
 	bytes atomic.Int64 // size of the log file, as counted in disk.used
 	// overwritten is how many bytes a compaction would save, at least 1; 0: not known, because the
@@ -36,25 +36,27 @@ type Replica struct {
 	// while the log is closed, and otherwise under appendMu.
 	packed atomic.Pointer[packed]
 
-	openMu      sync.Mutex // serialises opening and closing the log
-	st          *openLog   // nil while closed; guarded by openMu
-	closedClean bool       // the log was closed with everything durable; guarded by openMu
-	copied      bool       // copied to a pack and not opened since; guarded by openMu
-	duplicates  []place    // logs of the same chunk on other disks; guarded by openMu
+	caughtUp atomic.Uint64 // see SetCaughtUp
+
+	openMu     sync.Mutex // serialises opening and closing the log
+	st         *openLog   // nil while closed; guarded by openMu
+	duplicates []place    // logs of the same chunk on other disks; guarded by openMu
 	// unreadableSince is when read errors began to prevent opening the log, or nil. Guarded by
 	// openMu.
 	unreadableSince *time.Time
-
-	caughtUp atomic.Uint64 // see SetCaughtUp
+	closedClean     bool // the log was closed with everything durable; guarded by openMu
+	copied          bool // copied to a pack and not opened since; guarded by openMu
 
 	// Guarded by s.mu.
-	pins          int  // calls in progress
 	used          bool // used since the clock hand of victimLocked last passed
 	recent        bool // used since the last PackIdle
 	gone          bool // deleted
 	queued        bool // for compaction
+	preallocTicks int8 // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
 	garbage       *garbage
-	preallocTicks int // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
+	pins          int32 // calls in progress
+
+	allocated atomic.Bool // the log may have blocks beyond the end of its file (allocate.go)
 }
 
 // ID returns the chunk's id.
