@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,7 @@ type fakeMaster struct {
 	frozen   bool                      // reports change nothing
 	index    uint64                    // of its state
 
+	askAlways  bool // every reply asks for a chunk report
 	noPrefetch bool // it ignores prefetch, as earlier releases do
 }
 
@@ -139,7 +141,7 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		m.corrupt = append(m.corrupt, req.GetCorruptChunks()...)
 		reply := &dfsv1.HeartbeatReply{
 			ClusterId: m.cluster, Number: req.GetNumber(), ServingLeaseMs: testLease.Milliseconds(), WriteLeaseMs: 30_000,
-			IntervalMs: testInterval.Milliseconds(), ReportChunks: req.GetNumber() == 1,
+			IntervalMs: testInterval.Milliseconds(), ReportChunks: req.GetNumber() == 1 || m.askAlways,
 			Index: m.index, MinReplicas: m.minimum,
 		}
 		for id, s := range m.servers {
@@ -166,6 +168,9 @@ func (m *fakeMaster) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkR
 		}
 		id = r.GetServer()
 		all = append(all, r.GetChunks()...)
+	}
+	if err := cmp.Or(m.refused("ReportChunks"), stream.Context().Err()); err != nil {
+		return err
 	}
 	m.mu.Lock()
 	m.reported[id] = all

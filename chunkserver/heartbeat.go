@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -129,7 +130,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	addr := chosen.Addr()
-	h := &heartbeat{srv: s, addr: addr, sent: make(map[uint64]beat), interval: make(chan time.Duration, 1)}
+	h := &heartbeat{srv: s, addr: addr, sent: make(map[uint64]beat), interval: make(chan time.Duration, 1), reportWanted: make(chan struct{}, 1)}
 	giveUp := func() { cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s does not answer heartbeats", addr)) }
 	var heardAt atomic.Pointer[time.Time]
 	waiting := func() bool { at := heardAt.Load(); return at == nil || time.Since(*at) >= resolver.Silence }
@@ -143,6 +144,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 	if h.stream, err = dfsv1.NewClusterClient(conn).Heartbeat(ctx); err != nil {
 		return false, err
 	}
+	s.start(func() { h.sendReports(ctx) })
 	done := make(chan struct{})
 	s.start(func() {
 		defer close(done)
@@ -156,7 +158,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 		heardAt.Store(new(time.Now()))
 		probe.Reset(resolver.Silence)
 		timeout.Reset(heartbeatTimeout)
-		if err = h.handleReply(ctx, reply); err != nil {
+		if err = h.handleReply(reply); err != nil {
 			break
 		}
 		answered = true
@@ -193,6 +195,7 @@ type heartbeat struct {
 	stream       grpc.BidiStreamingClient[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]
 	addr         string
 	interval     chan time.Duration // passes a new interval to send
+	reportWanted chan struct{}      // holds at most one token: send a chunk report
 	switched     atomic.Bool        // a reply has ended the serving period that preceded this stream
 	unsynced     []uint64           // unsynced chunks that are still to be reported; owned by send
 	disksChecked bool               // the disks were checked against the master's record; owned by handleReply
@@ -277,12 +280,12 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		}
 	}
 	s.beats.released = nil
-	for id, reported := range s.beats.corrupt {
-		if reported && number == 1 { // this may be another master, or a restarted one
-			reported, s.beats.corrupt[id] = false, false
-		}
-		if reported || len(b.corrupt) == reportBatch {
-			continue
+	if number == 1 { // this may be another master, or a restarted one
+		maps.Copy(s.beats.unreported, s.beats.corrupt)
+	}
+	for id := range s.beats.unreported {
+		if len(b.corrupt) == reportBatch {
+			break
 		}
 		b.corrupt = append(b.corrupt, id)
 		req.CorruptChunks = append(req.CorruptChunks, uint64(id))
@@ -291,7 +294,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 }
 
 // handleReply applies the master's reply to a heartbeat.
-func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
+func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	s := h.srv
 	s.recordClockOffset(reply)
 	s.beats.mu.Lock()
@@ -304,9 +307,7 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	if ok {
 		h.answered = max(h.answered, reply.GetNumber())
 		for _, id := range b.corrupt {
-			if _, still := s.beats.corrupt[id]; still {
-				s.beats.corrupt[id] = true
-			}
+			delete(s.beats.unreported, id)
 		}
 	}
 	s.beats.setLeaderLocked(s.ctx, h.addr)
@@ -353,7 +354,7 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	}
 	s.writeLease.Store(int64(write))
 	if reply.GetReportChunks() {
-		s.reportChunks(ctx, h.addr)
+		async.Wake(h.reportWanted)
 	}
 	if every := time.Duration(reply.GetIntervalMs()) * time.Millisecond; every > 0 {
 		select {
@@ -439,65 +440,6 @@ func (s *Server) currentLeader() (addr string, lead context.Context) {
 		return s.masters.Choose().Addr(), s.ctx
 	}
 	return s.beats.leader, s.beats.leaderCtx
-}
-
-// reportChunks sends a full chunk report. A report in progress does not replace it, because that
-// one may predate a disk failure.
-func (s *Server) reportChunks(ctx context.Context, addr string) {
-	s.start(func() {
-		s.reporting <- struct{}{}
-		defer func() { <-s.reporting }()
-		if err := s.sendReport(ctx, addr); err != nil && ctx.Err() == nil {
-			s.log.Warn("chunk report failed", "master", addr, "error", err)
-		}
-	})
-}
-
-func (s *Server) sendReport(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.CopyTimeout)
-	defer cancel()
-	conn, err := s.control.Get(addr)
-	if err != nil {
-		return err
-	}
-	stream, err := dfsv1.NewClusterClient(conn).ReportChunks(ctx)
-	if err != nil {
-		return err
-	}
-	round := s.store().GarbageRound()
-	stale, readOnly := s.store().SuspectReplicas()
-	chunks := s.store().Chunks()
-	for part := range slices.Chunk(chunks, reportBatch) {
-		r := s.chunkReport(part)
-		r.Old, stale = splitAfter(stale, part[len(part)-1])
-		r.Stuck, readOnly = splitAfter(readOnly, part[len(part)-1])
-		if err := stream.Send(r); err != nil {
-			break // CloseAndRecv returns the cause
-		}
-	}
-	if len(chunks) == 0 {
-		_ = stream.Send(s.chunkReport(nil)) // CloseAndRecv returns any error
-	}
-	if _, err = stream.CloseAndRecv(); err == nil {
-		s.store().ReviveUnconfirmed(round)
-	}
-	return err
-}
-
-// splitAfter splits an ascending list into the ids up to last and the rest.
-func splitAfter(ids []dfs.ChunkID, last dfs.ChunkID) (numbers []uint64, rest []dfs.ChunkID) {
-	for len(ids) > 0 && ids[0] <= last {
-		numbers, ids = append(numbers, uint64(ids[0])), ids[1:]
-	}
-	return numbers, ids
-}
-
-func (s *Server) chunkReport(part []dfs.ChunkID) *dfsv1.ChunkReport {
-	r := &dfsv1.ChunkReport{Server: uint64(s.ID()), Incarnation: s.incarnation, RunningSince: s.runningSince.Load()}
-	for _, id := range part {
-		r.Chunks = append(r.Chunks, uint64(id))
-	}
-	return r
 }
 
 // replicaCopied reports the outcome of a CopyReplica order to the master.

@@ -17,7 +17,8 @@ type heartbeatState struct {
 	leaderCtx       context.Context      // ends when another master answers
 	cancelLeaderCtx context.CancelFunc   // nil before the first answer
 	released        []dfs.ChunkID        // leases to release with the next heartbeat
-	corrupt         map[dfs.ChunkID]bool // corrupt replicas; true once the master has acknowledged the report
+	corrupt         map[dfs.ChunkID]bool // corrupt replicas
+	unreported      map[dfs.ChunkID]bool // those whose report the master has not acknowledged
 }
 
 // setLeaderLocked records the master that has answered. ctx is the server's lifetime.
@@ -50,8 +51,8 @@ func (b *heartbeatState) hasReleases() bool {
 func (b *heartbeatState) queueCorrupt(id dfs.ChunkID) (known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_, known = b.corrupt[id]
-	b.corrupt[id] = false
+	known = b.corrupt[id]
+	b.corrupt[id], b.unreported[id] = true, true
 	return known
 }
 
@@ -60,4 +61,5 @@ func (b *heartbeatState) forgetCorrupt(id dfs.ChunkID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.corrupt, id)
+	delete(b.unreported, id)
 }
