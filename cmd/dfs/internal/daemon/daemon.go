@@ -224,7 +224,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
 				return err
 			}
-			raiseGCPercent(env)
+			adaptGCPercent(cmd.Context(), env)
 			s, err := NewChunkserver(env, settings, log)
 			if err != nil {
 				return err
