@@ -31,6 +31,7 @@ type row struct {
 // rows returns all rows in the order in which they run.
 func rows() []row {
 	return []row{
+		{"chunkserver", chunkserverRow},
 		{"clients", clientsRow},
 	}
 }
