@@ -17,6 +17,8 @@ HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 BENCH     = $(if $(ROWS),-rows '$(ROWS)') $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(MIB),-mib $(MIB))
+SCALE     = $(if $(ROWS),-rows '$(ROWS)') $(if $(FILES),-files $(FILES)) $(if $(SERVERS),-servers $(SERVERS)) \
+            $(if $(REPLICAS),-replicas $(REPLICAS)) $(if $(CLIENTS),-clients $(CLIENTS)) $(if $(DIR),-dir '$(DIR)')
 # The slowest packages come first, so that the others run beside them.
 PKGS     ?= ./testcluster ./fusefs ./internal/compat ./cmd/dfs ./master ./...
 # make lint has vet. Memory is cheaper than collecting garbage (GOGC). Without GORACE each process that a test starts sleeps for a
@@ -107,6 +109,12 @@ fuzz: ## every fuzz target for FUZZTIME
 bench: build ## measure three masters with TLS; with BASE=commit: what is slower than there. ROWS=regexp, ROUNDS and MIB shorten it
 	$(GO) run ./bench -dfs bin/dfs $(if $(BASE),-base $(BASE),-json out/bench.json) $(BENCH) $(if $(PLAIN),-plain)
 
+scale: build ## how costs grow up to 30 million files, with 1,000 simulated chunkservers; ROWS=regexp, FILES, SERVERS, REPLICAS, CLIENTS, DIR
+	$(GO) run ./bench/scale -dfs bin/dfs $(SCALE)
+
+scale-small: build ## the same at small sizes; only counts and outcomes can fail it
+	$(GO) run ./bench/scale -dfs bin/dfs -small $(SCALE)
+
 bench-peers: build ## mounts of dfs beside MooseFS and SeaweedFS, if they are in PATH; ROWS=stream or small, ROUNDS, MIB (needs root)
 	$(GO) run ./bench -dfs bin/dfs -peers -mib 256 -rounds 3 $(BENCH)
 
@@ -167,4 +175,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean

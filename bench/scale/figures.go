@@ -1,6 +1,9 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // kind says whether a figure depends on the machine.
 type kind bool
@@ -17,6 +20,17 @@ func (e *env) figure(name string, value float64, unit string) {
 	fmt.Printf("   %-84s %10s %s\n", name, formatNumber(value), unit)
 }
 
+// stopwatch returns a function that prints and returns the time since its last call, or since now.
+func (e *env) stopwatch() func(name string) time.Duration {
+	began := time.Now()
+	return func(name string) time.Duration {
+		took := time.Since(began)
+		e.figure(name, took.Seconds(), "s")
+		began = time.Now()
+		return took
+	}
+}
+
 // atMost prints a figure, and fails the run if it is above limit.
 func (e *env) atMost(k kind, name string, value, limit float64, unit string) {
 	e.judge(k, value <= limit, name, value, fmt.Sprintf("%s, at most %v", unit, limit))
@@ -27,9 +41,9 @@ func (e *env) atLeast(k kind, name string, value, limit float64, unit string) {
 	e.judge(k, value >= limit, name, value, fmt.Sprintf("%s, at least %v", unit, limit))
 }
 
-// ratio prints large/small, and fails the run if that is above limit or is not a number.
+// ratio prints large/small, and fails the run if that is above limit or means nothing.
 func (e *env) ratio(k kind, name string, small, large, limit float64) {
-	e.atMost(k, name, large/small, limit, "times")
+	e.judge(k, small > 0 && large >= 0 && large/small <= limit, name, large/small, fmt.Sprintf("times, at most %v", limit))
 }
 
 func (e *env) judge(k kind, met bool, name string, value float64, limit string) {

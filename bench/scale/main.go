@@ -22,18 +22,20 @@ import (
 	"time"
 )
 
-// row is one experiment. The processes that it starts are killed when it returns.
+// row is one experiment. The processes that it starts are killed when it returns, unless
+// they belong to a shared cluster.
 type row struct {
 	name string
 	run  func(context.Context, *env) error
 }
 
-// rows returns all rows in the order in which they run.
+// rows returns all rows in the order in which they run. The masters' rows come last, because they
+// leave a cluster running for each other.
 func rows() []row {
-	return []row{
+	return append([]row{
 		{"chunkserver", chunkserverRow},
 		{"clients", clientsRow},
-	}
+	}, masterRows()...)
 }
 
 // role is the main function of a child process that env.startRole starts.
@@ -64,6 +66,10 @@ type env struct {
 	ports   int        // how many addresses newAddr has returned
 	running []*process // started by the current row
 	missed  []string   // limits that were missed, and rows that failed
+
+	clusters []*cluster         // filled by the current row
+	shared   *cluster           // the one that the next row may use; see share
+	earlier  map[string]float64 // figures of smaller clusters, by name
 }
 
 func main() {
@@ -80,7 +86,7 @@ func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && roles()[args[0]] != nil {
 		return roles()[args[0]](ctx, args[1:])
 	}
-	e := &env{}
+	e := &env{earlier: map[string]float64{}}
 	flags := flag.NewFlagSet("scale", flag.ExitOnError)
 	flags.StringVar(&e.bin, "dfs", "bin/dfs", "the dfs binary")
 	flags.IntVar(&e.files, "files", 0, "files in the largest state (default 30 million)")
@@ -138,20 +144,34 @@ func (e *env) runRows(ctx context.Context, selected *regexp.Regexp) error {
 		rowCtx, cancel := context.WithTimeout(ctx, deadline)
 		err := r.run(rowCtx, e)
 		cancel()
-		e.killAll()
+		if err != nil || e.shared == nil {
+			err = errors.Join(err, e.cleanUp())
+		}
 		if err != nil {
 			fmt.Printf("   FAILED: %v\n", err)
 			e.missed = append(e.missed, fmt.Sprintf("%s: %v", r.name, err))
 		}
 		fmt.Printf("   (%.0f s, %.0f s in all)\n", time.Since(rowBegan).Seconds(), time.Since(began).Seconds())
 	}
-	switch {
+	switch err := e.cleanUp(); {
+	case err != nil:
+		return err
 	case len(e.missed) > 0:
 		return fmt.Errorf("missed or failed:\n  %s", strings.Join(e.missed, "\n  "))
 	case ran == 0:
 		return fmt.Errorf("no row matches %q", selected)
 	}
 	return ctx.Err()
+}
+
+// cleanUp ends all processes and removes all clusters.
+func (e *env) cleanUp() (err error) {
+	for _, c := range e.clusters {
+		err = errors.Join(err, c.close())
+	}
+	e.clusters, e.shared = nil, nil
+	e.killAll()
+	return err
 }
 
 // removeData removes the run's directories, and keeps the logs.

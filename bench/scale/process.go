@@ -133,6 +133,19 @@ func (p *process) wait(ctx context.Context) error {
 	return nil
 }
 
+// whileRunning returns a context that also ends with the process.
+func (p *process) whileRunning(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		select {
+		case <-p.exited:
+			cancel(fmt.Errorf("a process has ended: see %s", p.log))
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
 // usage is what a process has used since its start.
 type usage struct {
 	cpu     time.Duration
@@ -142,16 +155,20 @@ type usage struct {
 
 // usage returns what a running process has used.
 func (p *process) usage() (usage, error) {
-	pid := p.cmd.Process.Pid
+	used, err := usageOf(p.cmd.Process.Pid)
+	if err != nil {
+		return usage{}, fmt.Errorf("usage of the process that logs to %s: %w", p.log, err)
+	}
+	return used, nil
+}
+
+func usageOf(pid int) (usage, error) {
 	// This is the clock of clock_getcpuclockid(3). The times in /proc are only exact to 10 ms.
 	var cpu unix.Timespec
 	cpuErr := unix.ClockGettime(int32(^pid<<3|2), &cpu)
 	written, writtenErr := procNumber(pid, "io", "write_bytes:")
 	kib, memoryErr := procNumber(pid, "status", "RssAnon:")
-	if err := errors.Join(cpuErr, writtenErr, memoryErr); err != nil {
-		return usage{}, fmt.Errorf("usage of the process that logs to %s: %w", p.log, err)
-	}
-	return usage{cpu: time.Duration(cpu.Nano()), written: written, memory: kib * dfs.KiB}, nil
+	return usage{cpu: time.Duration(cpu.Nano()), written: written, memory: kib * dfs.KiB}, errors.Join(cpuErr, writtenErr, memoryErr)
 }
 
 func procNumber(pid int, file, label string) (float64, error) {

@@ -158,7 +158,7 @@ func mayImport() map[string][]string {
 
 		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 
-		"bench/scale": {"client", "master/kv", "master/fsm", "proto/…", "internal/…"}, // it also fills a master's state
+		"bench/scale": {"client", "master/kv", "master/fsm", "master/datadir", "master/raftlog", "proto/…", "internal/…"}, // it also fills a master's state
 	}
 }
 
