@@ -81,7 +81,9 @@ func TestRestoreThenDrain(t *testing.T) {
 			return err == nil && !r.SafeMode && r.RepairsScanned
 		})
 
+		check(t, cl.runningMaster(0).CheckServerIndex()) // a walk over all records could hide a wrong index
 		drain(gained)
+		check(t, cl.runningMaster(0).CheckServerIndex())
 		cl.kills(ctx, t, cl.index(t, gained))
 		for path, want := range files {
 			wantContent(ctx, t, c, path, want)
