@@ -151,7 +151,7 @@ func (r records) serverIndex(w *recordWriter) {
 }
 
 func (r records) inodes(w *recordWriter) {
-	inode := &dfsv1.Inode{Version: r.version, ChunkSizeLog2: chunkSizeLog2, Replication: replication}
+	inode := &dfsv1.Inode{Version: r.version}
 	put := func(id uint64) {
 		// Times that differ keep the state from compressing better than a real one.
 		bornAt := r.madeAt.UnixNano() - int64(r.fileInode(r.files)-id)*1e6 - int64(scramble(id)%1e6)
@@ -165,7 +165,7 @@ func (r records) inodes(w *recordWriter) {
 		put(r.dirInode(dir))
 	}
 	inode.Mode, inode.Nlink, inode.Parent, inode.Entries = syscall.S_IFREG|0o644, 1, 0, 0
-	inode.Length, inode.Chunks = fileBytes, 1
+	inode.Length, inode.Chunks, inode.ChunkSizeLog2, inode.Replication = fileBytes, 1, chunkSizeLog2, replication
 	for file := range r.files {
 		put(r.fileInode(file))
 	}
@@ -173,7 +173,7 @@ func (r records) inodes(w *recordWriter) {
 
 func (r records) chunkRecords(w *recordWriter) {
 	record := &dfsv1.ChunkRecord{
-		Version: r.version, BirthIndex: r.version, Born: true,
+		Version: r.version, BirthIndex: r.version, Born: true, CountedVersion: r.version, CountedSeq: 1,
 		Replication: replication, ChunkSizeLog2: chunkSizeLog2, Replicas: make([]uint64, replication),
 	}
 	for file := range r.files {

@@ -224,6 +224,9 @@ func (r *serverRun) Activate(_ context.Context, req *dfsv1.ActivateRequest) (*df
 
 // CopyReplica implements dfsv1.ChunkServer.
 func (r *serverRun) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest) (*dfsv1.CopyReplicaReply, error) {
+	if r.session.Load() == nil {
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "no master has answered yet")
+	}
 	config := req.GetConfig()
 	r.fleet.copying.Add(1)
 	go func() { // it ends with r.ctx

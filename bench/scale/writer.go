@@ -59,6 +59,9 @@ func writerWait(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
+	// WriteAt and Close take no context, and would retry for minutes after an interrupt.
+	writer := c.client
+	defer context.AfterFunc(ctx, func() { _ = writer.Shutdown(ctx) })()
 	write := func(n int) error {
 		if _, err := f.WriteAt(block, int64(n*len(block))); err != nil {
 			return err
