@@ -108,7 +108,7 @@ func TestConfigErrors(t *testing.T) {
 func TestConfigRanges(t *testing.T) {
 	for _, l := range []*config.Layered{config.NewLayered("master", config.DefaultMaster()), config.NewLayered("chunkserver", config.DefaultChunkserver())} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(l.Config).Elem()) {
-			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok {
+			if _, ok := f.Tag.Lookup("range"); f.Type.ConvertibleTo(reflect.TypeFor[float64]()) && !ok && f.Tag.Get("toml") != "-" {
 				t.Errorf("%s of %s has no range", f.Name, l.Section)
 			}
 		}
