@@ -15,8 +15,9 @@ import (
 	"dfs/master/datadir"
 )
 
-// copySlots is the cluster's repair_copies.
-const copySlots = 32
+// copySlots is the cluster's repair_copies. It differs from the default, which would grow with the
+// servers.
+const copySlots = 40
 
 // shape describes a filled cluster.
 type shape struct {
