@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/bubble"
 	"dfs/internal/suite"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -47,7 +49,13 @@ func TestFillMatchesCommands(t *testing.T) {
 // returns the master's directory.
 func runCluster(t *testing.T, files int) string {
 	t.Helper()
-	ctx, dir := t.Context(), t.TempDir()
+	dir := t.TempDir()
+	bubble.Test(t, func(t *testing.T) { writeFiles(t, dir, files) })
+	return filepath.Join(dir, "master")
+}
+
+func writeFiles(t *testing.T, dir string, files int) {
+	ctx := t.Context()
 	cluster, err := testcluster.Start(ctx, testcluster.Config{Dir: dir, Chunkservers: replication})
 	if err != nil {
 		t.Fatal(err)
@@ -57,6 +65,7 @@ func runCluster(t *testing.T, files int) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	time.Sleep(5 * time.Second) // until the master knows the free space of every server
 	for file := range files {
 		parent := "/" + dirName(file/filesPerDir)
 		err = errors.Join(err, c.MkdirAll(ctx, parent, 0o755), c.WriteFile(ctx, parent+"/"+fileName(file), bytes.Repeat([]byte{1}, fileBytes), 0o644))
@@ -64,7 +73,6 @@ func runCluster(t *testing.T, files int) string {
 	if err := errors.Join(err, c.Close()); err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(dir, "master")
 }
 
 // readState returns the records of the files in a state, without what differs between two runs:
