@@ -212,7 +212,7 @@ func (c *cluster) awaitReport(ctx context.Context, check func(*client.ClusterRep
 	})
 }
 
-// awaitHealth waits until all running servers have reported, and the leader finds nothing to repair.
+// awaitHealth waits until all running servers have reported, and nothing needs repair.
 func (c *cluster) awaitHealth(ctx context.Context) error {
 	if err := c.fleet.awaitReports(ctx); err != nil {
 		return err

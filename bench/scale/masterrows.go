@@ -22,7 +22,7 @@ type step struct {
 	run  func(context.Context, *cluster) error
 }
 
-// masterRows returns the rows that measure masters. Those of one cluster are adjacent, so that it is
+// masterRows returns the rows that measure masters. Those of one cluster are adjacent, so it is
 // filled and started once.
 func masterRows() []row {
 	var (

@@ -199,7 +199,10 @@ func backfill(ctx context.Context, e *env) error {
 	}
 	e.figure("share of the index that the killed leader had stored", 100*share, "%")
 	for share < 1 {
-		if err := c.up(ctx); err != nil {
+		if err := errors.Join(c.startMasters(ctx), startAll(c.fleet.all)); err != nil {
+			return err
+		}
+		if err := c.fleet.awaitReports(ctx); err != nil {
 			return err
 		}
 		// The backfill has ended, or has stalled, when a second passes without a command.
@@ -238,7 +241,7 @@ func (c *cluster) awaitApplied(ctx context.Context, done func(applied float64) b
 	})
 }
 
-// indexedShare returns the share of all replicas that are in the server index of the stopped master.
+// indexedShare returns the share of all replicas that the stopped master has in its index.
 func (c *cluster) indexedShare() (float64, error) {
 	keys := 0
 	err := withState(c.masterDir(0), func(db *kv.DB) error { return iterate(db, "e/", func(_, _ []byte) { keys++ }) })
