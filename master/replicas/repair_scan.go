@@ -41,7 +41,7 @@ const (
 	// maxWatched bounds the watched chunks. With more of them, scans are full ones.
 	maxWatched = 1 << 19
 	// reportWait is how long after the last chunk report a full scan waits for further ones.
-	reportWait = time.Minute
+	reportWait = 30 * time.Second
 )
 
 // coverage is what a partial scan must read besides the servers that have a problem now.
@@ -53,10 +53,9 @@ type coverage struct {
 	// complete means that servers and watched cover all chunks with a problem, apart from changes
 	// that have set fullWanted.
 	complete   bool
-	overflowed bool      // a chunk did not fit into watched since the last full scan began
-	fullWanted bool      // a change may have given any chunk a problem
-	racks      bool      // there were several racks when the last full scan began
-	reportedAt time.Time // when the last chunk report ended, or the term began
+	overflowed bool // a chunk did not fit into watched since the last full scan began
+	fullWanted bool // a change may have given any chunk a problem
+	racks      bool // there were several racks when the last full scan began
 }
 
 // watchLocked makes the next partial scan read a chunk.
@@ -132,24 +131,35 @@ func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
 	return in, troubled
 }
 
-// awaitsReports reports whether a large cluster should postpone a full scan because most servers
-// are still sending their chunk reports. The scan would be slow, and its counts wrong.
-func (r *repairs) awaitsReports() bool {
-	if n, _ := r.rs.chunkCount(); n <= fewChunks {
-		return false
-	}
-	states, unreported := r.rs.servers(), 0
+// reportWatch postpones a full scan while chunk reports keep arriving. That scan would be slow, its
+// counts would be wrong, and the next one could follow only after a long pause.
+type reportWatch struct {
+	fewest int       // the fewest outstanding reports since the scan was first postponed
+	since  time.Time // when there were first that few; zero if no scan is postponed
+}
+
+// postpones reports whether a full scan should still wait. A server that keeps restarting, or never
+// reports, delays it by at most reportWait.
+func (w *reportWatch) postpones(states serverStates, now time.Time) bool {
+	outstanding := 0
 	for _, s := range states {
-		unreported += btoi(s.State == cluster.Live && !s.Reported)
+		expected := s.State == cluster.Live || s.State != cluster.Dead && s.Incarnation == 0
+		outstanding += btoi(expected && !s.Reported)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return unreported*dfs.DefaultReplication*lookupCost > len(states) && time.Since(r.coverage.reportedAt) < reportWait
+	if w.since.IsZero() || outstanding < w.fewest {
+		*w = reportWatch{outstanding, now}
+	}
+	if outstanding > 0 && now.Sub(w.since) < reportWait {
+		return true
+	}
+	*w = reportWatch{}
+	return false
 }
 
 // scanLoop scans when triggered, and periodically.
 func (r *repairs) scanLoop(ctx context.Context) {
 	var fullAt, fullAllowedAt time.Time // when the last full scan ended, and when the next may begin
+	var reports reportWatch
 	// The pause comes first, so that a burst of changes costs only one scan.
 	for pause := scanMinPause; async.Sleep(ctx, pause) == nil && r.awaitTrigger(ctx); {
 		pause = scanMinPause
@@ -164,7 +174,8 @@ func (r *repairs) scanLoop(ctx context.Context) {
 		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.totals.Chunks)*scanIntervalPerChunk)
 		in.all = in.all || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
 		r.mu.Unlock()
-		if in.all && (began.Before(fullAllowedAt) || r.awaitsReports()) {
+		total, _ := r.rs.chunkCount()
+		if in.all && (began.Before(fullAllowedAt) || total > fewChunks && reports.postpones(r.rs.servers(), began)) {
 			async.Wake(r.trigger)
 			continue
 		}

@@ -96,7 +96,6 @@ func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	server := by.server
-	r.coverage.reportedAt = time.Now()
 	r.rs.fleet.reported(server, by.incarnation)
 	if d := r.defects[server]; d != nil {
 		for id, before := range d.byChunk {
