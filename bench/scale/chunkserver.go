@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
@@ -21,54 +22,75 @@ const (
 	measuredBeats = 100
 )
 
-// chunkserverRow measures one real, idle chunkserver with many replicas, whose master is a stub.
-// The replicas are hard links to empty files: the server lists them, and never opens them.
+// chunkserverRow measures two real, idle chunkservers with many replicas, whose masters are stubs.
+// The replicas are hard links to empty files: a server lists them, and never opens them.
 func chunkserverRow(ctx context.Context, e *env) error {
-	m := &stubMaster{beats: make(chan int64), reports: make(chan int)}
-	addr := e.newAddr()
-	listener, err := rpc.TCP().Listen(ctx, addr)
-	if err != nil {
+	var small, large largeChunkserver
+	for _, one := range []struct {
+		c        *largeChunkserver
+		replicas int
+	}{{&small, e.replicas / 10}, {&large, e.replicas}} {
+		stub := rpc.NewServer(rpc.ServerOptions{})
+		defer stub.Stop()
+		if err := one.c.prepare(ctx, e, stub, one.replicas); err != nil {
+			return err
+		}
+		if err := one.c.measureStart(ctx); err != nil {
+			return err
+		}
+	}
+	// Both are measured at once, because the cost of waking up depends on the machine's load.
+	var g errgroup.Group
+	g.Go(func() error { return small.measureBeats(ctx) })
+	g.Go(func() error { return large.measureBeats(ctx) })
+	if err := g.Wait(); err != nil {
 		return err
 	}
-	server := rpc.NewServer(rpc.ServerOptions{})
-	dfsv1.RegisterClusterServer(server, m)
-	go func() { _ = server.Serve(listener) }() // it returns after Stop
-	defer server.Stop()
-
-	c := &largeChunkserver{env: e, master: m, masterAddr: addr, disk: filepath.Join(e.dir, "large-chunkserver")}
-	p, err := c.start(ctx) // it formats the disk
-	if err != nil {
-		return err
-	}
-	if err := p.stop(ctx); err != nil {
-		return err
-	}
-	small, err := c.measure(ctx, e.replicas/10)
-	if err != nil {
-		return err
-	}
-	large, err := c.measure(ctx, e.replicas)
-	if err != nil {
-		return err
+	for _, c := range []*largeChunkserver{&small, &large} {
+		c.figure("CPU per heartbeat, median", c.beat, "ms")
+		if err := c.measureReport(ctx); err != nil {
+			return err
+		}
 	}
 	e.ratio(timed, "CPU per heartbeat, 10 times the replicas", small.beat, large.beat, 1.2)
-	e.atMost(timed, "heap per additional replica", (large.heap-small.heap)/float64(e.replicas-e.replicas/10), 200, "bytes")
-	return os.RemoveAll(c.disk)
+	e.atMost(timed, "heap per additional replica", (large.heap-small.heap)/float64(large.replicas-small.replicas), 200, "bytes")
+	return errors.Join(small.process.stop(ctx), large.process.stop(ctx), os.RemoveAll(small.disk), os.RemoveAll(large.disk))
 }
 
-// largeChunkserver is the chunkserver of chunkserverRow, across its restarts.
+// largeChunkserver is a chunkserver of chunkserverRow.
 type largeChunkserver struct {
 	env        *env
 	master     *stubMaster
 	masterAddr string
 	disk       string
 	replicas   int // the disk has those of the chunks from 1 to this
+	process    *process
+
+	beat float64 // CPU milliseconds per heartbeat
+	heap float64 // bytes
 }
 
-// chunkserverCosts are the figures that chunkserverRow compares.
-type chunkserverCosts struct {
-	beat float64 // CPU milliseconds
-	heap float64 // bytes
+// prepare serves a stub master on server, and makes a disk with n replicas.
+func (c *largeChunkserver) prepare(ctx context.Context, e *env, server *rpc.Server, n int) error {
+	c.env, c.masterAddr, c.disk = e, e.newAddr(), filepath.Join(e.dir, fmt.Sprint("chunkserver-", n))
+	c.master = &stubMaster{beats: make(chan int64), reports: make(chan int)}
+	listener, err := rpc.TCP().Listen(ctx, c.masterAddr)
+	if err != nil {
+		return err
+	}
+	dfsv1.RegisterClusterServer(server, c.master)
+	go func() { _ = server.Serve(listener) }() // it returns after Stop
+	if err := c.start(ctx); err != nil {       // it formats the disk
+		return err
+	}
+	if err := c.process.stop(ctx); err != nil {
+		return err
+	}
+	return c.grow(ctx, n)
+}
+
+func (c *largeChunkserver) figure(name string, value float64, unit string) {
+	c.env.figure(fmt.Sprintf("%d replicas: %s", c.replicas, name), value, unit)
 }
 
 // grow adds replica files until the disk has n.
@@ -92,82 +114,73 @@ func (c *largeChunkserver) grow(ctx context.Context, n int) error {
 }
 
 // start starts the process, and waits for a heartbeat that counts all its replicas.
-func (c *largeChunkserver) start(ctx context.Context) (*process, error) {
-	p, err := c.env.startServer("large-chunkserver", "chunkserver",
-		"--masters", c.masterAddr, "--listen", c.env.newAddr(), "--dirs", c.disk, "--local-reads", "off")
+func (c *largeChunkserver) start(ctx context.Context) (err error) {
+	c.process, err = c.env.startServer(filepath.Base(c.disk), "chunkserver",
+		"--masters", c.masterAddr, "--listen", c.env.newAddr(), "--dirs", c.disk, "--local-reads", "off",
+		"--scrub-interval", "87600h") // scrubbing would count as the cost of heartbeats
 	if err != nil {
-		return nil, err
+		return err
 	}
-	n, err := receiveWhileRunning(ctx, p, c.master.beats)
+	n, err := receiveWhileRunning(ctx, c.process, c.master.beats)
 	if err == nil && n != int64(c.replicas) {
 		err = fmt.Errorf("the heartbeat counts %d replicas, but the disk has %d", n, c.replicas)
 	}
-	return p, err
+	return err
 }
 
-// measure runs the chunkserver with n replicas, and prints its figures.
-func (c *largeChunkserver) measure(ctx context.Context, n int) (costs chunkserverCosts, err error) {
-	if err := c.grow(ctx, n); err != nil {
-		return costs, err
-	}
-	figure := func(name string, value float64, unit string) {
-		c.env.figure(fmt.Sprintf("%d replicas: %s", n, name), value, unit)
-	}
+// measureStart starts the chunkserver, and prints what that cost.
+func (c *largeChunkserver) measureStart(ctx context.Context) error {
 	began := time.Now()
-	p, err := c.start(ctx)
+	if err := c.start(ctx); err != nil {
+		return err
+	}
+	started, err := c.process.usage()
 	if err != nil {
-		return costs, err
+		return err
 	}
-	started, err := p.usage()
-	if err != nil {
-		return costs, err
-	}
-	figure("time to start, with a warm cache", time.Since(began).Seconds(), "s")
-	figure("CPU to start", started.cpu.Seconds(), "s")
-	if costs.heap, err = p.heap(ctx); err != nil {
-		return costs, err
-	}
-	figure("live heap", costs.heap/dfs.MiB, "MiB")
-	if costs.beat, err = c.cpuPerBeat(ctx, p); err != nil {
-		return costs, err
-	}
-	figure("CPU per heartbeat, median", costs.beat, "ms")
-
-	before, beforeErr := p.usage()
-	began = time.Now()
-	c.master.wantReport.Store(true)
-	listed, err := receiveWhileRunning(ctx, p, c.master.reports)
-	after, afterErr := p.usage()
-	if err := errors.Join(err, beforeErr, afterErr); err != nil {
-		return costs, err
-	}
-	if listed != n {
-		return costs, fmt.Errorf("the report lists %d of %d replicas in ascending order", listed, n)
-	}
-	figure("time for a full report", time.Since(began).Seconds(), "s")
-	figure("CPU for a full report", (after.cpu - before.cpu).Seconds(), "s")
-	figure("resident memory after the report", after.memory/dfs.MiB, "MiB")
-	return costs, p.stop(ctx)
+	c.figure("time to start, with a warm cache", time.Since(began).Seconds(), "s")
+	c.figure("CPU to start", started.cpu.Seconds(), "s")
+	c.heap, err = c.process.heap(ctx)
+	c.figure("live heap", c.heap/dfs.MiB, "MiB")
+	return err
 }
 
-// cpuPerBeat returns the median CPU time, in milliseconds, that the whole process uses from one
-// heartbeat to the next. The median leaves out the runtime's collection every two minutes.
-func (c *largeChunkserver) cpuPerBeat(ctx context.Context, p *process) (float64, error) {
+// measureReport asks for a chunk report, and prints what that cost.
+func (c *largeChunkserver) measureReport(ctx context.Context) error {
+	before, beforeErr := c.process.usage()
+	began := time.Now()
+	c.master.wantReport.Store(true)
+	listed, err := receiveWhileRunning(ctx, c.process, c.master.reports)
+	after, afterErr := c.process.usage()
+	if err := errors.Join(err, beforeErr, afterErr); err != nil {
+		return err
+	}
+	if listed != c.replicas {
+		return fmt.Errorf("the report lists %d of %d replicas in ascending order", listed, c.replicas)
+	}
+	c.figure("time for a full report", time.Since(began).Seconds(), "s")
+	c.figure("CPU for a full report", (after.cpu - before.cpu).Seconds(), "s")
+	c.figure("resident memory after the report", after.memory/dfs.MiB, "MiB")
+	return nil
+}
+
+// measureBeats finds the median CPU time that the whole process uses from one heartbeat to the next.
+// The median leaves out the runtime's collection every two minutes.
+func (c *largeChunkserver) measureBeats(ctx context.Context) error {
 	var costs []time.Duration
 	var last time.Duration
 	for range measuredBeats + 1 {
-		if _, err := receiveWhileRunning(ctx, p, c.master.beats); err != nil {
-			return 0, err
+		if _, err := receiveWhileRunning(ctx, c.process, c.master.beats); err != nil {
+			return err
 		}
-		u, err := p.usage()
+		u, err := c.process.usage()
 		if err != nil {
-			return 0, err
+			return err
 		}
 		costs, last = append(costs, u.cpu-last), u.cpu
 	}
-	costs = costs[1:]
-	slices.Sort(costs)
-	return costs[len(costs)/2].Seconds() * 1000, nil
+	c.beat = median(costs[1:]).Seconds() * 1000
+	return nil
 }
 
 // receiveWhileRunning receives from a channel, unless the process or ctx ends first.

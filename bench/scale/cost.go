@@ -70,9 +70,10 @@ func (c *cluster) idleCores(ctx context.Context) (float64, error) {
 	if c.small {
 		sample = firstInterval
 	}
+	quiet := 0.1 + 0.0004*float64(c.shape.servers) // cores; heartbeats take less
 	for {
 		idle, err := c.measure(ctx, func() error { return pause(ctx, sample) })
-		if cores := idle.cpu.Seconds() / idle.took.Seconds(); err != nil || c.small || cores < 0.5 {
+		if cores := idle.cpu.Seconds() / idle.took.Seconds(); err != nil || c.small || cores < quiet {
 			return cores, err
 		}
 	}
