@@ -23,7 +23,7 @@ import (
 // answers each with a number:
 //
 //	idle        does nothing
-//	busy        makes each client read the attributes once a second from now on
+//	busy        makes each client read the attributes every readInterval from now on
 //	check MODE  fails unless each client sees MODE, and waits until each has cached it
 //	holders     counts the clients that have the first directory cached
 //	lost        counts the lost sessions
@@ -52,7 +52,7 @@ func clientsRole(ctx context.Context, args []string) error {
 		case "idle":
 		case "busy":
 			for i := range all {
-				readers.Go(func() { all[i].keepReading(ctx, time.Second*time.Duration(i)/time.Duration(n)) })
+				readers.Go(func() { all[i].keepReading(ctx, readInterval*time.Duration(i)/time.Duration(n)) })
 			}
 		case "check":
 			mode, err := strconv.ParseUint(arg, 10, 32)
@@ -83,7 +83,7 @@ func clientsRole(ctx context.Context, args []string) error {
 // eachClient calls do for all clients, for some of them at a time.
 func eachClient(all []cachingClient, do func(*cachingClient) error) error {
 	var g errgroup.Group
-	g.SetLimit(64)
+	g.SetLimit(8)
 	for i := range all {
 		g.Go(func() error { return do(&all[i]) })
 	}
@@ -110,9 +110,13 @@ func (c *cachingClient) connect(ctx context.Context, cfg client.Config) (err err
 	return nil
 }
 
-// keepReading reads the attributes after delay, and then once a second until ctx ends.
+// readInterval is how often a busy client reads. After a recall each read goes to the master, and
+// 10,000 clients that read more often would saturate two cores that they share with it.
+const readInterval = 20 * time.Second
+
+// keepReading reads the attributes after delay, and then every readInterval until ctx ends.
 func (c *cachingClient) keepReading(ctx context.Context, delay time.Duration) {
-	for ; pause(ctx, delay) == nil; delay = time.Second {
+	for ; pause(ctx, delay) == nil; delay = readInterval {
 		for _, dir := range c.dirs {
 			if _, err := c.Inodes().GetAttr(ctx, dir); err != nil && ctx.Err() == nil {
 				fmt.Fprintln(os.Stderr, err) // check decides whether the run fails

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/async"
@@ -180,7 +181,8 @@ type stream struct {
 	recalls  chan recall          // recalls to process
 	late     *time.Timer          // runs while a message is unanswered
 	answered func()
-	heard    bool // a reply has arrived; only receive uses it
+	slowly   atomic.Bool // the leader has asked for fewer renewals
+	heard    bool        // a reply has arrived; only receive uses it
 
 	mu        sync.Mutex
 	number    uint64                      // guarded by mu: of the last message that expects a reply
@@ -261,18 +263,21 @@ func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 	since := k.m.cfg.Boot.Now()
 	for {
 		k.m.idle.Store(k.id != 0) // must precede the check for cache use
-		wait := every
-		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
-			wait = min(wait, dfs.CacheRenew)
+		wait, renew := every, dfs.CacheRenew
+		if k.slowly.Load() {
+			renew = dfs.SlowCacheRenew
 		}
-		k.m.idle.Store(k.id != 0 && wait > dfs.CacheRenew)
+		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
+			wait = min(wait, renew)
+		}
+		k.m.idle.Store(k.id != 0 && wait > renew)
 		timer := time.NewTimer(k.m.cfg.Boot.Until(since.Add(wait)))
 		due, err := false, error(nil)
 		select {
 		case <-timer.C:
 			due = true
 		case <-k.m.busy:
-			due = k.m.cfg.Boot.Since(since) >= dfs.CacheRenew
+			due = k.m.cfg.Boot.Since(since) >= renew
 		case <-k.wake:
 			err = k.sendUpdates()
 		case <-ctx.Done():
@@ -370,6 +375,7 @@ func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 	k.m.silentSince.Store(nil)
 	k.answered()
 	k.m.learn(r)
+	k.slowly.Store(r.GetRenewSlowly())
 	k.m.asksNames.Store(r.GetAsksNames())
 	number := r.GetNumber()
 	k.mu.Lock()

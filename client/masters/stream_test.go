@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,11 +61,7 @@ func (l *listener) Begin(func(*dfsv1.BehindRight)) []*dfsv1.BehindRight {
 func TestStreamsOfASession(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b, l := fake.Start(t, 0), &listener{}
-		m := New(Config{
-			Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}),
-			Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
-			OpTimeout: time.Minute, CallTimeout: time.Second,
-		})
+		m := connTo(b)
 		m.Attach(l, l)
 		defer m.Close()
 		expect := func(when string, want ...string) {
@@ -92,5 +89,44 @@ func TestStreamsOfASession(t *testing.T) {
 		if got := l.take(); !slices.Equal(got, []string{"distrust"}) {
 			t.Errorf("at the end: %v", got)
 		}
+	})
+}
+
+func connTo(b *fake.Cluster) *Conn {
+	return New(Config{
+		Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}),
+		Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
+		OpTimeout: time.Minute, CallTimeout: time.Second,
+	})
+}
+
+// renewals counts how often the trust in the cache is renewed.
+type renewals struct {
+	listener
+	n atomic.Int64
+}
+
+func (r *renewals) Trusted(boottime.Instant) bool { r.n.Add(1); return true }
+
+func TestRenewalsFollowTheLeadersRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b, r := fake.Start(t, 0), &renewals{}
+		m := connTo(b)
+		m.Attach(r, r)
+		defer m.Close()
+		if _, err := m.OpenSession(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, every := range []time.Duration{dfs.CacheRenew, dfs.SlowCacheRenew, dfs.CacheRenew} {
+			b.ManySessions.Store(every == dfs.SlowCacheRenew)
+			time.Sleep(5*time.Second + time.Millisecond)
+			r.n.Store(0)
+			time.Sleep(10 * time.Second)
+			if got, want := r.n.Load(), int64(10*time.Second/every); got != want {
+				t.Errorf("%d renewals in 10 s, want %d", got, want)
+			}
+		}
+		m.Stop()
+		m.End(t.Context())
 	})
 }

@@ -153,6 +153,9 @@ const (
 	CacheWait = 2800 * time.Millisecond
 	// CacheRenew is how often a client that uses its cache sends keep-alive messages.
 	CacheRenew = 500 * time.Millisecond
+	// SlowCacheRenew replaces CacheRenew while the leader has more than ManySessions.
+	SlowCacheRenew = 2 * CacheRenew
+	ManySessions   = 2000
 	// NameValid is how long a kernel may cache the dentry of a directory.
 	NameValid = time.Second
 	// NameKept is how long the client and the master assume that the kernel still has that dentry.

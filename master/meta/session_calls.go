@@ -135,8 +135,9 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 		if first {
 			out.run()
 		}
+		sessions, _ := s.sessions.Counts()
 		reply := &dfsv1.KeepAliveReply{
-			TtlMs:  s.sessionTTL.Milliseconds(),
+			TtlMs: s.sessionTTL.Milliseconds(), RenewSlowly: sessions > dfs.ManySessions,
 			Number: req.GetNumber(), Refused: refused, TimeNs: s.Now().UnixNano(), AsksNames: s.asksNames(),
 		}
 		if now := s.MasterAddrs(); !slices.Equal(now, masters) {

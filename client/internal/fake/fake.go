@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -28,6 +29,9 @@ type Cluster struct {
 	// Before and After, if set, run before and after the master handles each call. An error from
 	// either replaces the reply.
 	Before, After func(method string, req any) error
+
+	// ManySessions makes the master ask for fewer keep-alive messages.
+	ManySessions atomic.Bool
 
 	Servers []*Server
 

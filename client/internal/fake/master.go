@@ -95,7 +95,7 @@ func (m *masterService) KeepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliv
 		if !known {
 			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", r.GetSession())
 		}
-		if err := stream.Send(&dfsv1.KeepAliveReply{Number: r.GetNumber(), TtlMs: 30_000}); err != nil {
+		if err := stream.Send(&dfsv1.KeepAliveReply{Number: r.GetNumber(), TtlMs: 30_000, RenewSlowly: m.c.ManySessions.Load()}); err != nil {
 			return err
 		}
 	}
