@@ -138,7 +138,7 @@ type Replicas struct {
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
 	beganAt         dfs.Index     // the applied index at the start of the term
-	lacksIndex      bool          // the server index was incomplete at the start of the term
+	indexing        atomic.Bool   // buildIndex has not ended
 	reportSlots     chan struct{} // holds a token for each chunk report that is being compared
 
 	ctx context.Context // ends with the term
@@ -166,9 +166,11 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	if err != nil {
 		return nil, err
 	}
-	if rs.lacksIndex, err = lacksIndex(v); err != nil {
+	incomplete, err := lacksIndex(v)
+	if err != nil {
 		return nil, err
 	}
+	rs.indexing.Store(incomplete)
 	rs.beganAt = v.Index()
 	rs.detector = rpc.NewFailureDetector(rs.ping)
 	async.Wake(rs.repairs.trigger)
@@ -182,7 +184,7 @@ func (rs *Replicas) Start() {
 	} {
 		rs.background(loop)
 	}
-	if rs.lacksIndex {
+	if rs.indexing.Load() {
 		rs.background(rs.buildIndex)
 	}
 }

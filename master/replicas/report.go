@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -25,6 +26,8 @@ const (
 	reportRetry = 5 * time.Second
 	// reportStall is how long a report may pause between two messages. Its total time has no limit.
 	reportStall = 2 * time.Minute
+	// unindexedPauseFactor is how much longer reports pause than work while the index is being built.
+	unindexedPauseFactor = 4
 )
 
 // ReportChunks compares a server's full list of replicas with the chunks that the metadata lists on
@@ -169,6 +172,7 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	began := time.Now()
 	v, err := j.rs.meta.View()
 	if err == nil {
 		if len(j.listed) == 0 && j.listedEnd < lastChunk {
@@ -178,6 +182,11 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 			err = compare(v)
 		}
 		v.Close()
+	}
+	if err == nil && j.rs.indexing.Load() {
+		// Without the index each report reads all records. Many reports end sooner if they leave the
+		// processors to the work on the index.
+		err = async.Sleep(ctx, unindexedPauseFactor*time.Since(began))
 	}
 	<-j.rs.reportSlots
 	if err != nil {

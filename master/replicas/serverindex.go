@@ -66,19 +66,25 @@ func chunksOn(v *fsm.View, servers []dfs.ServerID, after dfs.ChunkID) (ids []dfs
 // minShare is the least number of index keys per server and page. It makes the seek worthwhile.
 const minShare = 128
 
-// indexRetryDelay is the delay after a command that builds the index has failed.
-const indexRetryDelay = 5 * time.Second
+const (
+	// indexRetryDelay is the delay after a command that builds the index has failed.
+	indexRetryDelay = 5 * time.Second
+	// maxIndexPause bounds the pause between two such commands. A command that took longer has mostly
+	// waited for other work.
+	maxIndexPause = 20 * time.Millisecond
+)
 
 // buildIndex completes the server index after an upgrade or a restore. Its position is in the
-// metadata, so the next leader continues the work. It pauses for as long as each command took,
-// which leaves half of the log's throughput to clients.
+// metadata, so the next leader continues the work. It pauses after each command, which leaves part
+// of the log's throughput to clients.
 func (rs *Replicas) buildIndex(ctx context.Context) {
+	defer rs.indexing.Store(false)
 	began := time.Now()
 	rs.cfg.Log.Info("building the index from chunkservers to chunks")
 	for {
 		sent := time.Now()
 		res, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_IndexChunks{IndexChunks: &dfsv1.IndexChunksCommand{}}})
-		pause := time.Since(sent)
+		pause := min(time.Since(sent), maxIndexPause)
 		switch {
 		case err != nil:
 			pause = indexRetryDelay
