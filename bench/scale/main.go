@@ -38,7 +38,7 @@ func rows() []row {
 	}, masterRows()...)
 }
 
-// role is the main function of a child process that env.startRole starts.
+// role is the main function of a child process. Its name is the first argument.
 type role func(ctx context.Context, args []string) error
 
 // roles returns the roles by name.

@@ -53,15 +53,6 @@ func (e *env) startServer(name string, args ...string) (*process, error) {
 	return p, err
 }
 
-// startRole starts this program again, in one of its roles.
-func (e *env) startRole(name string, args ...string) (*process, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	return e.start(name, exec.Command(self, append([]string{name}, args...)...))
-}
-
 // command returns a dfs command that sees none of the user's clusters, logins and settings.
 func (e *env) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(e.bin, args...)
