@@ -61,8 +61,8 @@ func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each 
 	}
 }
 
-// fsckPage checks one page, and returns the message with the totals. It passes findings to each only
-// when the page is complete, so that a retry does not repeat them.
+// fsckPage checks one page, and returns the message with the totals. It passes findings to each
+// only when the page is complete, so that a retry does not repeat them.
 func (c *Client) fsckPage(ctx context.Context, req *dfsv1.FsckRequest, each func(Finding) error) (*dfsv1.FsckReply, error) {
 	ready, err := c.masters.Await(ctx, masters.Committed)
 	if err != nil {

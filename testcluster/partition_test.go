@@ -74,7 +74,8 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 }
 
 // writeUntilPartitionIsKnown creates files until the report names a partitioned pair. The leader
-// learns of a pair only when the two are neighbors in a chain, and placement decides that at random.
+// learns of a pair only when the two are neighbors in a chain, and placement decides that at
+// random.
 func writeUntilPartitionIsKnown(ctx context.Context, t *testing.T, c *client.Client) {
 	t.Helper()
 	for i := range 200 {

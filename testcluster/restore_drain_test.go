@@ -16,8 +16,8 @@ import (
 )
 
 // TestRestoreThenDrain: a restore rewrites chunk records without commands, so the backup's index
-// from servers to chunks is wrong afterwards. The server that is drained has received replicas since
-// the backup, both of old chunks and of new ones, and a drain must find them all.
+// from servers to chunks is wrong afterwards. The server that is drained has received replicas
+// since the backup, both of old chunks and of new ones, and a drain must find them all.
 func TestRestoreThenDrain(t *testing.T) {
 	suite.Long(t)
 	var dir string // the master's

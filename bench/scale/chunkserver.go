@@ -164,8 +164,8 @@ func (c *largeChunkserver) measureReport(ctx context.Context) error {
 	return nil
 }
 
-// measureBeats finds the median CPU time that the whole process uses from one heartbeat to the next.
-// The median leaves out the runtime's collection every two minutes.
+// measureBeats finds the median CPU time that the whole process uses from one heartbeat to the
+// next. The median leaves out the runtime's collection every two minutes.
 func (c *largeChunkserver) measureBeats(ctx context.Context) error {
 	var costs []time.Duration
 	var last time.Duration

@@ -61,8 +61,8 @@ func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "dial %s: %v", addr, err)
 }
 
-// setUserTimeout returns a hook that makes the kernel close a connection whose data the peer has not
-// acknowledged for the given time.
+// setUserTimeout returns a hook that makes the kernel close a connection whose data the peer has
+// not acknowledged for the given time.
 func setUserTimeout(timeout time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var failed error

@@ -47,11 +47,11 @@ const (
 	// half of that, so two neighbouring gaps are merged.
 	minRunSteps = 16
 	seekSteps   = minRunSteps / 2
-	// A scan records a long run every pieceSteps steps, because the horizon may pass its view before
-	// the run ends. The next scan then continues from there.
+	// A scan records a long run every pieceSteps steps, because the horizon may pass its view
+	// before the run ends. The next scan then continues from there.
 	pieceSteps = 4096
-	// checksPerTombstone bounds the created keys that are checked to record a gap, so that recording
-	// never costs more than stepping over the tombstones did.
+	// checksPerTombstone bounds the created keys that are checked to record a gap, so that
+	// recording never costs more than stepping over the tombstones did.
 	checksPerTombstone = 16
 )
 

@@ -25,7 +25,8 @@ import (
 // verifyTables verifies the checksums of every table in Badger's manifest. Badger can do this when
 // it opens (ChecksumVerificationMode), but it uses its own goroutines, where a block that fails to
 // decompress causes a nil dereference that kills the process. A master that dies at every start
-// cannot tell the operator what to do. Badger opens the tables afterwards without verifying them again.
+// cannot tell the operator what to do. Badger opens the tables afterwards without verifying them
+// again.
 func verifyTables(path string, opts badger.Options) error {
 	f, err := os.Open(filepath.Join(path, badger.ManifestFilename))
 	if errors.Is(err, fs.ErrNotExist) {

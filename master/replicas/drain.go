@@ -126,8 +126,8 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 	return sketch, err
 }
 
-// eachChunk calls fn for every chunk in the scope, as the planner would see it with the servers in the given
-// states. fn runs under repairs.mu and must not block.
+// eachChunk calls fn for every chunk in the scope, as the planner would see it with the servers in
+// the given states. fn runs under repairs.mu and must not block.
 func (rs *Replicas) eachChunk(ctx context.Context, in scope, fn func(c *repair.Chunk), states serverStates) error {
 	return rs.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		rs.repairs.mu.Lock()

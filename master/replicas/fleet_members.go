@@ -31,8 +31,8 @@ func (m *memberList) changed(id dfs.ServerID) {
 
 // sentLists is what one heartbeat stream has been sent.
 type sentLists struct {
-	// takesChanges means that the server understands replies with changes. Earlier releases need the
-	// whole member list after a change, and the admissions in every reply.
+	// takesChanges means that the server understands replies with changes. Earlier releases need
+	// the whole member list after a change, and the admissions in every reply.
 	takesChanges bool
 	members      uint64 // the version of the member list; 0 before the first reply
 	admissions   *[]*dfsv1.Admission

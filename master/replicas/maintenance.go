@@ -17,13 +17,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The jobs that a scan starts walk the chunks with problems themselves, and handle every chunk that needs
-// them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does not
-// block the others.
+// The jobs that a scan starts walk the chunks with problems themselves, and handle every chunk that
+// needs them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does
+// not block the others.
 
-// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and returns the
-// number of successes and failures. An error of the walk itself is only logged, because another
-// walk will follow.
+// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
+// returns the number of successes and failures. An error of the walk itself is only logged, because
+// another walk will follow.
 func (rs *Replicas) maintain(
 	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
 	do func(ctx context.Context, id dfs.ChunkID) error,

@@ -26,7 +26,8 @@ import (
 
 const (
 	scanMinPause = 200 * time.Millisecond
-	// scanPauseFactor limits each kind of scan to about a tenth of one core under continuous change.
+	// scanPauseFactor limits each kind of scan to about a tenth of one core under continuous
+	// change.
 	scanPauseFactor = 10
 	// scanEvery is the scan interval when nothing is known to have changed. Beyond 300,000 chunks
 	// the interval of full scans is scanIntervalPerChunk for each chunk. A record takes about 5 µs,
@@ -299,7 +300,8 @@ func (c *coverage) begin(full, severalRacks bool) {
 	}
 }
 
-// end records that the scan has finished, and stops watching the chunks in which it found no problem.
+// end records that the scan has finished, and stops watching the chunks in which it found no
+// problem.
 func (c *coverage) end(full bool, troubled []dfs.ServerID) {
 	c.servers, c.complete = troubled, (full || c.complete) && !c.overflowed
 	maps.DeleteFunc(c.watched, func(_ dfs.ChunkID, seen uint64) bool { return seen < c.scans })

@@ -34,8 +34,8 @@
 //
 // # Goroutines
 //
-// Handlers run on their callers' goroutines. Start runs tickLoop, garbageLoop, scanLoop,
-// feedLoop, executeLoop, unsyncedLoop and diskIndexLoop. These and all other background work start through
+// Handlers run on their callers' goroutines. Start runs tickLoop, garbageLoop, scanLoop, feedLoop,
+// executeLoop, unsyncedLoop and diskIndexLoop. These and all other background work start through
 // Replicas.background, and Close waits for them.
 package replicas
 

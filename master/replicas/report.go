@@ -26,7 +26,8 @@ const (
 	reportRetry = 5 * time.Second
 	// reportStall is how long a report may pause between two messages. Its total time has no limit.
 	reportStall = 2 * time.Minute
-	// unindexedPauseFactor is how much longer reports pause than work while the index is being built.
+	// unindexedPauseFactor is how much longer reports pause than work while the index is being
+	// built.
 	unindexedPauseFactor = 4
 )
 
@@ -184,8 +185,8 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 		v.Close()
 	}
 	if err == nil && j.rs.indexing.Load() {
-		// Without the index each report reads all records. Many reports end sooner if they leave the
-		// processors to the work on the index.
+		// Without the index each report reads all records. Many reports end sooner if they leave
+		// the processors to the work on the index.
 		err = async.Sleep(ctx, unindexedPauseFactor*time.Since(began))
 	}
 	<-j.rs.reportSlots
@@ -232,7 +233,8 @@ func (j *reportJoin) notHeldBelow(v *fsm.View, id dfs.ChunkID) error {
 	return nil
 }
 
-// compare reads a chunk's record, which may be newer than j.listed, and records a stray or a defect.
+// compare reads a chunk's record, which may be newer than j.listed, and records a stray or a
+// defect.
 func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts replicaFacts) error {
 	r, exists, err := v.Chunk(id)
 	switch {

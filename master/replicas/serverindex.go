@@ -69,8 +69,8 @@ const minShare = 128
 const (
 	// indexRetryDelay is the delay after a command that builds the index has failed.
 	indexRetryDelay = 5 * time.Second
-	// maxIndexPause bounds the pause between two such commands. A command that took longer has mostly
-	// waited for other work.
+	// maxIndexPause bounds the pause between two such commands. A command that took longer has
+	// mostly waited for other work.
 	maxIndexPause = 20 * time.Millisecond
 )
 

@@ -8,8 +8,8 @@ import (
 )
 
 // A replica counts only when the leader knows its defects, which it normally learns from the
-// server's chunk report. After a change of leader all servers report, and a writer whose replica has
-// failed cannot wait for that. The leader then asks the other members about this one chunk.
+// server's chunk report. After a change of leader all servers report, and a writer whose replica
+// has failed cannot wait for that. The leader then asks the other members about this one chunk.
 
 // answer is what a chunkserver process has said about one replica.
 type answer struct {
