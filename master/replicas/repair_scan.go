@@ -39,6 +39,8 @@ const (
 	fewChunks = 10_000
 	// lookupCost is how many records a full scan reads in the time of one lookup by id.
 	lookupCost = 5
+	// chunksPerCopy is how many chunks a scan may examine ahead of its time for each finished copy.
+	chunksPerCopy = 10
 	// maxWatched bounds the watched chunks. With more of them, scans are full ones.
 	maxWatched = 1 << 19
 	// reportWait is how long after the last chunk report a full scan waits for further ones.
@@ -57,6 +59,9 @@ type coverage struct {
 	overflowed bool // a chunk did not fit into watched since the last full scan began
 	fullWanted bool // a change may have given any chunk a problem
 	racks      bool // there were several racks when the last full scan began
+
+	examined int64 // the number of chunks that the last scan read
+	copies   int64 // the number of copies that have succeeded since it began
 }
 
 // watchLocked makes the next partial scan read a chunk.
@@ -162,7 +167,7 @@ func (r *repairs) scanLoop(ctx context.Context) {
 	var fullAt, fullAllowedAt time.Time // when the last full scan ended, and when the next may begin
 	var reports reportWatch
 	// The pause comes first, so that a burst of changes costs only one scan.
-	for pause := scanMinPause; async.Sleep(ctx, pause) == nil && r.awaitTrigger(ctx); {
+	for pause := scanMinPause; r.rest(ctx, pause) == nil && r.awaitTrigger(ctx); {
 		pause = scanMinPause
 		if r.rs.fleet.safeMode().On {
 			async.Wake(r.trigger)
@@ -193,6 +198,26 @@ func (r *repairs) scanLoop(ctx context.Context) {
 			pause = max(pause, rest)
 		}
 	}
+}
+
+// rest waits for the pause between two scans. It returns early when a large repair has ended,
+// because the counts would otherwise show its chunks as under-replicated for minutes.
+func (r *repairs) rest(ctx context.Context, pause time.Duration) error {
+	for ; pause > repairTick; pause -= repairTick {
+		if err := async.Sleep(ctx, repairTick); err != nil || r.largeRepairEnded() {
+			return err
+		}
+	}
+	return async.Sleep(ctx, pause)
+}
+
+// largeRepairEnded reports whether nothing is left to copy, and the copies since the last scan
+// began have cost the leader far more than another scan will.
+func (r *repairs) largeRepairEnded() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := &r.coverage
+	return c.copies*chunksPerCopy > c.examined && r.planner.Queued() == 0 && r.planner.Running() == 0
 }
 
 // awaitTrigger waits until a scan is requested or due, and returns false if ctx ends first.
@@ -258,6 +283,7 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 		r.mu.Unlock()
 		return err
 	}
+	examined := found.totals.Chunks
 	if !in.all {
 		found.totals.Chunks, _ = r.rs.chunkCount()
 		maps.DeleteFunc(found.left, func(id dfs.ServerID, _ int64) bool { return !slices.Contains(in.servers, id) })
@@ -267,7 +293,7 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 	}
 	r.mu.Lock()
 	r.coverage.end(in.all, troubled)
-	r.scanned = began
+	r.scanned, r.coverage.examined = began, examined
 	if r.coverage.fullWanted {
 		r.changes++ // the totals are not exact, and executeLoop requests another scan
 	}
@@ -293,6 +319,7 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 // begin records that a scan begins.
 func (c *coverage) begin(full, severalRacks bool) {
 	c.scans++
+	c.copies = 0
 	if full {
 		c.fullWanted, c.overflowed, c.racks = false, false, severalRacks
 	} else if severalRacks && !c.racks {

@@ -2,10 +2,13 @@ package replicas
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/master/cluster"
+	"dfs/master/placement"
+	"dfs/master/repair"
 )
 
 func TestFullScanWaitsWhileReportsArrive(t *testing.T) {
@@ -33,5 +36,33 @@ func TestFullScanWaitsWhileReportsArrive(t *testing.T) {
 		if waits != c.waits {
 			t.Errorf("%s: postponed %d times, want %d", name, waits, c.waits)
 		}
+	}
+}
+
+func TestPauseBetweenScansEndsWithALargeRepair(t *testing.T) {
+	const pause = 10*time.Minute + time.Millisecond
+	for name, c := range map[string]struct {
+		examined, copies int64
+		queued           bool
+		want             time.Duration
+	}{
+		"nothing was copied":        {examined: 0, copies: 0, want: pause},
+		"few copies for a big scan": {examined: 100_000, copies: 50, want: pause},
+		"the repair has ended":      {examined: 100_000, copies: 90_000, want: repairTick},
+		"the repair goes on":        {examined: 100_000, copies: 90_000, queued: true, want: pause},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := &repairs{coverage: coverage{examined: c.examined, copies: c.copies}}
+			placer := placement.NewPlacer(nil, placement.Options{})
+			placer.Update([]placement.Node{{ID: 1, Weight: 1}, {ID: 2, Weight: 1}})
+			r.planner = repair.New(placer, repair.Limits{})
+			if c.queued {
+				r.planner.Observe(repair.Chunk{ID: 1, Want: 3, Members: []repair.Replica{{Server: 1, Health: repair.Good}}})
+			}
+			began := time.Now()
+			if err := r.rest(t.Context(), pause); err != nil || time.Since(began) != c.want {
+				t.Errorf("%s: rested %v (error %v), want %v", name, time.Since(began), err, c.want)
+			}
+		})
 	}
 }
