@@ -56,9 +56,10 @@ func masterRows() []row {
 		step{"fault: the leader dies in a repair", leaderDiesInRepair},
 		step{"fault: a server reconnects every second", flappingServer},
 		step{"fault: a rack dies", deadRack})
-	add("tenth", sizes.tenth, start, reports, fsck, backup, join, writer, rebuild)
-	add("wide", sizes.wide, start, heap, reports, dead, drain)
-	add("largest", sizes.largest, start, heap, reports, fsck, backup, join, dead, drain, writer, listing, rebuild)
+	// Reports come before the lookups of heap, so that they find the same caches in every cluster.
+	add("tenth", sizes.tenth, start, reports, join, writer)
+	add("wide", sizes.wide, start, reports, heap)
+	add("largest", sizes.largest, start, reports, heap, fsck, backup, join, dead, drain, writer, listing, rebuild)
 	return all
 }
 

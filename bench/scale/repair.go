@@ -111,13 +111,14 @@ func deadServer(ctx context.Context, c *cluster) error {
 		return err
 	}
 	c.print(fmt.Sprintf("repair of %d replicas of %d servers", v.total, len(v.servers)), spent)
-	if c.shape == c.largest() {
-		c.atLeast(timed, "copy slots in use", 100*inUse/samples/copySlots, 90, "%")
-	} else {
-		c.figure("copy slots in use", 100*inUse/samples/copySlots, "%")
-	}
+	c.atLeast(timed, "copy slots in use", 100*inUse/samples/copySlots, 90, "%")
 	c.figure("copy slots whose server is copying", 100*copying/samples/copySlots, "%")
-	return c.awaitRepair(ctx, v)
+	watch = c.stopwatch()
+	if err := c.awaitRepair(ctx, v); err != nil {
+		return err
+	}
+	watch("then, until the leader reports full replication")
+	return nil
 }
 
 // drainServer drains one server, and waits until the leader finds it empty.

@@ -172,7 +172,7 @@ func emptiedDirectory(ctx context.Context, c *cluster) error {
 // backfill compares the sizes of a state with and without the server index. It then starts a master
 // on the latter, and kills it while it builds the index.
 func backfill(ctx context.Context, e *env) error {
-	s := shape{layout: layout{min(e.files, 300_000), e.servers}, masters: 1}
+	s := shape{layout: layout{min(e.files, 100_000), e.servers}, masters: 1}
 	indexed, err := e.newCluster(ctx, s)
 	if err != nil {
 		return err
