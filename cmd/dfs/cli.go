@@ -88,34 +88,25 @@ func run(ctx context.Context, env *cli.Env, args []string) int {
 }
 
 // normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
-// options] [dfs|fs] [-]verb …` becomes the verb, the generic options and the rest. It also maps
+// options] [dfs|fs] [generic options] [-]verb …` becomes the verb, the generic options and the rest. It also maps
 // dfsadmin to admin.
 func normalize(args []string) ([]string, error) {
-	var generic []string
-	i := 0
-	for i < len(args) {
-		def, _, hasValue, ok := shell.FindFlag(shell.GlobalFlags(true), args[i])
-		if !ok || def.Value == "" && def.Name != "--json" {
-			break
-		}
-		generic = append(generic, args[i])
-		if i++; def.Value != "" && !hasValue {
-			if i == len(args) {
-				return nil, fmt.Errorf("option %s needs a value", args[i-1])
-			}
-			generic = append(generic, args[i])
-			i++
-		}
+	generic, rest, err := cutGeneric(nil, args)
+	if err == nil && len(rest) > 0 && (rest[0] == "dfs" || rest[0] == "fs") {
+		generic, rest, err = cutGeneric(generic, rest[1:])
 	}
-	rest := args[i:]
-	if len(rest) > 0 && (rest[0] == "dfs" || rest[0] == "fs") {
-		rest = rest[1:]
+	if err != nil {
+		return nil, err
 	}
 	if len(rest) == 0 {
 		return generic, nil
 	}
 	name := rest[0]
 	if name == "admin" || name == "dfsadmin" {
+		if generic, rest, err = cutGeneric(generic, rest[1:]); err != nil {
+			return nil, err
+		}
+		rest = append([]string{name}, rest...)
 		if len(rest) > 1 {
 			verb := rest[1]
 			if !strings.HasPrefix(verb, "--") && verb != "-h" {
@@ -138,6 +129,30 @@ func normalize(args []string) ([]string, error) {
 		return []string{"--", name}, nil // not a verb; keep cobra from parsing it as one-letter options
 	}
 	return append([]string{name}, append(generic, rest[1:]...)...), nil
+}
+
+// cutGeneric moves the generic options at the start of args to the end of generic. It drops the
+// options for MapReduce jobs, which HDFS's shell accepts and does not use.
+func cutGeneric(generic, args []string) (all, rest []string, err error) {
+	for len(args) > 0 {
+		forJobs := slices.Contains([]string{"-jt", "-files", "-libjars", "-archives"}, args[0])
+		def, _, hasValue, ok := shell.FindFlag(shell.GlobalFlags(true), args[0])
+		if !forJobs && (!ok || def.Value == "" && def.Name != "--json") {
+			break
+		}
+		n := 1
+		if forJobs || def.Value != "" && !hasValue {
+			n = 2
+		}
+		if n > len(args) {
+			return nil, nil, fmt.Errorf("option %s needs a value", args[0])
+		}
+		if !forJobs {
+			generic = append(generic, args[:n]...)
+		}
+		args = args[n:]
+	}
+	return generic, args, nil
 }
 
 // newRoot builds the command tree.

@@ -443,14 +443,14 @@ func TestRefusedOperands(t *testing.T) {
 	r.files()
 	before := r.names()
 	for line, want := range map[string]string{
-		"mkdir -p hdfs://nn:8020/data/x": "mkdir: `hdfs://nn:8020/data/x': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
-		"ls s3a://bucket/*":              "ls: `s3a://bucket/*': the scheme s3a:// is not supported; use a plain path, and select the cluster with --masters host:port",
-		"ln hdfs://nn/a /g/b":            "ln: `hdfs://nn/a': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
-		"find /g -newer hdfs://nn/a":     "find: `hdfs://nn/a': the scheme hdfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
-		"rm -r .":                        "rm: `.': Invalid argument: refusing to remove '.'; specify the directory by its name",
-		"rm -r -f /g/d/./":               "rm: `/g/d/.': Invalid argument: refusing to remove '.'; specify the directory by its name",
-		"rm -r /g/d/..":                  "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
-		"rm -r /g/*/..":                  "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
+		"mkdir -p viewfs://nn:8020/data/x": "mkdir: `viewfs://nn:8020/data/x': the scheme viewfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"ls s3a://bucket/*":                "ls: `s3a://bucket/*': the scheme s3a:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"ln viewfs://nn/a /g/b":            "ln: `viewfs://nn/a': the scheme viewfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"find /g -newer viewfs://nn/a":     "find: `viewfs://nn/a': the scheme viewfs:// is not supported; use a plain path, and select the cluster with --masters host:port",
+		"rm -r .":                          "rm: `.': Invalid argument: refusing to remove '.'; specify the directory by its name",
+		"rm -r -f /g/d/./":                 "rm: `/g/d/.': Invalid argument: refusing to remove '.'; specify the directory by its name",
+		"rm -r /g/d/..":                    "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
+		"rm -r /g/*/..":                    "rm: `/g/d/..': Invalid argument: refusing to remove '..'; specify the directory by its name",
 	} {
 		code, _, errOut := r.run(strings.Fields(line)...)
 		if got, _, _ := strings.Cut(errOut, "\n"); code != 1 || got != want {

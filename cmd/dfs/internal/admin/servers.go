@@ -22,7 +22,7 @@ func serversVerb() *shell.Verb {
 		Name: "servers", Parent: "admin", Short: "List the chunkservers, one per line",
 		Long: `A chunkserver is live, away (its heartbeats are overdue) or dead (the master replaces its replicas). A live chunkserver that accepts no new replicas is shown as full or draining.
 The columns include the free space that is available for data, and the time since the last heartbeat. For more details, use --json or 'dfs admin report'.`,
-		Max: shell.NoLimit, PrintsJSON: true, Run: runServers,
+		Max: shell.NoLimit, PrintsJSON: true, ForAnyUser: true, Run: runServers,
 	}
 }
 

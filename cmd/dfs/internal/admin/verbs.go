@@ -16,18 +16,18 @@ func Verbs() []*shell.Verb {
 				{Name: "away", Help: "list only chunkservers that are away"},
 				{Name: "dead", Help: "list only dead chunkservers"},
 			},
-			Max: shell.NoLimit, PrintsJSON: true, Report: true, Run: runReport,
+			Max: shell.NoLimit, PrintsJSON: true, Report: true, ForAnyUser: true, Run: runReport,
 		},
 		serversVerb(),
 		{
 			Name: "health", Parent: "admin", Short: "Check the cluster's health and print one line for monitoring systems",
 			Long: `The exit status is 0 if the cluster is healthy, 1 if it needs attention, 2 if data cannot be read or written, and 3 if no master answers.
 The text after the '|' is performance data in the format of Nagios plugins.`,
-			Max: shell.NoLimit, PrintsJSON: true, Report: true, Timeout: healthTimeout, OnUnreachable: healthUnknown, Run: runHealth,
+			Max: shell.NoLimit, PrintsJSON: true, Report: true, ForAnyUser: true, Timeout: healthTimeout, OnUnreachable: healthUnknown, Run: runHealth,
 		},
 		{
 			Name: "safemode", Parent: "admin", Usage: "get", Short: "Print whether the master is in safe mode", Min: 1,
-			Max: 1, PrintsJSON: true, Run: runSafeMode,
+			Max: 1, PrintsJSON: true, ForAnyUser: true, Run: runSafeMode,
 		},
 		{
 			Name: "forget", Parent: "admin", Usage: "<server> ...", Short: "Remove permanently lost or decommissioned chunkservers from the master",
@@ -106,7 +106,7 @@ func InspectVerbs() []*shell.Verb {
 			Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt.
 
 The check continues by itself after a change of leader. If it is interrupted or fails, it prints the problems found so far, and a cursor. Run it again with the same path and -resume to continue there; the totals and the exit status then cover both runs. A file that is renamed during the check may be skipped or counted twice.`,
-			Raw: true, PrintsJSON: true, Report: true, Run: runFsck,
+			Raw: true, ForAnyUser: true, PrintsJSON: true, Report: true, Run: runFsck,
 		},
 		{
 			Name: "fileinfo", Usage: "<path> ...", Short: "Print a file's chunks, and the server, length and state of each replica",

@@ -12,9 +12,19 @@ import (
 // Scheme begins a fully qualified path.
 const Scheme = "dfs://"
 
-// SplitURI splits a fully qualified path into its authority (which may be empty) and its path.
+// hdfsScheme means the same as Scheme, so that scripts for HDFS keep their paths.
+const hdfsScheme = "hdfs://"
+
+func isHDFS(arg string) bool {
+	return len(arg) >= len(hdfsScheme) && strings.EqualFold(arg[:len(hdfsScheme)], hdfsScheme)
+}
+
+// SplitURI splits a dfs:// or hdfs:// path into its authority (which may be empty) and its path.
 func SplitURI(arg string) (authority, rest string, ok bool) {
 	rest, ok = strings.CutPrefix(arg, Scheme)
+	if isHDFS(arg) {
+		rest, ok = arg[len(hdfsScheme):], true
+	}
 	if !ok {
 		return "", arg, false
 	}

@@ -45,10 +45,15 @@ func (t Target) DialError(err error) error {
 // ErrNoCluster means that neither the command line nor the environment names a cluster.
 var ErrNoCluster = errors.New("no cluster is configured: start one with 'dfs mini', log in to one with 'dfs login', or specify its masters with --masters host:port or DFS_MASTERS")
 
+// FindCluster is Properties.FindCluster for a command without Hadoop properties.
+func FindCluster(env *Env, opts Options, operands []string) (Target, error) {
+	return Properties{}.FindCluster(env, opts, operands)
+}
+
 // FindCluster selects the cluster of a command line. In order of precedence it uses an address in
-// an operand, -fs, --masters, DFS_MASTERS, the first entry of CurrentFile, and the only mounted
-// cluster.
-func FindCluster(env *Env, opts Options, operands []string) (t Target, err error) {
+// an operand, -fs, --masters, fs.defaultFS, DFS_MASTERS, the first entry of CurrentFile, and the
+// only mounted cluster.
+func (p Properties) FindCluster(env *Env, opts Options, operands []string) (t Target, err error) {
 	t.RunDir = env.RunDir
 	source := "--log-level"
 	level, given := opts["log-level"]
@@ -65,7 +70,7 @@ func FindCluster(env *Env, opts Options, operands []string) (t Target, err error
 	named := ""
 	for _, o := range operands {
 		authority, _, ok := SplitURI(o)
-		if !ok || authority == "" {
+		if !ok || authority == "" || p.isNameService(o) {
 			continue
 		}
 		if named != "" && named != authority {
@@ -87,11 +92,18 @@ func FindCluster(env *Env, opts Options, operands []string) (t Target, err error
 	}
 	fs, given := opts["fs"]
 	if authority, _, ok := SplitURI(fs); ok {
-		fs, given = authority, authority != ""
+		fs, given = authority, authority != "" && !p.isNameService(fs)
 	}
 	ask("-fs", fs, given)
 	masters, given := opts["masters"]
 	ask("--masters", masters, given)
+	if uri, set := p.Get(DefaultFSKey); set && list == "" && !p.isNameService(uri) {
+		authority, _, ok := SplitURI(uri)
+		if !ok {
+			return t, p.invalid(DefaultFSKey, "dfs://host:port or hdfs://host:port")
+		}
+		ask(DefaultFSKey, authority, authority != "")
+	}
 	masters, given = env.Lookup("DFS_MASTERS")
 	ask("DFS_MASTERS", masters, given)
 	if list == "" {

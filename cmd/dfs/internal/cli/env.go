@@ -67,6 +67,22 @@ type Options map[string]string
 // On reports whether an option is present.
 func (o Options) On(name string) bool { _, ok := o[name]; return ok }
 
+// Add adds a value to an option that may be repeated. No argument can contain the separator.
+func (o Options) Add(name, value string) {
+	if o.On(name) {
+		value = o[name] + "\x00" + value
+	}
+	o[name] = value
+}
+
+// All returns the values of an option that may be repeated, in order.
+func (o Options) All(name string) []string {
+	if !o.On(name) {
+		return nil
+	}
+	return strings.Split(o[name], "\x00")
+}
+
 // FirstLine returns s up to its first newline.
 func FirstLine(s string) string {
 	s, _, _ = strings.Cut(s, "\n")

@@ -41,7 +41,10 @@ func (v *Verb) Completion(ctx context.Context, env *cli.Env, args []string, word
 	quiet := *env
 	quiet.Err = io.Discard
 	sh := &Shell{Env: &quiet, Verb: v, Opts: opts, Out: bufio.NewWriter(io.Discard), messages: io.Discard}
-	if sh.At, err = cli.FindCluster(&quiet, opts, append(operands, word)); err == nil {
+	if sh.configure() != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	if sh.At, err = sh.Properties.FindCluster(sh.Env, opts, append(operands, word)); err == nil {
 		err = sh.dial(ctx)
 	}
 	if err != nil {

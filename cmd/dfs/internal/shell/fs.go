@@ -16,14 +16,19 @@ import (
 // permission, so that their errors say why. Paths are absolute. It is safe for concurrent use.
 type FS struct {
 	*client.Client
-	Admin cli.Admin
-	env   *cli.Env
-	IDs   cli.Identity // the identity that the cluster maps the user to
+	Admin      cli.Admin
+	env        *cli.Env
+	properties cli.Properties
+	IDs        cli.Identity // the identity that the cluster maps the user to
 }
 
-func newClusterFS(env *cli.Env, c *client.Client) *FS {
-	as := c.CountsAs(client.Caller{UID: env.IDs.UID, GID: env.IDs.GID, Groups: env.IDs.Groups})
-	fsys := &FS{Client: c, Admin: c, env: env, IDs: cli.Identity{UID: as.UID, GID: as.GID, Groups: as.Groups}}
+func callerOf(ids cli.Identity) client.Caller {
+	return client.Caller{UID: ids.UID, GID: ids.GID, Groups: ids.Groups}
+}
+
+func newClusterFS(env *cli.Env, c *client.Client, properties cli.Properties) *FS {
+	as := c.CountsAs(callerOf(env.IDs))
+	fsys := &FS{Client: c, Admin: c, env: env, properties: properties, IDs: cli.Identity{UID: as.UID, GID: as.GID, Groups: as.Groups}}
 	if env.WrapAdmin != nil {
 		fsys.Admin = env.WrapAdmin(c)
 	}
@@ -211,7 +216,12 @@ func (c *FS) Open(ctx context.Context, path string) (FileReader, error) {
 // Create creates a regular file, or fails with fs.ErrExist. large is a hint that the file will
 // exceed dfs.InlineMax bytes.
 func (c *FS) Create(ctx context.Context, path string, perm fs.FileMode, large bool) (*Writer, error) {
-	f, err := c.CreateFile(ctx, path, os.O_WRONLY|os.O_EXCL, perm, client.CreateOptions{Large: large})
+	layout, err := c.properties.Layout()
+	if err != nil {
+		return nil, err
+	}
+	layout.Large = large
+	f, err := c.CreateFile(ctx, path, os.O_WRONLY|os.O_EXCL, perm, layout)
 	return NewWriter(ctx, f, c.Explain(ctx, err, toWrite, path))
 }
 
@@ -224,7 +234,35 @@ func (c *FS) OpenAppend(ctx context.Context, path string) (*Writer, error) {
 // WriteSmall atomically creates a whole file of at most dfs.InlineMax bytes, or fails with
 // fs.ErrExist.
 func (c *FS) WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
-	return c.Explain(ctx, c.WriteNewFile(ctx, path, data, perm), toWrite, path)
+	layout, err := c.properties.Layout()
+	switch {
+	case err != nil:
+	case layout == client.CreateOptions{}:
+		err = c.WriteNewFile(ctx, path, data, perm)
+	default:
+		err = c.publishSmall(ctx, path, data, perm, layout)
+	}
+	return c.Explain(ctx, err, toWrite, path)
+}
+
+// publishSmall is WriteNewFile for a file with its own layout.
+func (c *FS) publishSmall(ctx context.Context, path string, data []byte, perm fs.FileMode, layout client.CreateOptions) error {
+	f, err := c.CreateUnnamedFile(ctx, ParentOf(path), perm, layout)
+	if err != nil {
+		return err
+	}
+	f = f.WithContext(ctx)
+	defer func() { _ = f.Close() }() // a published file is already synced
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	var b client.Batch
+	b.If(client.Absent(path))
+	b.Publish(f, path)
+	if err = c.Commit(ctx, &b); errors.Is(err, client.ErrConflict) {
+		return fs.ErrExist
+	}
+	return err
 }
 
 // Chunks returns a file's chunks with their replicas.

@@ -85,7 +85,7 @@ func (o Operand) Base() string {
 // file://.
 func RefuseScheme(arg string) error {
 	name, _, ok := strings.Cut(arg, "://")
-	if !ok || name+"://" == cli.Scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
+	if _, _, ours := cli.SplitURI(arg); !ok || ours || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
 		return nil
 	}
 	return &cli.OperandError{
@@ -179,12 +179,12 @@ func (sh *Shell) Fill(ctx context.Context, o *Operand, follow bool) error {
 
 // glob finds what a pattern without braces matches, in byte order within each directory.
 func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Operand, error) {
-	authority, p, isURI := cli.SplitURI(pattern)
+	_, p, isURI := cli.SplitURI(pattern)
 	start := Operand{Shown: "", Path: "/user/" + sh.Env.User}
 	if strings.HasPrefix(p, "/") {
 		start = Operand{Shown: "/", Path: "/"}
 		if isURI {
-			start.Shown = cli.Scheme + authority + "/"
+			start.Shown = strings.TrimSuffix(pattern, p) + "/"
 		}
 	}
 	level := []Operand{start}

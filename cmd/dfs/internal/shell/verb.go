@@ -41,6 +41,8 @@ type Verb struct {
 	// Report means that the verb escapes names even when the output is not a terminal, so that each
 	// name stays on one line.
 	Report bool
+	// ForAnyUser exempts a verb of `dfs admin` from Shell.RequireSuperuser.
+	ForAnyUser bool
 	// NoSession means that the verb contacts the masters by itself, and Shell.FS stays nil.
 	NoSession bool
 	// Timeout bounds the whole verb. Zero means no limit.
@@ -59,6 +61,8 @@ type Flag struct {
 	Help  string
 	// Attached lists letters that may follow the option in the same word (-ptopax).
 	Attached string
+	// Repeats means that the option may be given several times; see cli.Options.All.
+	Repeats bool
 }
 
 func (f Flag) longName() string {
@@ -81,6 +85,8 @@ func GlobalFlags(printsJSON bool) []Flag {
 	defs := []Flag{
 		{Name: "--masters", Long: "masters", Value: "host:port,…", Help: "addresses of the masters; defaults to DFS_MASTERS, then to the current cluster"},
 		{Name: "fs", Long: "fs", Value: "dfs://host:port", Help: "like --masters, but as a URI"},
+		{Name: "D", Value: "property=value", Repeats: true, Help: "set a Hadoop property, such as dfs.replication=2"},
+		{Name: "conf", Value: "file", Repeats: true, Help: "read Hadoop properties from a file such as core-site.xml"},
 		{Name: "--log-level", Long: "log-level", Value: "level", Help: "level of the client's log on standard error: off, error, warn, info, debug or trace"},
 		{Name: "help", Long: "help", Help: "show this help"},
 	}
@@ -142,6 +148,10 @@ func (v *Verb) Parse(args []string) (cli.Options, []string, error) {
 			i++
 			value = args[i]
 		}
+		if def.Repeats {
+			opts.Add(def.Name, value)
+			continue
+		}
 		opts[strings.TrimLeft(def.Name, "-")] = value
 	}
 	if opts.On("help") {
@@ -157,7 +167,7 @@ func (v *Verb) Parse(args []string) (cli.Options, []string, error) {
 }
 
 // FindFlag looks arg up in any of its spellings: -name, --name, --long, --long=value, -p with
-// attached letters.
+// attached letters, -Dproperty=value.
 func FindFlag(defs []Flag, arg string) (def Flag, value string, hasValue, ok bool) {
 	if len(arg) < 2 || arg[0] != '-' {
 		return Flag{}, "", false, false
@@ -180,6 +190,9 @@ func FindFlag(defs []Flag, arg string) (def Flag, value string, hasValue, ok boo
 	for _, d := range defs {
 		if letters, cut := strings.CutPrefix(word, d.Name); cut && d.Attached != "" && strings.Trim(letters, d.Attached) == "" {
 			return d, letters, true, true
+		}
+		if d.Name == "D" && word[0] == 'D' && strings.Contains(word, "=") {
+			return d, word[1:], true, true
 		}
 	}
 	return Flag{}, "", false, false
@@ -208,10 +221,16 @@ type Shell struct {
 	As   string // the verb as typed
 	Out  *bufio.Writer
 	JSON bool
+	// Properties are the Hadoop properties of -D and -conf.
+	Properties cli.Properties
 	// Plain replaces unprintable characters even if standard output is not a terminal.
 	Plain bool
 	// stored, if not nil, says what the verb has stored so far, for the message after an interrupt.
 	Stored func() string
+
+	umask       fs.FileMode  // of new inodes in the cluster
+	namedUser   bool         // userVariable has set the user of Env
+	processUser cli.Identity // the user without that variable, if namedUser
 
 	// mu guards failed, messages and standard output, which the goroutines of a copy share.
 	mu       sync.Mutex
@@ -269,20 +288,9 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 		ctx, cancel = context.WithTimeout(ctx, v.Timeout)
 		defer cancel()
 	}
-	where, err := cli.FindCluster(env, opts, operands)
 	var usage *cli.UsageError
-	if errors.As(err, &usage) {
-		return reportUsage(env, v, as, err)
-	}
-	err = asMachineAdmin(ctx, env, &where, err, v.Parent == "admin")
-	sh.At = where
-	if err == nil && where.LoginDir == "" {
-		env.AnnounceCluster(ctx, where)
-	}
-	if err == nil && !v.NoSession {
-		err = sh.dial(ctx)
-	}
-	switch {
+	switch err = sh.connect(ctx, operands); {
+	case errors.As(err, &usage):
 	case err == nil:
 		err = v.Run(ctx, sh, operands)
 	case v.OnUnreachable != nil:
@@ -320,21 +328,51 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 	return cli.ExitDone
 }
 
+// connect applies the generic options, selects the cluster, and opens the verb's session.
+func (sh *Shell) connect(ctx context.Context, operands []string) (err error) {
+	if err := sh.configure(); err != nil {
+		return err
+	}
+	admin := sh.Verb.Parent == "admin"
+	if admin && !sh.Verb.ForAnyUser {
+		if err := sh.RequireSuperuser(); err != nil {
+			return err
+		}
+	}
+	sh.At, err = sh.Properties.FindCluster(sh.Env, sh.Opts, operands)
+	if err = asMachineAdmin(ctx, sh.Env, &sh.At, err, admin); err != nil {
+		return err
+	}
+	if sh.At.LoginDir == "" {
+		sh.Env.AnnounceCluster(ctx, sh.At)
+	}
+	if sh.Verb.NoSession {
+		return nil
+	}
+	if err := sh.dial(ctx); err != nil {
+		return err
+	}
+	return sh.checkUser()
+}
+
 const ownerBits fs.FileMode = 0o700
 
 // NewPerm returns the permission bits to request for a new inode. It applies the owner's part of
 // the umask, and the client applies the rest. The split lets a copy keep write access to the
 // directories that it creates.
-func (sh *Shell) NewPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.Env.Umask & ownerBits) }
+func (sh *Shell) NewPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.umask & ownerBits) }
 
 // dial connects to the selected cluster.
 func (sh *Shell) dial(ctx context.Context) error {
-	sh.At.Umask = sh.Env.Umask &^ ownerBits
+	sh.At.Umask = sh.umask &^ ownerBits
 	cluster, err := sh.Env.Dial(ctx, sh.At)
 	if err != nil {
 		return sh.Env.Unreachable(sh.At, err)
 	}
-	sh.FS = newClusterFS(sh.Env, cluster)
+	if sh.namedUser {
+		cluster = cluster.As(callerOf(sh.Env.IDs))
+	}
+	sh.FS = newClusterFS(sh.Env, cluster, sh.Properties)
 	return nil
 }
 

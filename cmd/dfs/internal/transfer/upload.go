@@ -74,6 +74,9 @@ func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload b
 		}
 		workers = n
 	}
+	if _, err := sh.Properties.Layout(); err != nil && upload { // fail once, not for each file
+		return nil, nil, err
+	}
 	g, work := errgroup.WithContext(ctx)
 	g.SetLimit(workers)
 	if upload {
