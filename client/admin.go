@@ -273,6 +273,10 @@ type ClusterReport struct {
 	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
 	// space on its disk. Both are 0 if the leader's release does not report them.
 	MetadataBytes, MetadataFree int64
+	// QuotasNearlyFull is the number of directories that have used 90 % of a limit. FullestQuotas
+	// has the fullest of them, in that order, if the client is an administrator or a monitor.
+	QuotasNearlyFull int64
+	FullestQuotas    []Quota
 }
 
 // BackupReport describes the state of the metadata backups.
@@ -299,6 +303,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
 	}
 	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
+	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
 	for _, d := range r.GetUsedByDay() {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})

@@ -32,6 +32,10 @@ var (
 	ErrBadHandle    = dfserr.ErrBadHandle   // the file is not open for this kind of access
 	ErrStaleInode   = dfserr.ErrStaleInode  // the file has been removed
 
+	ErrQuota      = dfserr.ErrQuota      // a quota refuses the change; also matches ErrNoSpace
+	ErrNameQuota  = dfserr.ErrNameQuota  // the ErrQuota of a limit on names
+	ErrSpaceQuota = dfserr.ErrSpaceQuota // the ErrQuota of a limit on space
+
 	ErrNoAttr = dfserr.ErrNoAttr // no such extended attribute
 	ErrRange  = dfserr.ErrRange  // the attribute's name is too long
 	ErrTooBig = dfserr.ErrTooBig // the attribute's value is too long

@@ -40,6 +40,14 @@ func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequ
 	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).SetSettings)
 }
 
+func (s masterService) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv1.SetQuotaReply, error) {
+	return forward(ctx, s.Master, r, adminOf, (*admin.Service).SetQuota)
+}
+
+func (s masterService) ListQuotas(ctx context.Context, r *dfsv1.ListQuotasRequest) (*dfsv1.ListQuotasReply, error) {
+	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).ListQuotas)
+}
+
 // Backup streams a backup of the current state, or records that the caller has stored one.
 func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
 	l, err := s.lead()

@@ -234,10 +234,10 @@ func TestEveryCallDecided(t *testing.T) {
 		"ForgetServer": "forget", "DrainServer": "drain", "Rebalance": "rebalance",
 		"Revert": "revert", "SetSettings": "settings", "RemoveMaster": "removemaster",
 		"HandOver": "handover", "Backup": "backup", "MakeToken": "token", "RevokeToken": "revoke", "Expel": "expel",
-		"MakeKey": "makekey", "RemoveKey": "removekey",
+		"MakeKey": "makekey", "RemoveKey": "removekey", "Summary": "summary", "SetQuota": "quota",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListSettings ListMasters ListKeys CheckKey KeepKeys") {
+	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSettings ListMasters ListKeys CheckKey KeepKeys") {
 		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
@@ -380,6 +380,7 @@ func requests() map[string]proto.Message {
 		"GetLock": &dfsv1.GetLockRequest{}, "ClusterReport": &dfsv1.ClusterReportRequest{}, "ListMembers": &dfsv1.ListMembersRequest{},
 		"ListTokens": &dfsv1.ListTokensRequest{}, "RevokeToken": &dfsv1.RevokeTokenRequest{},
 		"ListMasters": &dfsv1.ListMastersRequest{}, "RemoveMaster": &dfsv1.RemoveMasterRequest{Master: "node2"}, "HandOver": &dfsv1.HandOverRequest{},
+		"Summary": &dfsv1.SummaryRequest{}, "SetQuota": &dfsv1.SetQuotaRequest{}, "ListQuotas": &dfsv1.ListQuotasRequest{},
 		"ListSettings": &dfsv1.ListSettingsRequest{},
 		"SetSettings":  &dfsv1.SetSettingsRequest{Values: []*dfsv1.SetSettingsRequest_Value{{Name: "fence", Value: "auto"}}},
 	}

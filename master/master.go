@@ -324,6 +324,17 @@ func (m *Master) CheckServerIndex() error {
 	return v.CheckServerIndex()
 }
 
+// CheckSums compares the sums of all directories with a recount, and returns an error for the first
+// difference. It needs memory for every name.
+func (m *Master) CheckSums() error {
+	v, err := m.fsm.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	return v.CheckSums()
+}
+
 // logFS returns the disk with the Raft log.
 func (m *Master) logFS() (vfs.FS, error) {
 	if m.cfg.LogFS != nil {

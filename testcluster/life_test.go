@@ -135,7 +135,7 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 		}()
 		l.cl, l.trace = cl, newTrace(t, seed)
 		l.run(ctx, length)
-		cl.checkServerIndex(t)
+		cl.checkDerivedState(t)
 		t.Logf("seed %d: %v", seed, l.done)
 		t.Logf("seed %d: trace %s", seed, l.trace.end())
 	})

@@ -111,6 +111,7 @@ type sim struct {
 	programs programs
 	bank     bank
 	keys     keys
+	quotas   quotas
 	masters  *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls to the masters that return attributes
@@ -233,6 +234,7 @@ func (s *sim) run(ctx context.Context) {
 	s.names.setup(ctx, s, c)
 	s.bank.setup(ctx, s, c)
 	s.keys.setup(ctx, s, c)
+	s.quotas.setup(ctx, s, c)
 	s.behind.setup(ctx, s)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
@@ -265,6 +267,9 @@ func (s *sim) run(ctx context.Context) {
 		hammers.Go(func() { s.bank.work(ctx, s, i, stop) })
 	}
 	hammers.Go(func() { s.keys.live(ctx, s, stop) })
+	for i := range simQuotaClients {
+		hammers.Go(func() { s.quotas.work(ctx, s, i, stop) })
+	}
 	var homes sync.WaitGroup
 	homes.Go(func() { s.home.live(ctx, s, s.behind.c, stop) })
 	hammers.Go(func() { s.behind.write(ctx, s, 0, stop); homes.Wait(); s.must(s.behind.c.Close()) })
@@ -277,7 +282,8 @@ func (s *sim) run(ctx context.Context) {
 		s.check(ctx, c)
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
-		s.cl.checkServerIndex(s.t)
+		s.quotas.check(ctx, s, c)
+		s.cl.checkDerivedState(s.t)
 	}
 	s.must(c.Close())
 	s.mu.Lock()
@@ -287,13 +293,14 @@ func (s *sim) run(ctx context.Context) {
 	}
 }
 
-// checkServerIndex compares the server index of every running master with its chunk records.
-func (cl *Cluster) checkServerIndex(t *testing.T) {
+// checkDerivedState compares the server index of every running master with its chunk records, and
+// its directories' sums with a recount.
+func (cl *Cluster) checkDerivedState(t *testing.T) {
 	for i, m := range cl.masters {
 		if m.running == nil || m.running.Err() != nil {
 			continue
 		}
-		if err := m.running.CheckServerIndex(); err != nil {
+		if err := errors.Join(m.running.CheckServerIndex(), m.running.CheckSums()); err != nil {
 			t.Errorf("master %d: %v", i, err)
 		}
 	}

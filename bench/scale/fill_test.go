@@ -96,6 +96,10 @@ func readState(t *testing.T, dir string) map[string]proto.Message {
 			decode(&dfsv1.ChunkRef{})
 		case kind == "d":
 			decode(&dfsv1.Dentry{})
+		case kind == "b":
+			decode(&dfsv1.DirectoryName{})
+		case kind == "q":
+			decode(&dfsv1.DirectorySums{})
 		case key == keyCounters:
 			decode(&dfsv1.Counters{})
 		case key == keyIndex:

@@ -85,12 +85,15 @@ func (r records) each(emit func(key, value []byte) error) error {
 			w.putBytes([]byte(keys[0]), rest[keys[0]])
 		}
 	}
+	r.dirNames(w)
 	r.chunkRefs(w)
 	r.dentries(w)
 	r.serverIndex(w)
 	restBelow(w.key("i/", r.dirInode(0)))
 	r.inodes(w)
 	r.chunkRecords(w)
+	restBelow(w.key("q/"))
+	r.dirSums(w)
 	restBelow([]byte{0xff})
 	return w.err
 }
@@ -167,7 +170,30 @@ func (r records) inodes(w *recordWriter) {
 	inode.Mode, inode.Nlink, inode.Parent, inode.Entries = syscall.S_IFREG|0o644, 1, 0, 0
 	inode.Length, inode.Chunks, inode.ChunkSizeLog2, inode.Replication = fileBytes, 1, chunkSizeLog2, replication
 	for file := range r.files {
+		inode.Home = r.dirInode(file / filesPerDir)
 		put(r.fileInode(file))
+	}
+}
+
+func (r records) dirNames(w *recordWriter) {
+	for dir := range r.dirs() {
+		w.put(w.key("b/", r.dirInode(dir)), &dfsv1.DirectoryName{Name: []byte(dirName(dir))})
+	}
+}
+
+func (r records) dirSums(w *recordWriter) {
+	sums := func(dirs, files int64) *dfsv1.DirectorySums {
+		return &dfsv1.DirectorySums{
+			Names: dirs + files, Directories: dirs, Files: files, Length: files * fileBytes, Space: files * fileBytes * replication,
+		}
+	}
+	root := sums(int64(r.dirs()), int64(r.files))
+	root.Height = 1
+	w.put(w.key("q/", rootInode), root)
+	for dir := range r.dirs() {
+		one := sums(0, int64(min(filesPerDir, r.files-dir*filesPerDir)))
+		one.Parent = rootInode
+		w.put(w.key("q/", r.dirInode(dir)), one)
 	}
 }
 

@@ -202,6 +202,7 @@ dfs.v1.Master  Link           admin client
 dfs.v1.Master  ListKeys       admin client
 dfs.v1.Master  ListMasters    admin client monitor
 dfs.v1.Master  ListMembers    admin
+dfs.v1.Master  ListQuotas     admin
 dfs.v1.Master  ListSettings   admin
 dfs.v1.Master  ListTokens     admin
 dfs.v1.Master  ListXattr      admin client
@@ -221,9 +222,11 @@ dfs.v1.Master  ReportFailure  admin chunkserver client
 dfs.v1.Master  Revert         admin
 dfs.v1.Master  RevokeToken    admin
 dfs.v1.Master  SetAttr        admin client
+dfs.v1.Master  SetQuota       admin
 dfs.v1.Master  SetSettings    admin
 dfs.v1.Master  SetXattr       admin client
 dfs.v1.Master  StatFs         admin client monitor
+dfs.v1.Master  Summary        admin client
 dfs.v1.Master  Truncate       admin client
 dfs.v1.Master  Watch          admin client
 dfs.v1.Master  WriteInline    admin client

@@ -238,3 +238,6 @@ const LevelGateway = 10
 // LevelReads is the apply level that added conditions on everything that a transaction has read,
 // including errors. It also refuses file content for a fifo, a socket or a device.
 const LevelReads = 11
+
+// LevelQuotas is the apply level that added directory sums and quotas.
+const LevelQuotas = 13

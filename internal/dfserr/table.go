@@ -1,6 +1,7 @@
 package dfserr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -35,6 +36,9 @@ var (
 	ErrNoPermit       = sentinel("no valid permit", fs.ErrPermission)
 	ErrNotPermitted   = sentinel("operation not permitted", fs.ErrPermission)
 	ErrNoSpace        = sentinel("no space left", nil)
+	ErrQuota          = sentinel("disk quota exceeded", ErrNoSpace)
+	ErrNameQuota      = sentinel("name quota exceeded", ErrQuota)
+	ErrSpaceQuota     = sentinel("space quota exceeded", ErrQuota)
 	ErrUnsupported    = sentinel("operation not supported", errors.ErrUnsupported)
 	ErrLoop           = sentinel("too many levels of symbolic links", nil)
 	ErrTooManyLinks   = sentinel("too many links", nil)
@@ -131,6 +135,9 @@ var table = []row{
 	{ErrOutside, "OUTSIDE", codes.PermissionDenied, syscall.EACCES, GiveUp},
 	{ErrPermission, "PERMISSION", codes.PermissionDenied, syscall.EACCES, GiveUp},
 	{ErrNotPermitted, "NOT_PERMITTED", codes.PermissionDenied, syscall.EPERM, GiveUp},
+	{ErrNameQuota, "NAME_QUOTA", codes.ResourceExhausted, syscall.EDQUOT, GiveUp},
+	{ErrSpaceQuota, "SPACE_QUOTA", codes.ResourceExhausted, syscall.EDQUOT, GiveUp},
+	{ErrQuota, "QUOTA", codes.ResourceExhausted, syscall.EDQUOT, GiveUp},
 	{ErrNoSpace, "NO_SPACE", codes.ResourceExhausted, syscall.ENOSPC, GiveUp},
 	{ErrUnsupported, "UNSUPPORTED", codes.Unimplemented, syscall.ENOTSUP, GiveUp},
 	{ErrLoop, "LOOP", codes.FailedPrecondition, syscall.ELOOP, GiveUp},
@@ -186,6 +193,10 @@ const (
 	leaderKey  = "leader"
 )
 
+// quotaKey holds the reason of an ErrQuota in a status. The status itself has that of ErrNoSpace,
+// which clients of earlier releases know.
+const quotaKey = "quota"
+
 // ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status
 // passes unchanged; one that wraps no sentinel becomes Internal.
 func ToStatus(err error) error {
@@ -202,6 +213,9 @@ func ToStatus(err error) error {
 	info := &errdetails.ErrorInfo{Reason: r.reason, Domain: domain}
 	if to := RedirectOf(err); len(to.Masters) > 0 {
 		info.Metadata = map[string]string{clusterKey: strconv.FormatUint(to.Cluster, 16), mastersKey: strings.Join(to.Masters, ","), leaderKey: to.Leader}
+	}
+	if errors.Is(err, ErrQuota) {
+		info.Reason, info.Metadata = Reason(ErrNoSpace), map[string]string{quotaKey: r.reason}
 	}
 	st, detailErr := status.New(r.code, err.Error()).WithDetails(info)
 	if detailErr != nil {
@@ -227,7 +241,7 @@ func FromStatus(err error) error {
 			continue
 		}
 		for i := range table {
-			if table[i].reason == info.GetReason() {
+			if table[i].reason == cmp.Or(info.GetMetadata()[quotaKey], info.GetReason()) {
 				out := &textError{text: st.Message(), sentinel: table[i].sentinel}
 				if cluster, err := strconv.ParseUint(info.GetMetadata()[clusterKey], 16, 64); err == nil {
 					return Redirected(out, Redirect{cluster, strings.Split(info.GetMetadata()[mastersKey], ","), info.GetMetadata()[leaderKey]})

@@ -220,6 +220,17 @@ func auditSetSettings(e *event.Event, r *dfsv1.SetSettingsRequest, reply any) {
 	markRefusal(e, reply)
 }
 
+func auditSetQuota(e *event.Event, r *dfsv1.SetQuotaRequest, _ any) {
+	var values []string
+	if l := r.GetLimits(); l != nil && l.Names != nil {
+		values = append(values, "names="+strconv.FormatInt(l.GetNames(), 10))
+	}
+	if l := r.GetLimits(); l != nil && l.Space != nil {
+		values = append(values, "space="+strconv.FormatInt(l.GetSpace(), 10))
+	}
+	e.Op, e.Src, e.Dst = "quota", PathOf(r.GetRef(), nil), event.Text(strings.Join(values, " "))
+}
+
 // createOp returns the operation name for a create request.
 func createOp(r *dfsv1.CreateRequest, reply any) string {
 	switch r.GetMode() & namespace.TypeMask {

@@ -39,6 +39,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_ReadDir_FullMethodName:   {roles: clients, needs: reads, audit: logs(auditReadDir)},
 		dfsv1.Master_GetXattr_FullMethodName:  {roles: clients, needs: reads, audit: logs(auditGetXattr)},
 		dfsv1.Master_ListXattr_FullMethodName: {roles: clients, needs: reads, audit: atRef("listxattr")},
+		dfsv1.Master_Summary_FullMethodName:   {roles: clients, needs: reads, audit: atRef("summary")},
 		dfsv1.Master_Watch_FullMethodName:     {roles: clients, needs: reads, slot: LongPoll},
 
 		// Changing the namespace.
@@ -135,6 +136,8 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_Revert_FullMethodName:       {roles: admins, audit: logs(auditRevert)},
 		dfsv1.Master_ListSettings_FullMethodName: {roles: admins},
 		dfsv1.Master_SetSettings_FullMethodName:  {roles: admins, audit: logs(auditSetSettings)},
+		dfsv1.Master_SetQuota_FullMethodName:     {roles: admins, audit: logs(auditSetQuota)},
+		dfsv1.Master_ListQuotas_FullMethodName:   {roles: admins},
 		dfsv1.Master_RemoveMaster_FullMethodName: {roles: admins, audit: logs(auditRemoveMaster)},
 		dfsv1.Master_HandOver_FullMethodName:     {roles: admins, audit: logs(auditHandOver)},
 		dfsv1.Master_Backup_FullMethodName:       {roles: admins, audit: logs(auditBackup)},

@@ -161,6 +161,8 @@ type Inode struct {
 	Awaits  bool // the file was created by write-back, and no write to it is known yet
 	Guarded bool // the file may have a guarded lock (package locks)
 
+	Home dfs.InodeID // for all but directories: whose sums include the file; package fsm maintains it
+
 	Parent  dfs.InodeID // for a directory; the root is its own parent
 	Entries int64       // for a directory: number of dentries
 	Subdirs int64       // for a directory: number of dentries that are directories

@@ -51,7 +51,7 @@ func mayImport() map[string][]string {
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
-		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted"},
+		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/wording"},
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},

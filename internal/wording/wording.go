@@ -1,5 +1,4 @@
 // Package wording formats numbers and modes for display, so that the shell and the web page agree.
-// Formats that imitate HDFS belong to the shell.
 package wording
 
 import (

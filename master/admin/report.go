@@ -9,6 +9,7 @@ import (
 	"dfs/internal/meter"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -19,7 +20,11 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 		return nil, err
 	}
 	defer v.Close()
-	return a.Report(v)
+	reply, err := a.Report(v)
+	if peer := pki.PeerOf(ctx); err == nil && peer != nil && peer.Identity.Role == auth.Client {
+		reply.FullestQuotas = nil // its users may not be allowed to see these directories
+	}
+	return reply, err
 }
 
 // Report builds the cluster report from v and the leader's memory. It does not wait for a quorum.
@@ -49,6 +54,9 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		reply.Apart = append(reply.Apart, &dfsv1.Apart{Server: uint64(p[0]), Other: uint64(p[1])})
 	}
 	if reply.AnyGroup, err = anyGroup(v); err != nil {
+		return nil, err
+	}
+	if reply.QuotasNearlyFull, reply.FullestQuotas, err = fullestQuotas(v); err != nil {
 		return nil, err
 	}
 	masters, err := v.Masters()
@@ -151,7 +159,11 @@ func (a *Service) StatFs(ctx context.Context, r *dfsv1.StatFsRequest) (*dfsv1.St
 		return nil, err
 	}
 	defer v.Close()
-	return a.totals(v)
+	reply, err := a.totals(v)
+	if err == nil && r.GetRef() != nil {
+		reply.Quota, err = v.TightestQuota(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()))
+	}
+	return reply, err
 }
 
 func (a *Service) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {

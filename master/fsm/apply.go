@@ -77,7 +77,10 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		t.discard()
 		t.store.Reset()
 		res = t.refusal(err)
-		if err = t.cacheReply(cmd, res); err == nil {
+		if err = nil; cmd.GetChangeNames() == nil || !t.rules.sums { // otherwise the leader proposes it again, in parts
+			err = t.cacheReply(cmd, res)
+		}
+		if err == nil {
 			err = t.stage()
 		}
 	}
@@ -129,7 +132,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		}
 		t.checkHeld, t.requester = true, session
 	}
-	res, err := t.dispatch(cmd)
+	res, err := t.dispatchAndAccount(cmd)
 	if t.err != nil {
 		return nil, t.err
 	}
@@ -355,6 +358,10 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.format(c.Format)
 	case *dfsv1.Command_IndexChunks:
 		return o.indexChunks()
+	case *dfsv1.Command_CountNames:
+		return o.countNames()
+	case *dfsv1.Command_Quota:
+		return o.setQuota(c.Quota)
 	case *dfsv1.Command_Level:
 		return o.raiseLevel(c.Level)
 	}
@@ -402,6 +409,14 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	}
 	res := &dfsv1.Result{Created: c.Created}
 	n := c.Inode
+	if r.GetUnnamed() && o.t.rules.sums {
+		dir, _, err := namespace.Resolve(o.t, o.env.Caller, namespace.Ref{Inode: dfs.InodeID(r.GetParent().GetInode()), Path: r.GetParent().GetPath()})
+		if err != nil {
+			return nil, err
+		}
+		n.Home = dir
+		o.t.SetInode(c.ID, n)
+	}
 	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // like open(2), an open ignores O_TRUNC on special files
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%q is not a regular file", r.GetName())
 	}

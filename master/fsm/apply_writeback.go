@@ -44,6 +44,9 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 			return o.t.err
 		}
 	}
+	if o.t.rules.sums && o.t.nearQuota(id, n.Parent) {
+		return o.t.err
+	}
 	n.DelegatedTo, n.DelegationIndex = dfs.SessionID(h.GetSession()), o.env.Index
 	o.t.SetInode(id, n)
 	res.Names = uint64(o.env.Index)
@@ -280,6 +283,10 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 		n.DelegatedTo, n.DelegationIndex = o.env.Session, parent.DelegationIndex
 		o.t.SetInode(id, n)
 		return err
+	}
+	if o.t.rules.sums { // a later change of this command may remove its name
+		n.Home = dfs.InodeID(q.GetParent().GetInode())
+		o.t.SetInode(id, n)
 	}
 	if len(change.GetPlacement()) == 0 {
 		return nil

@@ -58,7 +58,7 @@ type idKey struct {
 
 // asID parses a key that consists of one id.
 func asID(key []byte) (k idKey, ok bool) {
-	if len(key) != prefixLen+8 || key[0] != kindInode && key[0] != kindChunk && key[0] != kindSession && key[0] != kindLocks {
+	if len(key) != prefixLen+8 || key[0] != kindInode && key[0] != kindChunk && key[0] != kindSession && key[0] != kindLocks && key[0] != kindSums {
 		return idKey{}, false
 	}
 	return idKey{binary.BigEndian.Uint64(key[prefixLen:]), key[0]}, true
@@ -106,10 +106,10 @@ func (c *cache) shard(key []byte) *shard {
 // cached reports whether values of a key's kind are cached.
 func cached(key []byte) bool {
 	switch key[0] {
-	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks:
+	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks, kindSums:
 		return true
 	case kindSetting:
-		return string(key) == string(keyCounters) || string(key) == string(keyClock)
+		return string(key) == string(keyCounters) || string(key) == string(keyClock) || string(key) == string(keyCount)
 	}
 	return false
 }

@@ -39,6 +39,8 @@ func encode(v any) ([]byte, error) {
 		m = &dfsv1.ChunkRef{Chunk: uint64(v)}
 	case indexEntry:
 		return []byte{}, nil
+	case dirSums:
+		m = v.proto()
 	case xattrValue:
 		m = &dfsv1.Xattr{Value: v}
 	case namespace.Orphan:
@@ -99,6 +101,12 @@ func decode(key, value []byte) (any, error) {
 		return fileChunk(m.GetChunk()), nil
 	case kindReplica:
 		return indexEntry{}, nil
+	case kindSums:
+		var m dfsv1.DirectorySums
+		if err := proto.Unmarshal(value, &m); err != nil {
+			return bad(err)
+		}
+		return dirSumsOf(&m), nil
 	case kindXattr:
 		var m dfsv1.Xattr
 		if err := proto.Unmarshal(value, &m); err != nil {
@@ -135,6 +143,14 @@ func decode(key, value []byte) (any, error) {
 	switch {
 	case key[0] == kindMark:
 		m = &dfsv1.LockMark{}
+	case key[0] == kindDirName:
+		m = &dfsv1.DirectoryName{}
+	case key[0] == kindFurther:
+		m = &dfsv1.FurtherNames{}
+	case string(key) == string(keyCount):
+		m = &dfsv1.CountRecord{}
+	case under(key, keyQuotas):
+		m = &dfsv1.QuotaMark{}
 	case key[0] == kindTruncation:
 		m = &dfsv1.Truncation{}
 	case key[0] == kindSession:
@@ -188,7 +204,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		TailOpen: n.TailOpen, Chunks: n.Chunks, Parent: uint64(n.Parent), Version: uint64(n.Version),
 		Entries: n.Entries, Subdirs: n.Subdirs, Xattrs: n.Xattrs, XattrBytes: n.XattrBytes, Holes: n.Holes,
 		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
-		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded,
+		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded, Home: uint64(n.Home),
 	}
 }
 
@@ -201,6 +217,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
 		DelegatedTo: dfs.SessionID(m.GetBehindSession()), DelegationIndex: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
 		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
+		Home: dfs.InodeID(m.GetHome()),
 	}
 }
 

@@ -74,6 +74,11 @@ func TestFormatOnDisk(t *testing.T) {
 			Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Salt: []byte("s"), SecretHash: []byte("h"), Uid: 1000, Gid: 1, Users: "1-2",
 			Name: "n", MadeNs: 2, EndsNs: 3, Maker: "client/ws1", MakerAdmission: 4, Of: "o",
 		}},
+		{appendSumsKey(nil, 5), dirSums{Sums{1, 2, 3, 4, 5, 6}, 7, dfsv1.DirectorySums_TOO_DEEP, 8, nil}},
+		{appendDirNameKey(nil, 5), &dfsv1.DirectoryName{Name: []byte("n")}},
+		{appendFurtherKey(nil, 6, 5), &dfsv1.FurtherNames{Count: 2}},
+		{appendQuotaKey(nil, 5), &dfsv1.QuotaMark{Path: []byte("/n")}},
+		{keyCount, &dfsv1.CountRecord{After: []byte("d/")}},
 		{keyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
 		{
 			keyCounters,
@@ -120,7 +125,7 @@ func TestFormatOnDisk(t *testing.T) {
 	if string(want) != got.String() {
 		t.Errorf("the format has changed; now it is\n%s", got.String())
 	}
-	for _, key := range []string{"", "i", "q/12345678", "z/other", "z/server/"} {
+	for _, key := range []string{"", "i", "y/12345678", "z/other", "z/server/"} {
 		if v, err := decode([]byte(key), nil); err == nil {
 			t.Errorf("key %q decodes to %v", key, v)
 		}

@@ -141,7 +141,7 @@ func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())
 		}
-		if cmd.GetEndNames() != nil {
+		if cmd.GetEndNames() != nil || cmd.GetCountNames() != nil {
 			c.Touched = nil // nothing changed that clients can see
 		}
 		(*fn)(c)

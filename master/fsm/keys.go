@@ -24,6 +24,9 @@ const (
 	kindLocks      = 'l' // l/<inode>
 	kindMark       = 'h' // h/<session><inode>
 	kindTruncation = 't' // t/<index>
+	kindSums       = 'q' // q/<directory>
+	kindDirName    = 'b' // b/<directory>
+	kindFurther    = 'p' // p/<file><directory>
 	kindSetting    = 'z' // z/…
 )
 
@@ -35,6 +38,8 @@ var (
 	keyClock       = []byte("z/clock")
 	keyUsed        = []byte("z/used")
 	keyServerIndex = []byte("z/index")
+	keyCount       = []byte("z/count")
+	keyQuotas      = []byte("z/quota/")
 	keyServers     = []byte("z/server/")
 	keyMasters     = []byte("z/master/")
 	keyKeys        = []byte("z/key/")
@@ -87,6 +92,18 @@ func appendMarkKey(b []byte, id dfs.SessionID, inode dfs.InodeID) []byte {
 
 func appendTruncationKey(b []byte, index dfs.Index) []byte {
 	return appendID(b, kindTruncation, uint64(index))
+}
+
+func appendSumsKey(b []byte, dir dfs.InodeID) []byte { return appendID(b, kindSums, uint64(dir)) }
+
+func appendDirNameKey(b []byte, dir dfs.InodeID) []byte { return appendID(b, kindDirName, uint64(dir)) }
+
+func appendFurtherKey(b []byte, file, dir dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(appendID(b, kindFurther, uint64(file)), uint64(dir))
+}
+
+func appendQuotaKey(b []byte, dir dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(append(b, keyQuotas...), uint64(dir))
 }
 
 func appendServerKey(b []byte, id dfs.ServerID) []byte {

@@ -39,8 +39,10 @@ const (
 	LevelReads = dfs.LevelReads
 	// LevelServerIndex added the index from servers to chunks.
 	LevelServerIndex = 12
+	// LevelQuotas added directory sums and quotas.
+	LevelQuotas = dfs.LevelQuotas
 	// Level is the highest apply level that this version supports.
-	Level = LevelServerIndex
+	Level = LevelQuotas
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -68,6 +70,7 @@ type rules struct {
 	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
 
 	serverIndex bool // changes of chunk records update the server index
+	sums        bool // commands update the directories' sums, and quotas limit them
 }
 
 func rulesOf(level uint32) rules {
@@ -79,7 +82,7 @@ func rulesOf(level uint32) rules {
 		writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
 		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
-		serverIndex: level >= LevelServerIndex,
+		serverIndex: level >= LevelServerIndex, sums: level >= LevelQuotas,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
@@ -144,9 +147,12 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 		o.t.dirty.set(keyCluster, &dfsv1.ClusterRecord{ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel()})
 	}
 	if c.GetLevel() < LevelServerIndex && r.GetLevel() >= LevelServerIndex {
-		return &dfsv1.Result{}, o.t.beginServerIndex()
+		err = o.t.beginServerIndex()
 	}
-	return &dfsv1.Result{}, nil
+	if err == nil && c.GetLevel() < LevelQuotas && r.GetLevel() >= LevelQuotas {
+		err = o.t.beginCount()
+	}
+	return &dfsv1.Result{}, err
 }
 
 // clockStep is the granularity with which the state records the time of commands.

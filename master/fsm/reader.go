@@ -70,6 +70,11 @@ func (r *reader) load(key []byte) (any, error) {
 			return v, nil
 		}
 	}
+	return r.stored(key)
+}
+
+// stored is load without the changes of the running command.
+func (r *reader) stored(key []byte) (any, error) {
 	keep := r.cache != nil && cached(key)
 	if keep {
 		if v, ok := r.cache.get(key, r.at); ok {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,7 +94,8 @@ func TestRemovalInSteps(t *testing.T) {
 					}
 				}
 				more := m.must(reclaimCmd(limit, orphans, below)).GetMore()
-				if n := len(m.fsm.txn.dirty.list); n > int(limit)+10 {
+				ofSums := func(c change) bool { return c.key[0] == kindSums || c.key[0] == kindDirName || c.key[0] == kindFurther }
+				if n := len(slices.DeleteFunc(slices.Clone(m.fsm.txn.dirty.list), ofSums)); n > int(limit)+10 { // the limit leaves out the sums
 					t.Fatalf("a step of %d keys has changed %d", limit, n)
 				}
 				if left := m.orphanIDs(); !more && len(left) > len(m.fsm.NewOrphans()) {

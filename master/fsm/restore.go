@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -362,11 +363,15 @@ func (p *restorer) pair(key, value []byte) error {
 	if key[0] == kindReplica || bytes.Equal(key, keyServerIndex) {
 		return nil // the restore changes chunk records, so the leader builds the server index again
 	}
+	recount := !planted.Bug("a restore keeps the sums")
+	if recount && (key[0] == kindDirName || key[0] == kindFurther || bytes.Equal(key, keyCount)) {
+		return nil // it also changes lengths and names, so the leader counts them again
+	}
 	var changed any
 	switch key[0] {
 	case kindSession, kindNonce, kindReply, kindLocks, kindMark:
 		return nil // clients see their sessions as ended
-	case kindInode, kindFile, kindChunk, kindSetting:
+	case kindInode, kindFile, kindChunk, kindSetting, kindSums:
 		v, err := decode(key, value)
 		if err != nil {
 			return err
@@ -378,7 +383,13 @@ func (p *restorer) pair(key, value []byte) error {
 			if err != nil {
 				return err
 			}
-			p.inode(dfs.InodeID(id), v)
+			if p.inode(dfs.InodeID(id), v); recount {
+				v.Home = 0
+			}
+		case dirSums:
+			if recount {
+				changed, keep = dirSums{limits: v.limits}, v.limits != nil
+			}
 		case fileChunk:
 			keep, err = p.fileChunk(key)
 		case *chunks.Record:

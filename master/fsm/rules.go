@@ -28,6 +28,22 @@ const (
 	maxItems         = 4096    // inodes in a ReclaimCommand, items in a GarbageDoneCommand
 	maxIndexKeys     = 2048    // keys that one IndexChunksCommand adds, plus those of the last record
 	maxDeletedChunks = 512     // chunks that one truncation deletes in one command, with their keys in the server index
+	maxCountKeys     = 512     // keys that one CountNamesCommand changes, plus those of the last entry
+	maxCountBytes    = 1 << 18 // the same as a weight
+)
+
+// Limits on the depth of a tree of sums. A change rewrites the sums of all its ancestors, and those
+// of two such chains must fit into one command.
+const (
+	maxMovedDepth  = 2000 // a move that would exceed it is refused
+	maxSummedDepth = 2500 // a directory that would exceed it is left out of its ancestors' sums
+)
+
+// A directory with less than this left of a quota is not delegated, because a quota cannot refuse
+// changes that a client has acknowledged by itself.
+const (
+	delegationNames = 4096
+	delegationSpace = 512 << 20
 )
 
 // weight is the size of a change for the limits on the bytes that a command writes.

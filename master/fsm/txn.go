@@ -68,6 +68,7 @@ type txn struct {
 	truncated    dfs.InodeID   // the file whose chunks the command truncated
 	newChunks    []dfs.ChunkID // chunks that it added
 	unlinkedDirs []uint64      // for Result.Unnames
+	ledger       ledger        // reused by each command
 }
 
 // begin starts the command of an index.

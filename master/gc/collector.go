@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
 	"dfs/master/session"
@@ -216,6 +218,10 @@ func (c *Collector) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 	res, err := c.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
 		Inodes: dfs.Recast[uint64](orphans), Limit: uint32(c.limit), Below: dfs.Recast[uint64](below),
 	}}})
+	if errors.Is(err, dfserr.ErrTooBig) && c.limit > 1 { // the files have other names in many deep directories, whose sums change
+		c.limit, c.todo = 1, append(c.todo, orphans...)
+		return soon, nil
+	}
 	if err != nil {
 		return false, err
 	}

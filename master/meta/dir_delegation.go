@@ -174,7 +174,7 @@ func (s *Service) ChangeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) 
 		}
 	}
 	since, before := s.sessions.WriterMark(), s.DB.Applied()
-	res, err := s.Propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
+	res, err := s.proposeChanges(ctx, r.GetHeader(), r)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (s *Service) ChangeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) 
 	index := dfs.Index(res.GetIndex())
 	reply := &dfsv1.ChangeNamesReply{
 		Index: res.GetIndex(), Refused: res.GetRefused(), Reserved: res.GetReserved(),
-		Tails: res.GetTails(), Enough: s.CheckSpace() != nil, Dirs: true, OldDirs: true, Unused: s.unused(session, files),
+		Tails: res.GetTails(), Enough: s.CheckSpace() != nil || res.GetNearQuota(), Dirs: true, OldDirs: true, Unused: s.unused(session, files),
 	}
 	refused, made := res.GetRefused(), res.GetChunks()
 	for i, c := range r.GetChanges() {
@@ -222,6 +222,35 @@ func (s *Service) ChangeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) 
 	}
 	s.gc.Wake()
 	return reply, nil
+}
+
+// proposeChanges commits write-back changes. Each rewrites the sums of its directory's ancestors,
+// so changes in many deep directories may not fit into one command. They are then committed one by
+// one like intents, and the whole request, which skips them by their numbers, gets the reply.
+func (s *Service) proposeChanges(ctx context.Context, h *dfsv1.MutationHeader, r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
+	propose := func(h *dfsv1.MutationHeader, r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
+		return s.Propose(ctx, &dfsv1.Command{Header: h, Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
+	}
+	res, err := propose(h, r)
+	unnumbered := func(c *dfsv1.NameChange) bool { return c.GetNumber() == 0 }
+	if !errors.Is(err, dfserr.ErrTooBig) || s.Level < fsm.LevelQuotas || slices.ContainsFunc(r.GetChanges(), unnumbered) {
+		return res, err
+	}
+	parts := &dfsv1.Result{}
+	for i, c := range r.GetChanges() {
+		one := &dfsv1.ChangeNamesRequest{Intents: true, Rights: r.GetRights(), Changes: []*dfsv1.NameChange{c}}
+		if res, err = propose(&dfsv1.MutationHeader{Session: h.GetSession(), Cache: h.GetCache()}, one); err != nil {
+			return res, err
+		}
+		for _, refused := range res.GetRefused() {
+			refused.At = uint32(i)
+		}
+		proto.Merge(parts, &dfsv1.Result{Refused: res.GetRefused(), Chunks: res.GetChunks(), NearQuota: res.GetNearQuota()})
+	}
+	if res, err = propose(h, r); err == nil {
+		proto.Merge(res, parts)
+	}
+	return res, err
 }
 
 // placeCreated chooses the replicas for the first chunk of a new file that wants one. Without

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -144,13 +145,22 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (re
 }
 
 // openTail commits that the primary of the last chunk now knows the file's length. With delegate it
-// also commits a write delegation for the session.
+// also commits a write delegation for the session. It returns ErrSpaceQuota for a closed tail in a
+// directory that is over its limit.
 func (s *Service) openTail(ctx context.Context, id dfs.InodeID, delegate bool, session dfs.SessionID) error {
+	v, err := s.View()
+	if err != nil {
+		return err
+	}
+	err = v.CheckReopen(id, pki.PeerOf(ctx).Path())
+	if v.Close(); err != nil {
+		return err
+	}
 	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id)}
 	if delegate {
 		cmd.Behind = uint64(session)
 	}
-	_, err := s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenTail{OpenTail: cmd}})
+	_, err = s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenTail{OpenTail: cmd}})
 	return err
 }
 

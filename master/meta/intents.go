@@ -192,7 +192,7 @@ func (s *Service) commitIntent(ctx context.Context, in intents.Intent) error {
 		c.Placement, c.Behind = nil, false
 	}
 	r.Header = nil
-	res, err := s.Propose(ctx, &dfsv1.Command{Header: &dfsv1.MutationHeader{Session: uint64(in.Session)}, Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
+	res, err := s.proposeChanges(ctx, &dfsv1.MutationHeader{Session: uint64(in.Session)}, r)
 	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // the caller may retry later
 		return err
 	}

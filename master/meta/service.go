@@ -66,7 +66,7 @@ func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
 func (s *Service) Start() {
 	for _, loop := range []func(context.Context){
 		s.waitOutOldLeases, s.recordRecalledLoop, s.waitOutOldTruncations,
-		s.sessionLoop, s.lockLoop, s.finalizeLoop, s.gc.Run, s.intentsLoop,
+		s.sessionLoop, s.lockLoop, s.finalizeLoop, s.gc.Run, s.intentsLoop, s.countNames,
 	} {
 		s.Go(loop)
 	}

@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -67,6 +68,12 @@ func (u *openTails) due() []dfs.InodeID {
 		}
 	}
 	return ids
+}
+
+func (u *openTails) all() []dfs.InodeID {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Collect(maps.Keys(u.files))
 }
 
 func (u *openTails) forget(id dfs.InodeID) {

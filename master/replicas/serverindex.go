@@ -66,36 +66,21 @@ func chunksOn(v *fsm.View, servers []dfs.ServerID, after dfs.ChunkID) (ids []dfs
 // minShare is the least number of index keys per server and page. It makes the seek worthwhile.
 const minShare = 128
 
-const (
-	// indexRetryDelay is the delay after a command that builds the index has failed.
-	indexRetryDelay = 5 * time.Second
-	// maxIndexPause bounds the pause between two such commands. A command that took longer has
-	// mostly waited for other work.
-	maxIndexPause = 20 * time.Millisecond
-)
-
 // buildIndex completes the server index after an upgrade or a restore. Its position is in the
-// metadata, so the next leader continues the work. It pauses after each command, which leaves part
-// of the log's throughput to clients.
+// metadata, so the next leader continues the work.
 func (rs *Replicas) buildIndex(ctx context.Context) {
 	defer rs.indexing.Store(false)
 	began := time.Now()
 	rs.cfg.Log.Info("building the index from chunkservers to chunks")
-	for {
-		sent := time.Now()
+	err := async.Backfill(ctx, func() (bool, error) {
 		res, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_IndexChunks{IndexChunks: &dfsv1.IndexChunksCommand{}}})
-		pause := min(time.Since(sent), maxIndexPause)
-		switch {
-		case err != nil:
-			pause = indexRetryDelay
+		if err != nil {
 			rs.cfg.Log.Debug("cannot extend the index from chunkservers to chunks", "error", err)
-		case !res.GetMore():
-			rs.cfg.Log.Info("the index from chunkservers to chunks is complete", "took", time.Since(began).Round(time.Millisecond))
-			return
 		}
-		if async.Sleep(ctx, pause) != nil {
-			return
-		}
+		return res.GetMore(), err
+	})
+	if err == nil {
+		rs.cfg.Log.Info("the index from chunkservers to chunks is complete", "took", time.Since(began).Round(time.Millisecond))
 	}
 }
 

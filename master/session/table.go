@@ -565,6 +565,18 @@ func (t *Table) Writers(ino dfs.InodeID) int {
 	return 0
 }
 
+// Written returns the inodes that some session has open for writing.
+func (t *Table) Written() (inodes []dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ino, total := range t.inodes {
+		if total.writers > 0 {
+			inodes = append(inodes, ino)
+		}
+	}
+	return inodes
+}
+
 // Writes reports whether a session has the inode open for writing.
 func (t *Table) Writes(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()

@@ -67,6 +67,8 @@ type Command struct {
 	//	*Command_Lock
 	//	*Command_Used
 	//	*Command_IndexChunks
+	//	*Command_CountNames
+	//	*Command_Quota
 	//	*Command_Token
 	//	*Command_Join
 	//	*Command_Expel
@@ -477,6 +479,24 @@ func (x *Command) GetIndexChunks() *IndexChunksCommand {
 	return nil
 }
 
+func (x *Command) GetCountNames() *CountNamesCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_CountNames); ok {
+			return x.CountNames
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetQuota() *QuotaCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Quota); ok {
+			return x.Quota
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetToken() *TokenCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Token); ok {
@@ -725,6 +745,14 @@ type Command_IndexChunks struct {
 	IndexChunks *IndexChunksCommand `protobuf:"bytes,66,opt,name=index_chunks,json=indexChunks,proto3,oneof"`
 }
 
+type Command_CountNames struct {
+	CountNames *CountNamesCommand `protobuf:"bytes,67,opt,name=count_names,json=countNames,proto3,oneof"`
+}
+
+type Command_Quota struct {
+	Quota *QuotaCommand `protobuf:"bytes,68,opt,name=quota,proto3,oneof"`
+}
+
 type Command_Token struct {
 	Token *TokenCommand `protobuf:"bytes,70,opt,name=token,proto3,oneof"`
 }
@@ -822,6 +850,10 @@ func (*Command_Lock) isCommand_Op() {}
 func (*Command_Used) isCommand_Op() {}
 
 func (*Command_IndexChunks) isCommand_Op() {}
+
+func (*Command_CountNames) isCommand_Op() {}
+
+func (*Command_Quota) isCommand_Op() {}
 
 func (*Command_Token) isCommand_Op() {}
 
@@ -2087,6 +2119,104 @@ func (*IndexChunksCommand) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
+// CountNamesCommand adds the next directory entries to the directories' sums, from apply level 13.
+type CountNamesCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountNamesCommand) Reset() {
+	*x = CountNamesCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountNamesCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountNamesCommand) ProtoMessage() {}
+
+func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountNamesCommand.ProtoReflect.Descriptor instead.
+func (*CountNamesCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+}
+
+// QuotaCommand changes a directory's limits, from apply level 13.
+type QuotaCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Limits        *QuotaLimits           `protobuf:"bytes,2,opt,name=limits,proto3" json:"limits,omitempty"` // as in SetQuotaRequest
+	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`     // as in QuotaMark
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaCommand) Reset() {
+	*x = QuotaCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaCommand) ProtoMessage() {}
+
+func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaCommand.ProtoReflect.Descriptor instead.
+func (*QuotaCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *QuotaCommand) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *QuotaCommand) GetLimits() *QuotaLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *QuotaCommand) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
 // TokenCommand records a join token, with which new machines become members.
 type TokenCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2098,7 +2228,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2240,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2253,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -2154,7 +2284,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2166,7 +2296,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2179,7 +2309,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -2222,7 +2352,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2364,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2377,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -2274,7 +2404,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2416,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2429,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -2322,7 +2452,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2464,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2477,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -2392,6 +2522,7 @@ type Result struct {
 	// If the command was refused because of Command.unnamed: all directories that would lose their names.
 	Unnames       []uint64 `protobuf:"varint,22,rep,packed,name=unnames,proto3" json:"unnames,omitempty"`
 	Granted       []uint64 `protobuf:"varint,23,rep,packed,name=granted,proto3" json:"granted,omitempty"`               // the directories in Command.grants on which the command granted a delegation
+	NearQuota     bool     `protobuf:"varint,24,opt,name=near_quota,json=nearQuota,proto3" json:"near_quota,omitempty"` // for ChangeNames: the changes have grown a directory that is close to a limit
 	LocksHeld     int64    `protobuf:"varint,12,opt,name=locks_held,json=locksHeld,proto3" json:"locks_held,omitempty"` // after a LockCommand: how many locks of that kind the owner holds on the file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2399,7 +2530,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2542,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2555,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -2581,6 +2712,13 @@ func (x *Result) GetGranted() []uint64 {
 	return nil
 }
 
+func (x *Result) GetNearQuota() bool {
+	if x != nil {
+		return x.NearQuota
+	}
+	return false
+}
+
 func (x *Result) GetLocksHeld() int64 {
 	if x != nil {
 		return x.LocksHeld
@@ -2598,7 +2736,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2748,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2788,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2800,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2702,7 +2840,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2714,7 +2852,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2886,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xb4\x14\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xa0\x15\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2794,7 +2932,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06master\x18; \x01(\v2\x15.dfs.v1.MasterCommandH\x00R\x06master\x12)\n" +
 	"\x04lock\x18< \x01(\v2\x13.dfs.v1.LockCommandH\x00R\x04lock\x12)\n" +
 	"\x04used\x18A \x01(\v2\x13.dfs.v1.UsedCommandH\x00R\x04used\x12?\n" +
-	"\findex_chunks\x18B \x01(\v2\x1a.dfs.v1.IndexChunksCommandH\x00R\vindexChunks\x12,\n" +
+	"\findex_chunks\x18B \x01(\v2\x1a.dfs.v1.IndexChunksCommandH\x00R\vindexChunks\x12<\n" +
+	"\vcount_names\x18C \x01(\v2\x19.dfs.v1.CountNamesCommandH\x00R\n" +
+	"countNames\x12,\n" +
+	"\x05quota\x18D \x01(\v2\x14.dfs.v1.QuotaCommandH\x00R\x05quota\x12,\n" +
 	"\x05token\x18F \x01(\v2\x14.dfs.v1.TokenCommandH\x00R\x05token\x12)\n" +
 	"\x04join\x18G \x01(\v2\x13.dfs.v1.JoinCommandH\x00R\x04join\x12,\n" +
 	"\x05expel\x18H \x01(\v2\x14.dfs.v1.ExpelCommandH\x00R\x05expel\x12/\n" +
@@ -2896,7 +3037,12 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x03gid\x18\x03 \x01(\rR\x03gid\"$\n" +
 	"\fLevelCommand\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"\x14\n" +
-	"\x12IndexChunksCommand\"Z\n" +
+	"\x12IndexChunksCommand\"\x13\n" +
+	"\x11CountNamesCommand\"e\n" +
+	"\fQuotaCommand\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
+	"\x06limits\x18\x02 \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"Z\n" +
 	"\fTokenCommand\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12)\n" +
@@ -2915,7 +3061,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"secretHash\"X\n" +
 	"\vLockCommand\x12-\n" +
 	"\arequest\x18\x01 \x01(\v2\x13.dfs.v1.LockRequestR\arequest\x12\x1a\n" +
-	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xaf\x05\n" +
+	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xce\x05\n" +
 	"\x06Result\x12!\n" +
 	"\ferror_reason\x18\x01 \x01(\tR\verrorReason\x12\x1d\n" +
 	"\n" +
@@ -2943,6 +3089,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\aunnames\x18\x16 \x03(\x04R\aunnames\x12\x18\n" +
 	"\agranted\x18\x17 \x03(\x04R\agranted\x12\x1d\n" +
 	"\n" +
+	"near_quota\x18\x18 \x01(\bR\tnearQuota\x12\x1d\n" +
+	"\n" +
 	"locks_held\x18\f \x01(\x03R\tlocksHeldB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
@@ -2957,7 +3105,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*Directories)(nil),             // 1: dfs.v1.Directories
@@ -2983,57 +3131,60 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*FormatCommand)(nil),           // 21: dfs.v1.FormatCommand
 	(*LevelCommand)(nil),            // 22: dfs.v1.LevelCommand
 	(*IndexChunksCommand)(nil),      // 23: dfs.v1.IndexChunksCommand
-	(*TokenCommand)(nil),            // 24: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 25: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 26: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 27: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 28: dfs.v1.LockCommand
-	(*Result)(nil),                  // 29: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 30: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 31: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 32: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 33: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 34: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 35: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 36: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 37: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 38: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 39: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 40: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 41: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 42: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 43: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 44: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 45: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 46: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 47: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 48: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 49: dfs.v1.RemoveKeyCommand
-	(*BehindRight)(nil),             // 50: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 51: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 52: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 53: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 54: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 55: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 56: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 57: dfs.v1.SettingRecord
+	(*CountNamesCommand)(nil),       // 24: dfs.v1.CountNamesCommand
+	(*QuotaCommand)(nil),            // 25: dfs.v1.QuotaCommand
+	(*TokenCommand)(nil),            // 26: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 27: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 28: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 29: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 30: dfs.v1.LockCommand
+	(*Result)(nil),                  // 31: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 32: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 33: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 34: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 35: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 36: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 37: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 38: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 39: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 40: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 41: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 42: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 43: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 44: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 45: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 46: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 47: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 48: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 49: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 50: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 51: dfs.v1.RemoveKeyCommand
+	(*BehindRight)(nil),             // 52: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 53: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 54: dfs.v1.QuotaLimits
+	(*TokenRecord)(nil),             // 55: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 56: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 57: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 58: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 59: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 60: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	33, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	34, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	35, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	36, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	37, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	38, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	39, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	40, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	41, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	42, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	43, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	44, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	45, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	46, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	47, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	35, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	36, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	37, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	38, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	39, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	40, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	41, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	42, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	43, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	44, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	45, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	46, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	47, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	48, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	49, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
@@ -3054,34 +3205,37 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
 	18, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
 	19, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	28, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	30, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
 	17, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
 	23, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
-	24, // 38: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	25, // 39: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	26, // 40: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	27, // 41: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	48, // 42: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	49, // 43: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	1,  // 44: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	50, // 45: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	30, // 46: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	31, // 47: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	51, // 48: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	32, // 49: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	52, // 50: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	53, // 51: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	54, // 52: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	55, // 53: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	54, // 54: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	50, // 55: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	56, // 56: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	57, // 57: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	58, // [58:58] is the sub-list for method output_type
-	58, // [58:58] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	24, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
+	25, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
+	26, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	27, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	28, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	29, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	50, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	51, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	1,  // 46: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	52, // 47: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	32, // 48: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	33, // 49: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	53, // 50: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	34, // 51: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	54, // 52: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	55, // 53: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	56, // 54: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	57, // 55: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	58, // 56: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	57, // 57: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	52, // 58: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	59, // 59: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	60, // 60: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	61, // [61:61] is the sub-list for method output_type
+	61, // [61:61] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -3092,6 +3246,7 @@ func file_dfs_v1_command_proto_init() {
 	file_dfs_v1_common_proto_init()
 	file_dfs_v1_keys_proto_init()
 	file_dfs_v1_master_proto_init()
+	file_dfs_v1_quota_proto_init()
 	file_dfs_v1_state_proto_init()
 	file_dfs_v1_command_proto_msgTypes[0].OneofWrappers = []any{
 		(*Command_Create)(nil),
@@ -3131,6 +3286,8 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Lock)(nil),
 		(*Command_Used)(nil),
 		(*Command_IndexChunks)(nil),
+		(*Command_CountNames)(nil),
+		(*Command_Quota)(nil),
 		(*Command_Token)(nil),
 		(*Command_Join)(nil),
 		(*Command_Expel)(nil),
@@ -3144,7 +3301,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -30,6 +30,7 @@ const (
 	Master_GetXattr_FullMethodName      = "/dfs.v1.Master/GetXattr"
 	Master_ListXattr_FullMethodName     = "/dfs.v1.Master/ListXattr"
 	Master_StatFs_FullMethodName        = "/dfs.v1.Master/StatFs"
+	Master_Summary_FullMethodName       = "/dfs.v1.Master/Summary"
 	Master_Watch_FullMethodName         = "/dfs.v1.Master/Watch"
 	Master_Create_FullMethodName        = "/dfs.v1.Master/Create"
 	Master_Remove_FullMethodName        = "/dfs.v1.Master/Remove"
@@ -60,6 +61,8 @@ const (
 	Master_Rebalance_FullMethodName     = "/dfs.v1.Master/Rebalance"
 	Master_ListSettings_FullMethodName  = "/dfs.v1.Master/ListSettings"
 	Master_SetSettings_FullMethodName   = "/dfs.v1.Master/SetSettings"
+	Master_SetQuota_FullMethodName      = "/dfs.v1.Master/SetQuota"
+	Master_ListQuotas_FullMethodName    = "/dfs.v1.Master/ListQuotas"
 	Master_ListMasters_FullMethodName   = "/dfs.v1.Master/ListMasters"
 	Master_RemoveMaster_FullMethodName  = "/dfs.v1.Master/RemoveMaster"
 	Master_HandOver_FullMethodName      = "/dfs.v1.Master/HandOver"
@@ -91,6 +94,8 @@ type MasterClient interface {
 	GetXattr(ctx context.Context, in *GetXattrRequest, opts ...grpc.CallOption) (*GetXattrReply, error)
 	ListXattr(ctx context.Context, in *ListXattrRequest, opts ...grpc.CallOption) (*ListXattrReply, error)
 	StatFs(ctx context.Context, in *StatFsRequest, opts ...grpc.CallOption) (*StatFsReply, error)
+	// Summary returns the totals of a directory's tree without walking it.
+	Summary(ctx context.Context, in *SummaryRequest, opts ...grpc.CallOption) (*SummaryReply, error)
 	// Watch returns when a directory or an inode in it may have changed, or after a timeout of a few seconds.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (*WatchReply, error)
 	// Namespace mutations.
@@ -139,6 +144,10 @@ type MasterClient interface {
 	ListSettings(ctx context.Context, in *ListSettingsRequest, opts ...grpc.CallOption) (*ListSettingsReply, error)
 	// SetSettings changes settings while the cluster runs. It applies all of the given values or none.
 	SetSettings(ctx context.Context, in *SetSettingsRequest, opts ...grpc.CallOption) (*SetSettingsReply, error)
+	// SetQuota sets or clears a directory's limits. It is idempotent.
+	SetQuota(ctx context.Context, in *SetQuotaRequest, opts ...grpc.CallOption) (*SetQuotaReply, error)
+	// ListQuotas returns a page of the directories that have limits.
+	ListQuotas(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*ListQuotasReply, error)
 	// ListMasters returns the status of each master in the Raft group.
 	ListMasters(ctx context.Context, in *ListMastersRequest, opts ...grpc.CallOption) (*ListMastersReply, error)
 	// RemoveMaster permanently removes a master from the Raft group.
@@ -252,6 +261,16 @@ func (c *masterClient) StatFs(ctx context.Context, in *StatFsRequest, opts ...gr
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(StatFsReply)
 	err := c.cc.Invoke(ctx, Master_StatFs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) Summary(ctx context.Context, in *SummaryRequest, opts ...grpc.CallOption) (*SummaryReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SummaryReply)
+	err := c.cc.Invoke(ctx, Master_Summary_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -567,6 +586,26 @@ func (c *masterClient) SetSettings(ctx context.Context, in *SetSettingsRequest, 
 	return out, nil
 }
 
+func (c *masterClient) SetQuota(ctx context.Context, in *SetQuotaRequest, opts ...grpc.CallOption) (*SetQuotaReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetQuotaReply)
+	err := c.cc.Invoke(ctx, Master_SetQuota_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ListQuotas(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*ListQuotasReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListQuotasReply)
+	err := c.cc.Invoke(ctx, Master_ListQuotas_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) ListMasters(ctx context.Context, in *ListMastersRequest, opts ...grpc.CallOption) (*ListMastersReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListMastersReply)
@@ -731,6 +770,8 @@ type MasterServer interface {
 	GetXattr(context.Context, *GetXattrRequest) (*GetXattrReply, error)
 	ListXattr(context.Context, *ListXattrRequest) (*ListXattrReply, error)
 	StatFs(context.Context, *StatFsRequest) (*StatFsReply, error)
+	// Summary returns the totals of a directory's tree without walking it.
+	Summary(context.Context, *SummaryRequest) (*SummaryReply, error)
 	// Watch returns when a directory or an inode in it may have changed, or after a timeout of a few seconds.
 	Watch(context.Context, *WatchRequest) (*WatchReply, error)
 	// Namespace mutations.
@@ -779,6 +820,10 @@ type MasterServer interface {
 	ListSettings(context.Context, *ListSettingsRequest) (*ListSettingsReply, error)
 	// SetSettings changes settings while the cluster runs. It applies all of the given values or none.
 	SetSettings(context.Context, *SetSettingsRequest) (*SetSettingsReply, error)
+	// SetQuota sets or clears a directory's limits. It is idempotent.
+	SetQuota(context.Context, *SetQuotaRequest) (*SetQuotaReply, error)
+	// ListQuotas returns a page of the directories that have limits.
+	ListQuotas(context.Context, *ListQuotasRequest) (*ListQuotasReply, error)
 	// ListMasters returns the status of each master in the Raft group.
 	ListMasters(context.Context, *ListMastersRequest) (*ListMastersReply, error)
 	// RemoveMaster permanently removes a master from the Raft group.
@@ -838,6 +883,9 @@ func (UnimplementedMasterServer) ListXattr(context.Context, *ListXattrRequest) (
 }
 func (UnimplementedMasterServer) StatFs(context.Context, *StatFsRequest) (*StatFsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StatFs not implemented")
+}
+func (UnimplementedMasterServer) Summary(context.Context, *SummaryRequest) (*SummaryReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Summary not implemented")
 }
 func (UnimplementedMasterServer) Watch(context.Context, *WatchRequest) (*WatchReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -928,6 +976,12 @@ func (UnimplementedMasterServer) ListSettings(context.Context, *ListSettingsRequ
 }
 func (UnimplementedMasterServer) SetSettings(context.Context, *SetSettingsRequest) (*SetSettingsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetSettings not implemented")
+}
+func (UnimplementedMasterServer) SetQuota(context.Context, *SetQuotaRequest) (*SetQuotaReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetQuota not implemented")
+}
+func (UnimplementedMasterServer) ListQuotas(context.Context, *ListQuotasRequest) (*ListQuotasReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListQuotas not implemented")
 }
 func (UnimplementedMasterServer) ListMasters(context.Context, *ListMastersRequest) (*ListMastersReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListMasters not implemented")
@@ -1121,6 +1175,24 @@ func _Master_StatFs_Handler(srv interface{}, ctx context.Context, dec func(inter
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MasterServer).StatFs(ctx, req.(*StatFsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_Summary_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SummaryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).Summary(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_Summary_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).Summary(ctx, req.(*SummaryRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1658,6 +1730,42 @@ func _Master_SetSettings_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_SetQuota_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetQuotaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).SetQuota(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_SetQuota_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).SetQuota(ctx, req.(*SetQuotaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ListQuotas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListQuotasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListQuotas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListQuotas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListQuotas(ctx, req.(*ListQuotasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_ListMasters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListMastersRequest)
 	if err := dec(in); err != nil {
@@ -1939,6 +2047,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Master_StatFs_Handler,
 		},
 		{
+			MethodName: "Summary",
+			Handler:    _Master_Summary_Handler,
+		},
+		{
 			MethodName: "Watch",
 			Handler:    _Master_Watch_Handler,
 		},
@@ -2053,6 +2165,14 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetSettings",
 			Handler:    _Master_SetSettings_Handler,
+		},
+		{
+			MethodName: "SetQuota",
+			Handler:    _Master_SetQuota_Handler,
+		},
+		{
+			MethodName: "ListQuotas",
+			Handler:    _Master_ListQuotas_Handler,
 		},
 		{
 			MethodName: "ListMasters",

@@ -24,6 +24,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type DirectorySums_Link int32
+
+const (
+	DirectorySums_ADDED    DirectorySums_Link = 0 // the sums are part of those of parent, unless that is 0
+	DirectorySums_TOO_DEEP DirectorySums_Link = 1 // they are not, because the tree would be too deep; parent counts it in too_deep
+	DirectorySums_REMOVED  DirectorySums_Link = 2 // the directory has no name; parent is the directory whose quotas limit the growth of its files
+)
+
+// Enum value maps for DirectorySums_Link.
+var (
+	DirectorySums_Link_name = map[int32]string{
+		0: "ADDED",
+		1: "TOO_DEEP",
+		2: "REMOVED",
+	}
+	DirectorySums_Link_value = map[string]int32{
+		"ADDED":    0,
+		"TOO_DEEP": 1,
+		"REMOVED":  2,
+	}
+)
+
+func (x DirectorySums_Link) Enum() *DirectorySums_Link {
+	p := new(DirectorySums_Link)
+	*p = x
+	return p
+}
+
+func (x DirectorySums_Link) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DirectorySums_Link) Descriptor() protoreflect.EnumDescriptor {
+	return file_dfs_v1_state_proto_enumTypes[0].Descriptor()
+}
+
+func (DirectorySums_Link) Type() protoreflect.EnumType {
+	return &file_dfs_v1_state_proto_enumTypes[0]
+}
+
+func (x DirectorySums_Link) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DirectorySums_Link.Descriptor instead.
+func (DirectorySums_Link) EnumDescriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15, 0}
+}
+
 // Inode is the value under i/<inode>.
 type Inode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -60,10 +109,13 @@ type Inode struct {
 	Awaits bool `protobuf:"varint,27,opt,name=awaits,proto3" json:"awaits,omitempty"`
 	// The value of system.posix_acl_access, if it has a mask entry. The permissions in mode override its entries for
 	// owner, mask and others.
-	Acl           []byte `protobuf:"bytes,28,opt,name=acl,proto3" json:"acl,omitempty"`
-	DefaultAcl    []byte `protobuf:"bytes,29,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // for a directory: the value of system.posix_acl_default
-	Flags         uint32 `protobuf:"varint,30,opt,name=flags,proto3" json:"flags,omitempty"`                            // chattr(1) flags, as in linux/fs.h
-	Guarded       bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // the file may have a guarded lock
+	Acl        []byte `protobuf:"bytes,28,opt,name=acl,proto3" json:"acl,omitempty"`
+	DefaultAcl []byte `protobuf:"bytes,29,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // for a directory: the value of system.posix_acl_default
+	Flags      uint32 `protobuf:"varint,30,opt,name=flags,proto3" json:"flags,omitempty"`                            // chattr(1) flags, as in linux/fs.h
+	Guarded    bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // the file may have a guarded lock
+	// For all but directories, from apply level 13: the directory to which the file is charged. If nlink is 0, it is
+	// charged to none, and this is the directory whose quotas limit its growth.
+	Home          uint64 `protobuf:"varint,32,opt,name=home,proto3" json:"home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -313,6 +365,13 @@ func (x *Inode) GetGuarded() bool {
 		return x.Guarded
 	}
 	return false
+}
+
+func (x *Inode) GetHome() uint64 {
+	if x != nil {
+		return x.Home
+	}
+	return 0
 }
 
 // Dentry is the value under d/<parent>/<name>.
@@ -1235,6 +1294,311 @@ func (x *ServerIndexRecord) GetAfter() uint64 {
 	return 0
 }
 
+// DirectorySums is the value under q/<directory>, from apply level 13. The sums leave out the directory itself.
+type DirectorySums struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Link          DirectorySums_Link     `protobuf:"varint,2,opt,name=link,proto3,enum=dfs.v1.DirectorySums_Link" json:"link,omitempty"`
+	Names         int64                  `protobuf:"varint,3,opt,name=names,proto3" json:"names,omitempty"`
+	Directories   int64                  `protobuf:"varint,4,opt,name=directories,proto3" json:"directories,omitempty"`
+	Files         int64                  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`
+	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
+	Space         int64                  `protobuf:"varint,7,opt,name=space,proto3" json:"space,omitempty"`
+	TooDeep       int64                  `protobuf:"varint,8,opt,name=too_deep,json=tooDeep,proto3" json:"too_deep,omitempty"`
+	Height        uint32                 `protobuf:"varint,9,opt,name=height,proto3" json:"height,omitempty"` // at least the number of levels of directories in the sums
+	Limits        *QuotaLimits           `protobuf:"bytes,10,opt,name=limits,proto3" json:"limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectorySums) Reset() {
+	*x = DirectorySums{}
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectorySums) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectorySums) ProtoMessage() {}
+
+func (x *DirectorySums) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectorySums.ProtoReflect.Descriptor instead.
+func (*DirectorySums) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *DirectorySums) GetParent() uint64 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetLink() DirectorySums_Link {
+	if x != nil {
+		return x.Link
+	}
+	return DirectorySums_ADDED
+}
+
+func (x *DirectorySums) GetNames() int64 {
+	if x != nil {
+		return x.Names
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetDirectories() int64 {
+	if x != nil {
+		return x.Directories
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetSpace() int64 {
+	if x != nil {
+		return x.Space
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetTooDeep() int64 {
+	if x != nil {
+		return x.TooDeep
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetHeight() uint32 {
+	if x != nil {
+		return x.Height
+	}
+	return 0
+}
+
+func (x *DirectorySums) GetLimits() *QuotaLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+// DirectoryName is the value under b/<directory>: its name in DirectorySums.parent.
+type DirectoryName struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectoryName) Reset() {
+	*x = DirectoryName{}
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectoryName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectoryName) ProtoMessage() {}
+
+func (x *DirectoryName) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectoryName.ProtoReflect.Descriptor instead.
+func (*DirectoryName) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *DirectoryName) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+// FurtherNames is the value under p/<file><directory>: the file's names there, apart from the one in its home.
+type FurtherNames struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FurtherNames) Reset() {
+	*x = FurtherNames{}
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FurtherNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FurtherNames) ProtoMessage() {}
+
+func (x *FurtherNames) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FurtherNames.ProtoReflect.Descriptor instead.
+func (*FurtherNames) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *FurtherNames) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// QuotaMark is the value under z/quota/<directory>, for each directory that has limits.
+type QuotaMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // as the administrator gave it; shown until the first count has reached the directory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaMark) Reset() {
+	*x = QuotaMark{}
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaMark) ProtoMessage() {}
+
+func (x *QuotaMark) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaMark.ProtoReflect.Descriptor instead.
+func (*QuotaMark) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *QuotaMark) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+// CountRecord is the value under z/count, from apply level 13: which directory entries are in the sums.
+type CountRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Complete      bool                   `protobuf:"varint,1,opt,name=complete,proto3" json:"complete,omitempty"`
+	After         []byte                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"` // otherwise: those up to this d/ key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountRecord) Reset() {
+	*x = CountRecord{}
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountRecord) ProtoMessage() {}
+
+func (x *CountRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountRecord.ProtoReflect.Descriptor instead.
+func (*CountRecord) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *CountRecord) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *CountRecord) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
 // UsedRecord is the value under z/used, from apply level 10. It has at most one entry per UTC day, oldest first.
 type UsedRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1245,7 +1609,7 @@ type UsedRecord struct {
 
 func (x *UsedRecord) Reset() {
 	*x = UsedRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1621,7 @@ func (x *UsedRecord) String() string {
 func (*UsedRecord) ProtoMessage() {}
 
 func (x *UsedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1634,7 @@ func (x *UsedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
 func (*UsedRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UsedRecord) GetDays() []*DayUsed {
@@ -1294,7 +1658,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1670,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1683,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -1373,7 +1737,7 @@ type ServerRecord struct {
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1749,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1762,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -1461,7 +1825,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1837,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1850,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -1607,7 +1971,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1983,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1996,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -1724,7 +2088,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1736,7 +2100,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1749,7 +2113,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -1794,7 +2158,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +2170,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +2183,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -1892,7 +2256,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +2268,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2281,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -1972,7 +2336,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2348,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2361,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -2046,7 +2410,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +2422,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2071,7 +2435,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -2099,7 +2463,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x11dfs/v1/load.proto\"\xcd\x06\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/quota.proto\"\xe1\x06\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -2135,7 +2499,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\vdefault_acl\x18\x1d \x01(\fR\n" +
 	"defaultAcl\x12\x14\n" +
 	"\x05flags\x18\x1e \x01(\rR\x05flags\x12\x18\n" +
-	"\aguarded\x18\x1f \x01(\bR\aguarded\"2\n" +
+	"\aguarded\x18\x1f \x01(\bR\aguarded\x12\x12\n" +
+	"\x04home\x18  \x01(\x04R\x04home\"2\n" +
 	"\x06Dentry\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\"\x1d\n" +
@@ -2207,7 +2572,32 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"E\n" +
 	"\x11ServerIndexRecord\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\x04R\x05after\"1\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\"\xe1\x02\n" +
+	"\rDirectorySums\x12\x16\n" +
+	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12.\n" +
+	"\x04link\x18\x02 \x01(\x0e2\x1a.dfs.v1.DirectorySums.LinkR\x04link\x12\x14\n" +
+	"\x05names\x18\x03 \x01(\x03R\x05names\x12 \n" +
+	"\vdirectories\x18\x04 \x01(\x03R\vdirectories\x12\x14\n" +
+	"\x05files\x18\x05 \x01(\x03R\x05files\x12\x16\n" +
+	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x14\n" +
+	"\x05space\x18\a \x01(\x03R\x05space\x12\x19\n" +
+	"\btoo_deep\x18\b \x01(\x03R\atooDeep\x12\x16\n" +
+	"\x06height\x18\t \x01(\rR\x06height\x12+\n" +
+	"\x06limits\x18\n" +
+	" \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\",\n" +
+	"\x04Link\x12\t\n" +
+	"\x05ADDED\x10\x00\x12\f\n" +
+	"\bTOO_DEEP\x10\x01\x12\v\n" +
+	"\aREMOVED\x10\x02\"#\n" +
+	"\rDirectoryName\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\"$\n" +
+	"\fFurtherNames\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\"\x1f\n" +
+	"\tQuotaMark\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\"?\n" +
+	"\vCountRecord\x12\x1a\n" +
+	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\"1\n" +
 	"\n" +
 	"UsedRecord\x12#\n" +
 	"\x04days\x18\x01 \x03(\v2\x0f.dfs.v1.DayUsedR\x04days\"\xa4\x01\n" +
@@ -2304,45 +2694,55 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_state_proto_rawDescData
 }
 
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_dfs_v1_state_proto_goTypes = []any{
-	(*Inode)(nil),              // 0: dfs.v1.Inode
-	(*Dentry)(nil),             // 1: dfs.v1.Dentry
-	(*Xattr)(nil),              // 2: dfs.v1.Xattr
-	(*ChunkRef)(nil),           // 3: dfs.v1.ChunkRef
-	(*ChunkRecord)(nil),        // 4: dfs.v1.ChunkRecord
-	(*Garbage)(nil),            // 5: dfs.v1.Garbage
-	(*Truncation)(nil),         // 6: dfs.v1.Truncation
-	(*SessionRecord)(nil),      // 7: dfs.v1.SessionRecord
-	(*NonceRecord)(nil),        // 8: dfs.v1.NonceRecord
-	(*CachedReply)(nil),        // 9: dfs.v1.CachedReply
-	(*FileLocks)(nil),          // 10: dfs.v1.FileLocks
-	(*HeldLock)(nil),           // 11: dfs.v1.HeldLock
-	(*LockMark)(nil),           // 12: dfs.v1.LockMark
-	(*ClockRecord)(nil),        // 13: dfs.v1.ClockRecord
-	(*ServerIndexRecord)(nil),  // 14: dfs.v1.ServerIndexRecord
-	(*UsedRecord)(nil),         // 15: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 16: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 17: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 18: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 19: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 20: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 21: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 22: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 23: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 24: dfs.v1.TokenRecord.Joined
-	(*DayUsed)(nil),            // 25: dfs.v1.DayUsed
+	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
+	(*Inode)(nil),              // 1: dfs.v1.Inode
+	(*Dentry)(nil),             // 2: dfs.v1.Dentry
+	(*Xattr)(nil),              // 3: dfs.v1.Xattr
+	(*ChunkRef)(nil),           // 4: dfs.v1.ChunkRef
+	(*ChunkRecord)(nil),        // 5: dfs.v1.ChunkRecord
+	(*Garbage)(nil),            // 6: dfs.v1.Garbage
+	(*Truncation)(nil),         // 7: dfs.v1.Truncation
+	(*SessionRecord)(nil),      // 8: dfs.v1.SessionRecord
+	(*NonceRecord)(nil),        // 9: dfs.v1.NonceRecord
+	(*CachedReply)(nil),        // 10: dfs.v1.CachedReply
+	(*FileLocks)(nil),          // 11: dfs.v1.FileLocks
+	(*HeldLock)(nil),           // 12: dfs.v1.HeldLock
+	(*LockMark)(nil),           // 13: dfs.v1.LockMark
+	(*ClockRecord)(nil),        // 14: dfs.v1.ClockRecord
+	(*ServerIndexRecord)(nil),  // 15: dfs.v1.ServerIndexRecord
+	(*DirectorySums)(nil),      // 16: dfs.v1.DirectorySums
+	(*DirectoryName)(nil),      // 17: dfs.v1.DirectoryName
+	(*FurtherNames)(nil),       // 18: dfs.v1.FurtherNames
+	(*QuotaMark)(nil),          // 19: dfs.v1.QuotaMark
+	(*CountRecord)(nil),        // 20: dfs.v1.CountRecord
+	(*UsedRecord)(nil),         // 21: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 22: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 23: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 24: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 25: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 26: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 27: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 28: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 29: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 30: dfs.v1.TokenRecord.Joined
+	(*QuotaLimits)(nil),        // 31: dfs.v1.QuotaLimits
+	(*DayUsed)(nil),            // 32: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
-	11, // 0: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
-	11, // 1: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	25, // 2: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	24, // 3: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	4,  // [4:4] is the sub-list for method output_type
-	4,  // [4:4] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	12, // 0: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
+	12, // 1: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
+	0,  // 2: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
+	31, // 3: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	32, // 4: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	30, // 5: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	6,  // [6:6] is the sub-list for method output_type
+	6,  // [6:6] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
@@ -2351,18 +2751,20 @@ func file_dfs_v1_state_proto_init() {
 		return
 	}
 	file_dfs_v1_load_proto_init()
+	file_dfs_v1_quota_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   25,
+			NumEnums:      1,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_dfs_v1_state_proto_goTypes,
 		DependencyIndexes: file_dfs_v1_state_proto_depIdxs,
+		EnumInfos:         file_dfs_v1_state_proto_enumTypes,
 		MessageInfos:      file_dfs_v1_state_proto_msgTypes,
 	}.Build()
 	File_dfs_v1_state_proto = out.File

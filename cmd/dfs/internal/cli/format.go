@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/bits"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -14,43 +13,10 @@ import (
 
 // HumanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple
 // without decimals, anything else with one decimal, rounded half up, and a space before the letter.
-func HumanSize(n int64) string { return binarySize(n, 1, "") }
+func HumanSize(n int64) string { return wording.HadoopSize(n, 1, "") }
 
 // ByteDesc prints a byte count as `hdfs dfsadmin -report` does: two decimals and the unit B.
-func ByteDesc(n int64) string { return binarySize(n, 2, "B") }
-
-// binarySize is Hadoop's TraditionalBinaryPrefix.long2String.
-func binarySize(n int64, decimals int, unit string) string {
-	sign := ""
-	u := uint64(n)
-	if n < 0 {
-		sign, u = "-", -u
-	}
-	if u < 1024 {
-		if unit != "" {
-			unit = " " + unit
-		}
-		return sign + strconv.FormatUint(u, 10) + unit
-	}
-	const letters = "KMGTPE"
-	i := (bits.Len64(u) - 1) / 10
-	if u&(1<<(10*i)-1) == 0 {
-		return fmt.Sprintf("%s%d %c%s", sign, u>>(10*i), letters[i-1], unit)
-	}
-	pow := uint64(1)
-	for range decimals {
-		pow *= 10
-	}
-	// u * pow / 2^(10i), rounded half up, in 128 bits.
-	hi, lo := bits.Mul64(u, pow)
-	lo, carry := bits.Add64(lo, 1<<(10*i-1), 0)
-	hi += carry
-	scaled := hi<<(64-10*i) | lo>>(10*i)
-	if scaled == 1024*pow && i < len(letters) { // rounds up to the next letter
-		return fmt.Sprintf("%s1 %c%s", sign, letters[i], unit)
-	}
-	return fmt.Sprintf("%s%d.%0*d %c%s", sign, scaled/pow, decimals, scaled%pow, letters[i-1], unit)
-}
+func ByteDesc(n int64) string { return wording.HadoopSize(n, 2, "B") }
 
 // SizeText formats n as a plain number, or with a unit if human is set.
 func SizeText(n int64, human bool) string {

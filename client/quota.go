@@ -1,0 +1,95 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// NoLimit is the value of a limit that is not set.
+const NoLimit = -1
+
+// Quota is a directory's limits, and what is charged against them.
+type Quota struct {
+	Path       string
+	NameLimit  int64 // on the names below the directory, plus its own; or NoLimit
+	Names      int64
+	SpaceLimit int64 // on the lengths of the files below it, each times its replication, in bytes; or NoLimit
+	Space      int64
+	// Counting means that the cluster is still counting its files after an upgrade or a restore.
+	// Names and Space are then too low, and the limits are not enforced.
+	Counting bool
+}
+
+func quotaOf(m *dfsv1.Quota) Quota {
+	q := Quota{Path: string(m.GetPath()), NameLimit: NoLimit, Names: m.GetNames(), SpaceLimit: NoLimit, Space: m.GetSpace(), Counting: m.GetCounting()}
+	if l := m.GetLimits(); l != nil && l.Names != nil {
+		q.NameLimit = l.GetNames()
+	}
+	if l := m.GetLimits(); l != nil && l.Space != nil {
+		q.SpaceLimit = l.GetSpace()
+	}
+	return q
+}
+
+func quotasOf(list []*dfsv1.Quota) (quotas []Quota) {
+	for _, m := range list {
+		quotas = append(quotas, quotaOf(m))
+	}
+	return quotas
+}
+
+// QuotaChange has new limits for a directory. A nil field keeps that limit, and NoLimit clears it.
+type QuotaChange struct {
+	Names *int64 // at least 1
+	Space *int64 // bytes
+}
+
+// SetQuota changes a directory's limits. Only an administrator may. A limit below the present use
+// is accepted, and stops further growth.
+func (c *Client) SetQuota(ctx context.Context, path string, change QuotaChange) error {
+	r, err := ref(ctx, path, false)
+	if err == nil {
+		limits := &dfsv1.QuotaLimits{Names: change.Names, Space: change.Space}
+		_, err = ask(ctx, c, dfsv1.MasterClient.SetQuota, &dfsv1.SetQuotaRequest{Caller: c.caller, Ref: r, Limits: limits})
+	}
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		err = dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them")
+	}
+	return pathErr("setquota", path, err)
+}
+
+// Quotas returns the quotas of all directories, in no particular order. Only an administrator may.
+func (c *Client) Quotas(ctx context.Context) (all []Quota, err error) {
+	for after := uint64(0); ; {
+		reply, err := ask(ctx, c, dfsv1.MasterClient.ListQuotas, &dfsv1.ListQuotasRequest{After: after})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, quotasOf(reply.GetQuotas())...)
+		if after = reply.GetNext(); after == 0 {
+			return all, nil
+		}
+	}
+}
+
+// QuotaAt returns, for names and for space, the limit that leaves a file or directory the least.
+// The two may be those of different directories at or above it, so Path is empty.
+func (c *Client) QuotaAt(ctx context.Context, path string) (Quota, error) {
+	r, err := ref(ctx, path, false)
+	if err != nil {
+		return Quota{}, pathErr("quota", path, err)
+	}
+	reply, err := ask(ctx, c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{Caller: c.caller, Ref: r})
+	return quotaOf(reply.GetQuota()), pathErr("quota", path, err)
+}
+
+// StatFS returns the results of Client.StatFS and Client.QuotaAt.
+func (t Inodes) StatFS(ctx context.Context, who Caller, inode dfs.InodeID) (FSStats, Quota, error) {
+	req := &dfsv1.StatFsRequest{AwaitChunkservers: true, Caller: callerMessage(who), Ref: inodeRef(inode)}
+	reply, err := ask(ctx, t.c, dfsv1.MasterClient.StatFs, req)
+	return statsOf(reply), quotaOf(reply.GetQuota()), err
+}

@@ -1,0 +1,369 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/planted"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// ledger updates the directories' sums after a command has run (docs/design/quotas.md). It compares
+// the names and inodes that the command has written with the stored ones, so no operation needs to
+// know about sums. Like the helpers in sums.go, it leaves storage errors in txn.err.
+type ledger struct {
+	t     *txn
+	rules quotaRules
+
+	changes        []fileChange // of all but directories
+	removed, added []dirName
+	deleted        []dfs.InodeID // inodes that no longer exist
+
+	pendingIn dfs.InodeID // the directory whose sums lack pending
+	pending   Sums
+	growth    []growth // of directories with limits, by the changes that a quota may refuse
+}
+
+// fileChange is a name that a file has gained or lost. If names is 0, its inode has changed.
+type fileChange struct {
+	file, dir dfs.InodeID
+	names     int64
+}
+
+// dirName is a name of a directory.
+type dirName struct {
+	dir, parent dfs.InodeID
+	name        string
+}
+
+type growth struct {
+	dir dfs.InodeID
+	Sums
+}
+
+// beginLedger returns the transaction's ledger, emptied.
+func (t *txn) beginLedger(rules quotaRules) *ledger {
+	l := &t.ledger
+	*l = ledger{
+		t: t, rules: rules,
+		changes: l.changes[:0], removed: l.removed[:0], added: l.added[:0], deleted: l.deleted[:0], growth: l.growth[:0],
+	}
+	return l
+}
+
+// account updates the sums for the changes that the running command has made.
+func (l *ledger) account() error {
+	l.collect()
+	slices.SortStableFunc(l.changes, func(a, b fileChange) int { return cmp.Or(cmp.Compare(a.file, b.file), cmp.Compare(a.names, b.names)) })
+	for rest := l.changes; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].file == rest[0].file {
+			n++
+		}
+		l.accountFile(rest[0].file, rest[:n])
+		rest = rest[n:]
+	}
+	l.flush()
+	// One command can move a directory into one that was below it. The sums form a tree at every
+	// step only if all directories are detached before any is attached.
+	for _, d := range l.removed {
+		if !planted.Bug("a directory is attached before it is detached") || !slices.ContainsFunc(l.added, func(a dirName) bool { return a.dir == d.dir }) {
+			l.detach(d.dir)
+		}
+	}
+	for _, d := range l.added {
+		if err := l.attach(d); err != nil {
+			return err
+		}
+	}
+	for _, d := range l.removed {
+		s := l.t.sums(d.dir)
+		if s.parent != 0 {
+			continue // it has moved
+		}
+		l.t.dirty.set(appendDirNameKey(nil, d.dir), nil)
+		if l.inode(d.dir, l.t.load).Nlink == 0 {
+			s.parent, s.link = l.t.quotaAbove(d.parent), dfsv1.DirectorySums_REMOVED
+			l.t.setSums(d.dir, s)
+		}
+	}
+	for _, id := range l.deleted {
+		l.forget(id)
+	}
+	return l.t.err
+}
+
+// collect lists the command's changes that concern the sums.
+func (l *ledger) collect() {
+	t := l.t
+	progress := t.count()
+	for _, c := range t.dirty.list {
+		if c.key[0] != kindDentry && c.key[0] != kindInode {
+			continue
+		}
+		t.buf = append(t.buf[:0], c.key...)
+		id := dfs.InodeID(binary.BigEndian.Uint64(t.buf[prefixLen:]))
+		switch n, _ := c.value.(*namespace.Inode); {
+		case c.key[0] == kindDentry:
+			if progress.GetComplete() || c.key <= string(progress.GetAfter()) || planted.Bug("names are counted twice") {
+				old, _ := t.stored(t.buf)
+				if old != c.value {
+					l.collectName(id, c.key[prefixLen+8:], old, -1)
+					l.collectName(id, c.key[prefixLen+8:], c.value, +1)
+				}
+			}
+		case n == nil:
+			l.deleted = append(l.deleted, id)
+		case n.Home != 0:
+			l.changes = append(l.changes, fileChange{file: id})
+		}
+	}
+}
+
+// collectName lists a directory entry that was added (+1) or removed (-1), unless it is nil.
+func (l *ledger) collectName(parent dfs.InodeID, name string, entry any, names int64) {
+	switch d, ok := entry.(namespace.Dentry); {
+	case !ok:
+	case d.Type != namespace.TypeDir:
+		l.changes = append(l.changes, fileChange{d.Inode, parent, names})
+	case names < 0:
+		l.removed = append(l.removed, dirName{d.Inode, parent, name})
+	default:
+		l.added = append(l.added, dirName{d.Inode, parent, name})
+	}
+}
+
+// inode returns an inode as load finds it, or a zero one. Unlike reader.inode, it leaves no trace
+// in the command's dependencies.
+func (l *ledger) inode(id dfs.InodeID, load func(key []byte) (any, error)) *namespace.Inode {
+	l.t.buf = appendInodeKey(l.t.buf[:0], id)
+	if v, _ := load(l.t.buf); v != nil {
+		return v.(*namespace.Inode)
+	}
+	return &namespace.Inode{}
+}
+
+// accountFile accounts for all changes of one file. Removed names come before added ones.
+func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
+	old, n := l.inode(id, l.t.stored), l.inode(id, l.t.load)
+	was := old.Home
+	if old.Nlink == 0 {
+		was = 0
+	}
+	charge := chargeOf(n)
+	if n.Nlink == 0 || planted.Bug("a change of replication is not accounted") && n.Length == old.Length && was != 0 {
+		charge = chargeOf(old)
+	}
+	l.add(was, charge.plus(chargeOf(old).negated()), l.rules.limitsSizes)
+
+	home := was
+	for _, c := range changes {
+		l.add(c.dir, Sums{Names: c.names}, true)
+		switch {
+		case c.names > 0 && home == 0:
+			home = c.dir
+		case c.names > 0 || c.names < 0 && old.Nlink > 1 && l.t.furtherNames(id, c.dir) > 0:
+			l.t.addFurtherNames(id, c.dir, c.names)
+		case c.names < 0 && !(old.Nlink > 1 && planted.Bug("a file keeps its home")):
+			home = 0
+		}
+	}
+	inherits := home == 0 && was != 0 && old.Nlink > 1 // a removal is not refused for where the file's other names are
+	if inherits {
+		home = l.takeFurtherName(id)
+	}
+	if home != was {
+		l.add(was, charge.negated(), true)
+		l.add(home, charge, !inherits)
+	}
+	switch deleted, created := n.Mode == 0, old.Mode == 0; {
+	case n.Nlink > 0:
+		l.setHome(id, n, home)
+	case created: // the command has set its home to the directory in which it began
+		l.setHome(id, n, l.t.quotaAbove(n.Home))
+	case old.Nlink > 0 && !deleted:
+		l.setHome(id, n, l.t.quotaAbove(was))
+	}
+}
+
+func (l *ledger) setHome(id dfs.InodeID, n *namespace.Inode, home dfs.InodeID) {
+	if n.Home != home {
+		moved := *n
+		moved.Home = home
+		l.t.SetInode(id, moved)
+	}
+}
+
+// furtherNames returns how many names a file has in a directory, apart from the one in its home.
+func (r *reader) furtherNames(file, dir dfs.InodeID) int64 {
+	v, _ := r.load(appendFurtherKey(nil, file, dir))
+	further, _ := v.(*dfsv1.FurtherNames)
+	return further.GetCount()
+}
+
+func (t *txn) addFurtherNames(file, dir dfs.InodeID, n int64) {
+	if n += t.furtherNames(file, dir); n > 0 {
+		t.dirty.set(appendFurtherKey(nil, file, dir), &dfsv1.FurtherNames{Count: n})
+	} else {
+		t.dirty.set(appendFurtherKey(nil, file, dir), nil)
+	}
+}
+
+// takeFurtherName removes the first of a file's further names, and returns its directory, or 0 if
+// there is none. The command must not have added any, because a scan would not see them.
+func (l *ledger) takeFurtherName(file dfs.InodeID) (dir dfs.InodeID) {
+	_ = l.t.scanIDs(appendID(nil, kindFurther, uint64(file)), 0, func(id uint64, _ any) bool {
+		if l.t.furtherNames(file, dfs.InodeID(id)) > 0 {
+			dir = dfs.InodeID(id)
+		}
+		return dir == 0
+	})
+	if dir != 0 {
+		l.t.addFurtherNames(file, dir, -1)
+	}
+	return dir
+}
+
+// add adds to the sums of a directory and its ancestors. Consecutive calls for one directory are
+// stored together by flush. limited says whether a quota may refuse the addition.
+func (l *ledger) add(dir dfs.InodeID, delta Sums, limited bool) {
+	if dir == 0 || delta == (Sums{}) {
+		return
+	}
+	if dir != l.pendingIn {
+		l.flush()
+	}
+	if limited {
+		l.pendingIn, l.pending = dir, l.pending.plus(delta)
+	} else {
+		l.propagate(dir, delta, 0, false)
+	}
+}
+
+func (l *ledger) flush() {
+	if l.pending != (Sums{}) {
+		l.propagate(l.pendingIn, l.pending, 0, true)
+	}
+	l.pendingIn, l.pending = 0, Sums{}
+}
+
+// propagate stores an addition in a directory and its ancestors. If it is a directory, height is
+// its number of levels.
+func (l *ledger) propagate(dir dfs.InodeID, delta Sums, height uint32, limited bool) {
+	for at, s := range l.t.chain(dir) {
+		s.Sums = s.plus(delta)
+		if height > 0 {
+			s.height = max(s.height, height)
+			height++
+		} else if s.Directories == 0 {
+			s.height = 0
+		}
+		l.t.setSums(at, s)
+		if s.limits == nil || !limited {
+			continue
+		}
+		i := slices.IndexFunc(l.growth, func(g growth) bool { return g.dir == at })
+		if i < 0 {
+			i, l.growth = len(l.growth), append(l.growth, growth{dir: at})
+		}
+		l.growth[i].Sums = l.growth[i].plus(delta)
+	}
+}
+
+// detach takes a directory out of its ancestors' sums.
+func (l *ledger) detach(dir dfs.InodeID) {
+	s := l.t.sums(dir)
+	l.propagate(s.parent, s.charge().negated(), 0, true)
+	s.parent, s.link = 0, dfsv1.DirectorySums_ADDED
+	l.t.setSums(dir, s)
+}
+
+// attach adds a directory to the sums of its new ancestors. It returns ErrTooBig if the command may
+// be refused and would make the tree too deep.
+func (l *ledger) attach(d dirName) error {
+	s := l.t.sums(d.dir)
+	height := s.height + 1
+	depth := height - 1
+	for range l.t.chain(d.parent) {
+		depth++
+	}
+	s.parent, s.link = d.parent, dfsv1.DirectorySums_ADDED
+	switch {
+	case depth > maxMovedDepth && l.rules.limitsNames:
+		return dfserr.Errorf(dfserr.ErrTooBig, "%q would make the tree %d levels deep, the limit is %d", d.name, depth, maxMovedDepth)
+	case depth > maxSummedDepth:
+		s.link, height = dfsv1.DirectorySums_TOO_DEEP, 0
+	}
+	l.t.setSums(d.dir, s)
+	l.t.dirty.set(appendDirNameKey(nil, d.dir), &dfsv1.DirectoryName{Name: []byte(d.name)})
+	l.propagate(d.parent, s.charge(), height, true)
+	return nil
+}
+
+// forget deletes the records of an inode that no longer exists.
+func (l *ledger) forget(id dfs.InodeID) {
+	if !l.inode(id, l.t.stored).IsDir() {
+		return
+	}
+	if l.t.sums(id).limits != nil {
+		l.t.dirty.set(appendQuotaKey(nil, id), nil)
+	}
+	l.t.dirty.set(appendSumsKey(nil, id), nil)
+}
+
+// beginCount runs when the level reaches LevelQuotas. A new file system needs no first count.
+func (t *txn) beginCount() error {
+	totals, err := t.Totals()
+	if err == nil && totals.Inodes == 1 {
+		t.dirty.set(keyCount, &dfsv1.CountRecord{Complete: true})
+	}
+	return err
+}
+
+// countNames adds the next directory entries to the sums. Result.More says that some are left.
+func (o op) countNames() (*dfsv1.Result, error) {
+	t := o.t
+	if !t.rules.sums {
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "count names: the apply level is below %d", LevelQuotas)
+	}
+	progress := t.count()
+	if progress.GetComplete() {
+		return &dfsv1.Result{}, nil
+	}
+	prefix, next := []byte{kindDentry, '/'}, &dfsv1.CountRecord{Complete: true}
+	var after []byte
+	if progress != nil {
+		after = progress.GetAfter()[prefixLen:]
+	}
+	l := t.beginLedger(quotaRules{})
+	err := t.scan(prefix, after, func(suffix []byte, value any) bool {
+		l.countName(dfs.InodeID(binary.BigEndian.Uint64(suffix)), suffix[8:], value.(namespace.Dentry))
+		if len(t.dirty.list) >= maxCountKeys || t.dirty.bytes >= maxCountBytes {
+			next = &dfsv1.CountRecord{After: slices.Concat(prefix, suffix)}
+		}
+		return next.GetComplete()
+	})
+	l.flush()
+	t.dirty.set(keyCount, next)
+	return &dfsv1.Result{More: !next.GetComplete()}, err
+}
+
+// countName adds an existing directory entry to the sums.
+func (l *ledger) countName(parent dfs.InodeID, name []byte, d namespace.Dentry) {
+	if d.Type == namespace.TypeDir {
+		l.flush()
+		_ = l.attach(dirName{d.Inode, parent, string(name)}) // the count's rules refuse nothing
+		return
+	}
+	l.add(parent, Sums{Names: 1}, true)
+	if n := l.inode(d.Inode, l.t.load); n.Home != 0 {
+		l.t.addFurtherNames(d.Inode, parent, 1)
+	} else {
+		l.add(parent, chargeOf(n), true)
+		l.setHome(d.Inode, n, parent)
+	}
+}

@@ -1,0 +1,342 @@
+package fsm
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/planted"
+	"dfs/internal/wording"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Quotas limit the sums of directories (docs/design/quotas.md). They never refuse a removal, or a
+// change that a client has already acknowledged to a program.
+
+// quotaRules say which effects of a command a quota may refuse.
+type quotaRules struct {
+	limitsNames bool // new and moved names, with the files and trees that they bring
+	limitsSizes bool // changes of a file's length or replication
+}
+
+func (t *txn) quotaRulesOf(cmd *dfsv1.Command) quotaRules {
+	switch c := cmd.GetOp().(type) {
+	case *dfsv1.Command_Create, *dfsv1.Command_Rename, *dfsv1.Command_Link, *dfsv1.Command_Batch, *dfsv1.Command_SetAttr:
+		return quotaRules{true, true}
+	case *dfsv1.Command_CommitLength: // it may carry a rename
+		return quotaRules{limitsNames: true}
+	case *dfsv1.Command_Truncate: // it also records what has been written to an open tail
+		grows := c.Truncate.GetLength() > cmd.GetTailLength()
+		return quotaRules{grows, grows}
+	case *dfsv1.Command_WriteInline:
+		fresh := !t.awaitsWriteBack(cmd, dfs.InodeID(c.WriteInline.GetInode()))
+		return quotaRules{fresh, fresh}
+	case *dfsv1.Command_ChangeNames:
+		return quotaRules{limitsNames: planted.Bug("a quota refuses write-back changes")}
+	}
+	return quotaRules{}
+}
+
+// awaitsWriteBack reports whether the command's session has recently created a file by write-back,
+// and may have acknowledged its first bytes by itself.
+func (t *txn) awaitsWriteBack(cmd *dfsv1.Command, id dfs.InodeID) bool {
+	v, _ := t.stored(appendInodeKey(nil, id))
+	if n, _ := v.(*namespace.Inode); n == nil || !n.Awaits {
+		return false
+	}
+	s, _ := t.Session(dfs.SessionID(cmd.GetHeader().GetSession()))
+	return slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan })
+}
+
+// dispatchAndAccount runs a command, updates the sums and checks the quotas.
+func (t *txn) dispatchAndAccount(cmd *dfsv1.Command) (*dfsv1.Result, error) {
+	res, err := t.dispatch(cmd)
+	if err != nil || !t.rules.sums || len(t.held) > 0 || cmd.GetCountNames() != nil {
+		return res, err
+	}
+	l := t.beginLedger(t.quotaRulesOf(cmd))
+	if err := l.account(); err != nil || !t.count().GetComplete() {
+		return res, err
+	}
+	within := string(cmd.GetHeader().GetCaller().GetWithin())
+	for _, g := range l.growth {
+		s := t.sums(g.dir)
+		if l.rules.limitsNames {
+			if err := t.checkGrowth(within, g, &s); err != nil {
+				return nil, err
+			}
+		}
+		res.NearQuota = res.NearQuota || cmd.GetChangeNames() != nil && (g.Names > 0 || g.Space > 0) && s.nearLimit()
+	}
+	if len(t.newChunks) == 0 {
+		return res, nil
+	}
+	err = t.checkNewChunk(cmd, within, res)
+	if errors.Is(err, dfserr.ErrQuota) && cmd.GetCreate().GetWantChunk() {
+		// The file is still created, and the client gets the error when it asks for the chunk.
+		t.discard()
+		cmd = proto.CloneOf(cmd)
+		cmd.GetCreate().WantChunk = false
+		return t.dispatchAndAccount(cmd)
+	}
+	return res, err
+}
+
+// namesLeft and spaceLeft return how much a directory may still grow. The result is negative if it
+// is over its limit.
+func (s *dirSums) namesLeft() int64 {
+	if s.limits == nil || s.limits.Names == nil {
+		return math.MaxInt64
+	}
+	return s.limits.GetNames() - s.Names - 1
+}
+
+func (s *dirSums) spaceLeft() int64 {
+	if s.limits == nil || s.limits.Space == nil {
+		return math.MaxInt64
+	}
+	return s.limits.GetSpace() - max(s.Space, s.Length) // Space overflows for the longest sparse files
+}
+
+func (s *dirSums) nearLimit() bool {
+	return s.namesLeft() < delegationNames || s.spaceLeft() < delegationSpace
+}
+
+// nearQuota reports whether a directory is too close to a limit to be delegated. parent is its
+// parent, which the sums of a new directory do not name yet.
+func (r *reader) nearQuota(dir, parent dfs.InodeID) bool {
+	if r.sums(dir).parent == 0 {
+		dir = parent
+	}
+	for _, s := range r.chain(dir) {
+		if s.nearLimit() {
+			return r.count().GetComplete()
+		}
+	}
+	return false
+}
+
+// checkGrowth returns an ErrQuota if a sum has grown, and is now beyond its limit.
+func (r *reader) checkGrowth(within string, g growth, s *dirSums) error {
+	switch {
+	case g.Names > 0 && s.namesLeft() < 0:
+		path, visible := r.quotaPath(within, g.dir)
+		if !visible {
+			return dfserr.Errorf(dfserr.ErrNameQuota, "The NameSpace quota (directories and files) of a directory outside %s is exceeded", path)
+		}
+		return dfserr.Errorf(dfserr.ErrNameQuota, "The NameSpace quota (directories and files) of directory %s is exceeded: quota=%d file count=%d",
+			path, s.limits.GetNames(), s.Names+1)
+	case (g.Space > 0 || g.Length > 0 && s.Space < s.Length) && s.spaceLeft() < 0:
+		return r.spaceExceeded(within, g.dir, s, 0)
+	}
+	return nil
+}
+
+// spaceExceeded returns the error for a directory that has no space for more bytes.
+func (r *reader) spaceExceeded(within string, dir dfs.InodeID, s *dirSums, more int64) error {
+	path, visible := r.quotaPath(within, dir)
+	if !visible {
+		return dfserr.Errorf(dfserr.ErrSpaceQuota, "The DiskSpace quota of a directory outside %s is exceeded", path)
+	}
+	return dfserr.Errorf(dfserr.ErrSpaceQuota, "%s", wording.SpaceQuotaExceeded(path, s.limits.GetSpace(), max(s.Space, s.Length)+more))
+}
+
+// quotaPath returns a directory's path for a message. If the caller is confined to a directory that
+// does not contain it, quotaPath returns that one and false.
+func (r *reader) quotaPath(within string, dir dfs.InodeID) (path string, visible bool) {
+	b, ok := r.pathOf(dir)
+	if !ok {
+		b = []byte("(removed)")
+	}
+	if visible = within == "" || strings.HasPrefix(string(b)+"/", within+"/"); !visible {
+		b = []byte(within)
+	}
+	return strings.ToValidUTF8(string(b[:min(len(b), dfs.PathMax)]), "\uFFFD"), visible
+}
+
+// checkNewChunk returns ErrSpaceQuota if a create or an AddChunk has given a file a chunk whose
+// first byte does not fit.
+func (t *txn) checkNewChunk(cmd *dfsv1.Command, within string, res *dfsv1.Result) error {
+	id, index := dfs.InodeID(res.GetAttr().GetInode()), cmd.GetAddChunk().GetIndex()
+	if cmd.GetAddChunk() == nil && cmd.GetCreate() == nil || index == 0 && t.awaitsWriteBack(cmd, id) {
+		return nil
+	}
+	n, err := namespace.Get(t, id)
+	if err != nil || n.Nlink == 0 && planted.Bug("a file without a name is not limited") {
+		return err
+	}
+	// The first chunk also takes what an inline file is about to grow by.
+	first := max(index<<n.ChunkSizeLog2, int64(len(res.GetChunks()[0].GetSeed())))
+	return t.checkLength(within, &n, max(n.Length, first+1), false)
+}
+
+// checkLength returns ErrSpaceQuota if a file cannot have a length. Unless always is set, it
+// accepts any length that the sums include already.
+func (r *reader) checkLength(within string, n *namespace.Inode, length int64, always bool) error {
+	charged := n.Length
+	if n.Nlink == 0 {
+		charged = 0
+	}
+	for dir, hops := n.Home, 0; dir != 0 && hops < 2*maxSummedDepth; hops++ {
+		s := r.sums(dir)
+		more := min(length-charged, math.MaxInt64/(2*dfs.MaxReplication)) * Copies(n)
+		if (more > 0 || always) && more > s.spaceLeft() {
+			return r.spaceExceeded(within, dir, &s, more)
+		}
+		if dir = s.addedTo(); s.link == dfsv1.DirectorySums_REMOVED {
+			dir, charged = s.parent, 0
+		}
+	}
+	return r.err
+}
+
+// CheckReopen returns ErrSpaceQuota if a file with a closed tail is below a directory that is over
+// its limit. Writers could otherwise fill the last chunk of every file there.
+func (v *View) CheckReopen(id dfs.InodeID, within string) error {
+	n, err := v.inode(id)
+	if err != nil || n == nil || n.TailOpen || !v.count().GetComplete() {
+		return err
+	}
+	return v.checkLength(within, n, n.Length, true)
+}
+
+// quotaAbove returns the directory whose quotas go on limiting what is removed from dir: the
+// nearest one with limits that is not removed itself. If there is none, it returns dir, which may
+// get a quota later.
+func (r *reader) quotaAbove(dir dfs.InodeID) dfs.InodeID {
+	nearest := dfs.InodeID(0)
+	for at, s := range r.chain(dir) {
+		if s.link == dfsv1.DirectorySums_REMOVED {
+			return s.parent
+		}
+		if s.limits != nil {
+			nearest = cmp.Or(nearest, at)
+		}
+	}
+	return cmp.Or(nearest, dir)
+}
+
+// CheckLimits returns ErrInvalid unless a SetQuotaRequest may have these limits.
+func CheckLimits(l *dfsv1.QuotaLimits) error {
+	switch {
+	case l == nil:
+	case l.Names != nil && l.GetNames() < 1 && l.GetNames() != -1:
+		return dfserr.Errorf(dfserr.ErrInvalid, "a quota of %d names: it must be at least 1, because the directory itself counts", l.GetNames())
+	case l.GetSpace() < -1:
+		return dfserr.Errorf(dfserr.ErrInvalid, "a quota of %d bytes: it must not be negative", l.GetSpace())
+	}
+	return nil
+}
+
+// setQuota changes a directory's limits.
+func (o op) setQuota(r *dfsv1.QuotaCommand) (*dfsv1.Result, error) {
+	if !o.t.rules.sums {
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them")
+	}
+	id := dfs.InodeID(r.GetInode())
+	n, err := namespace.Get(o.t, id)
+	if err == nil && !n.IsDir() {
+		err = dfserr.Errorf(dfserr.ErrNotDir, "inode %d", id)
+	}
+	if err := cmp.Or(err, CheckLimits(r.GetLimits())); err != nil {
+		return nil, err
+	}
+	s, limits := o.t.sums(id), &dfsv1.QuotaLimits{}
+	proto.Merge(limits, s.limits)
+	proto.Merge(limits, r.GetLimits())
+	if limits.GetNames() < 0 {
+		limits.Names = nil
+	}
+	if limits.GetSpace() < 0 {
+		limits.Space = nil
+	}
+	if s.limits = limits; limits.Names == nil && limits.Space == nil {
+		s.limits = nil
+		o.t.dirty.set(appendQuotaKey(nil, id), nil)
+	} else {
+		o.t.dirty.set(appendQuotaKey(nil, id), &dfsv1.QuotaMark{Path: r.GetPath()})
+	}
+	o.t.setSums(id, s)
+	return &dfsv1.Result{}, nil
+}
+
+// quota returns the limits with their use, or nil if there are none.
+func (s *dirSums) quota(counted bool) *dfsv1.Quota {
+	if s.limits == nil {
+		return nil
+	}
+	return &dfsv1.Quota{Limits: s.limits, Names: s.Names + 1, Space: s.Space, Counting: !counted}
+}
+
+// ResolveDir is Resolve for a directory. It returns ErrNotDir for anything else.
+func (v *View) ResolveDir(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
+	id, n, err := v.Resolve(c, ref)
+	if err == nil && !n.IsDir() {
+		err = dfserr.Errorf(dfserr.ErrNotDir, "inode %d", id)
+	}
+	return id, n, err
+}
+
+// Quotas calls fn with the quotas of the directories above after, by inode number, until it returns
+// false. It skips removed directories, and those that keep does not accept. keep sees no path.
+func (v *View) Quotas(after dfs.InodeID, keep func(*dfsv1.Quota) bool, fn func(dfs.InodeID, *dfsv1.Quota) bool) error {
+	counted := v.count().GetComplete()
+	err := v.scanIDs(keyQuotas, uint64(after), func(id uint64, mark any) bool {
+		s := v.sums(dfs.InodeID(id))
+		q := s.quota(counted)
+		if !keep(q) {
+			return true
+		}
+		var found bool
+		if q.Path, found = v.pathOf(dfs.InodeID(id)); !found {
+			if counted {
+				return true
+			}
+			q.Path = mark.(*dfsv1.QuotaMark).GetPath()
+		}
+		return fn(dfs.InodeID(id), q)
+	})
+	return cmp.Or(err, v.err)
+}
+
+// TightestQuota returns, for each kind of limit, the one that leaves a file or directory the least.
+// It returns nil if none applies. Of a directory above the one to which the caller is confined, it
+// reveals only what is left.
+func (v *View) TightestQuota(c namespace.Caller, ref namespace.Ref) (*dfsv1.Quota, error) {
+	dir, n, err := v.Resolve(c, ref)
+	if err != nil || !v.count().GetComplete() {
+		return nil, err
+	}
+	if !n.IsDir() {
+		dir = n.Home
+	}
+	confined, err := namespace.LimitOf(v, c)
+	if err != nil {
+		return nil, err
+	}
+	q := &dfsv1.Quota{Limits: &dfsv1.QuotaLimits{}}
+	names, space := int64(math.MaxInt64), int64(math.MaxInt64)
+	for at, s := range v.chain(dir) {
+		if s.namesLeft() < names {
+			if names, q.Limits.Names, q.Names = s.namesLeft(), s.limits.Names, s.Names+1; confined.Above(at) {
+				q.Limits.Names, q.Names = new(max(names, 0)), 0
+			}
+		}
+		if s.spaceLeft() < space {
+			if space, q.Limits.Space, q.Space = s.spaceLeft(), s.limits.Space, s.Space; confined.Above(at) {
+				q.Limits.Space, q.Space = new(max(space, 0)), 0
+			}
+		}
+	}
+	if q.Limits.Names == nil && q.Limits.Space == nil {
+		return nil, v.err
+	}
+	return q, v.err
+}
