@@ -10,6 +10,7 @@ import (
 	"dfs/master/authz"
 	"dfs/master/cluster"
 	"dfs/master/coherence"
+	"dfs/master/emptier"
 	"dfs/master/fsm"
 	"dfs/master/group"
 	"dfs/master/keys"
@@ -35,6 +36,7 @@ type leader struct {
 	authz    *authz.Authorizer
 	meta     *meta.Service
 	admin    *admin.Service
+	emptier *emptier.Emptier
 }
 
 // These functions select the service whose handler forward calls.
@@ -111,6 +113,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
+	l.emptier = emptier.New(&trashCalls{leader: l, master: m}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
 		l.replicas.ChunksMade(c.NewChunks)
 		l.meta.Changed(c)
@@ -127,6 +130,7 @@ func (l *leader) run() {
 	l.Go(l.group.Run)
 	l.Go(l.admin.Run)
 	l.Go(l.keys.Run)
+	l.Go(l.emptier.Run)
 	<-l.Context().Done()
 }
 

@@ -6,10 +6,12 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"time"
 
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/trash"
 )
 
 // fileStatus is the protocol's FileStatus.
@@ -180,7 +182,7 @@ func (q *request) home() string {
 func (q *request) homeDirectory(context.Context) error { return q.reply(object{"Path": q.home()}) }
 
 func (q *request) trashRoot(context.Context) error {
-	return q.reply(object{"Path": path.Join(q.home(), ".Trash")})
+	return q.reply(object{"Path": path.Join(q.home(), trash.Dir)})
 }
 
 func (q *request) space(ctx context.Context) error {
@@ -191,13 +193,18 @@ func (q *request) space(ctx context.Context) error {
 	return q.reply(object{"FsStatus": object{"capacity": s.Capacity, "used": s.Used, "remaining": s.Free}})
 }
 
-// serverDefaults reports the default replication and chunk size of dfs. The other values make a
+// serverDefaults reports the default replication, the chunk size and the trash interval. The other values make a
 // client behave as it does with HDFS.
-func (q *request) serverDefaults(context.Context) error {
+func (q *request) serverDefaults(ctx context.Context) error {
+	interval, err := q.FS.TrashInterval(ctx)
+	if err != nil {
+		return err
+	}
+	trashMinutes := int64((interval + time.Minute - 1) / time.Minute) // rounded up, because 0 turns the trash off
 	const crc32c, hot = 2, 7
 	return q.reply(object{"FsServerDefaults": object{
 		"replication": dfs.DefaultReplication, "blockSize": dfs.DefaultChunkSize, "checksumType": crc32c, "bytesPerChecksum": bytesPerCRC,
-		"writePacketSize": 64 << 10, "fileBufferSize": 4 << 10, "trashInterval": 0, "encryptDataTransfer": false, "keyProviderUri": "",
+		"writePacketSize": 64 << 10, "fileBufferSize": 4 << 10, "trashInterval": trashMinutes, "encryptDataTransfer": false, "keyProviderUri": "",
 		"defaultStoragePolicyId": hot,
 	}})
 }

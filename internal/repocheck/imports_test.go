@@ -38,6 +38,7 @@ func mayImport() map[string][]string {
 		"internal/claim":        {"proto/…"},
 		"internal/conf":         {},
 		"internal/quote":        {},
+		"internal/trash":        {},
 		"internal/logfile":      {},
 		"internal/accounts":     {},
 		"internal/aclspec":      {"client", "internal/accounts"},
@@ -75,6 +76,7 @@ func mayImport() map[string][]string {
 		// The services of a term, from the bottom up.
 		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
 		"master/gc":      {"master/term", "master/fsm", "master/session", "proto/…", "internal/…"},
+		"master/emptier": {"master/fsm", "proto/…", "internal/…"},
 		"master/group":   {"master/term", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master/members": {"master/term", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
 		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},

@@ -175,6 +175,6 @@ func (a *Service) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 	return &dfsv1.StatFsReply{
 		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes,
 		Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: a.MasterAddrs(), ClusterId: uint64(a.Cluster),
-		Level: a.Level, Acls: stats.ACLs,
+		Level: a.Level, Acls: stats.ACLs, TrashIntervalNs: a.cfg.Replicas.Settings().TrashInterval.Nanoseconds(),
 	}, nil
 }

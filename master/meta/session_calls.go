@@ -57,6 +57,21 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 	return reply, nil
 }
 
+// OpenOwnSession begins a session for a job of the leader, which must renew it in the session
+// table. It belongs to a member that no client can be.
+func (s *Service) OpenOwnSession(ctx context.Context, job string) (dfs.SessionID, error) {
+	member := dfs.MemberName("leader", job)
+	res, err := s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{
+		Client: member, TtlNs: s.sessionTTL.Nanoseconds(), Member: member,
+	}}})
+	if err != nil {
+		return 0, err
+	}
+	id := dfs.SessionID(res.GetSession())
+	s.sessions.Add(id, member)
+	return id, nil
+}
+
 // CloseSession ends a session, and releases its handles and locks.
 func (s *Service) CloseSession(ctx context.Context, r *dfsv1.CloseSessionRequest) (*dfsv1.CloseSessionReply, error) {
 	ctx, release := s.Detach(ctx) // with very many locks, this outlasts the call's deadline

@@ -29,6 +29,10 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		return cli.Failure(o.Shown, fs.ErrNotExist)
 	}
+	can, err := trashFor(ctx, sh)
+	if err != nil {
+		return err
+	}
 	return sh.EachOperand(ctx, args, false, missing, func(o shell.Operand) error {
 		if o.Path == "/" {
 			return cli.Failuref(o.Shown, "Operation not permitted: cannot remove the root directory")
@@ -36,15 +40,24 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 		if last := path.Base(o.Shown); last == "." || last == ".." {
 			return cli.Failuref(o.Shown, "Invalid argument: refusing to remove '%s'; specify the directory by its name", last)
 		}
+		if o.IsDir() && !recursive {
+			return cli.Failure(o.Shown, dfserr.ErrIsDir)
+		}
+		if can != nil {
+			switch to, err := can.put(ctx, o); {
+			case err != nil:
+				return cli.Failuref(o.Shown, "Failed to move to trash: %s. Consider using -skipTrash option", cli.Describe(err))
+			case to != "":
+				trashed(sh, o, to)
+				return nil
+			}
+		}
 		if !o.IsDir() {
 			if err := sh.FS.Remove(ctx, o.Path); err != nil {
 				return err
 			}
 			deleted(sh, o)
 			return nil
-		}
-		if !recursive {
-			return cli.Failure(o.Shown, dfserr.ErrIsDir)
 		}
 		if sh.Opts.On("safely") {
 			s, err := summarize(ctx, sh, o)
@@ -84,6 +97,16 @@ func deleted(sh *shell.Shell, o shell.Operand) {
 		return
 	}
 	sh.Printf("Deleted %s\n", o.Shown)
+}
+
+// trashed reports a move to the trash. Scripts get no text, because HDFS only logs the move.
+func trashed(sh *shell.Shell, o shell.Operand, to string) {
+	switch {
+	case sh.JSON:
+		sh.PrintJSON(map[string]string{"deleted": o.Shown, "trash": to})
+	case sh.Env.ErrIsTerminal:
+		sh.Notify("Moved %s to the trash at %s", o.Shown, to)
+	}
 }
 
 // confirm asks a question on standard error and reads the answer from standard input.

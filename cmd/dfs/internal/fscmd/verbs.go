@@ -20,12 +20,14 @@ func treeVerbs() []*shell.Verb {
 		{Name: "f", Long: "force", Help: "ignore paths that do not exist"},
 		{Name: "r", Long: "recursive", Help: "remove directories and their contents"},
 		{Name: "R", Help: "the same as -r"},
-		{Name: "skipTrash", Help: "ignored: dfs has no trash, and always deletes immediately"},
-		{Name: "safely", Help: "ask before removing more than 100 files"},
+		{Name: "skipTrash", Help: "delete immediately, even if the trash is on"},
+		{Name: "safely", Help: "ask before deleting more than 100 files for good"},
 	}
 	rm := &shell.Verb{
 		Name: "rm", Usage: "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", Short: "Remove files or directories",
-		Long: "With -r, the master removes a tree in one step, or not at all if you lack permission for any entry in it. Only a large tree takes several steps. " +
+		Long: "If the cluster setting trash_interval or the property fs.trash.interval is not 0, rm moves its operands to /user/NAME/.Trash/Current. " +
+"Otherwise it deletes them.\n\n" +
+"With -r, the master deletes a tree in one step, or not at all if you lack permission for any entry in it. Only a large tree takes several steps. " +
 			"The space is reclaimed in the background.",
 		Flags: rmFlags, Min: 1, PrintsJSON: true, Run: runRm,
 	}
@@ -42,6 +44,12 @@ func treeVerbs() []*shell.Verb {
 			Min:   1, Run: runMkdir,
 		},
 		rm, &rmr,
+		{
+			Name: "expunge", Usage: "[-immediate] [-fs <path>]", Short: "Delete the expired files in your trash",
+			Long: "The command deletes the checkpoints in /user/NAME/.Trash that are older than the trash interval, and renames Current to a new checkpoint. " +
+				"If the cluster setting trash_interval is not 0, the leader does this regularly for all users.",
+			Flags: []shell.Flag{{Name: "immediate", Help: "delete Current and all checkpoints, whatever their age"}}, Run: runExpunge,
+		},
 		{
 			Name: "rmdir", Usage: "[--ignore-fail-on-non-empty] <dir> ...", Short: "Remove empty directories",
 			Flags: []shell.Flag{{

@@ -1,0 +1,81 @@
+package fscmd
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"strconv"
+	"time"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/trash"
+)
+
+func runExpunge(ctx context.Context, sh *shell.Shell, args []string) error {
+	if len(args) > 0 {
+		return cli.Usagef("Too many arguments: expected 0 but got %d", len(args))
+	}
+	interval, err := trashInterval(ctx, sh)
+	if err != nil {
+		return err
+	}
+	root, err := trashRoot(sh)
+	if err != nil {
+		return err
+	}
+	info, err := openTrash(ctx, sh, root, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return cli.WithPath(root, err)
+	}
+	dir := shell.Operand{Shown: root, Path: root, Info: &info}
+	ctx = sh.PinnedContext(ctx, dir)
+	now, err := leaderTime(ctx, sh, root)
+	if err != nil {
+		return cli.WithPath(root, err)
+	}
+	entries, err := sh.List(ctx, dir)
+	if err != nil {
+		return err
+	}
+	immediate := sh.Opts.On("immediate")
+	return sh.EachItem(ctx, entries, nil, func(o shell.Operand) error {
+		at, isCheckpoint := trash.CheckpointTime(o.Base())
+		switch isCurrent := o.Base() == trash.Current; {
+		case !o.IsDir() || !isCurrent && !isCheckpoint:
+		case immediate || trash.Expired(o.Base(), now, interval):
+			return sh.FS.RemoveAll(ctx, o.Path)
+		case isCurrent:
+			return makeCheckpoint(ctx, sh, root, now)
+		case at.After(now):
+			sh.Notify("expunge: keeping %s, which is dated in the future; -immediate removes it", o.Shown)
+		}
+		return nil
+	})
+}
+
+// leaderTime returns the leader's time, by touching a directory. If this machine's clock were used
+// and were wrong, checkpoints could be removed early.
+func leaderTime(ctx context.Context, sh *shell.Shell, dir string) (time.Time, error) {
+	if err := sh.FS.Touch(ctx, dir); err != nil {
+		return time.Time{}, err
+	}
+	info, err := sh.FS.Lstat(ctx, dir)
+	return info.Ctime, err
+}
+
+// makeCheckpoint renames Current in the trash at root.
+func makeCheckpoint(ctx context.Context, sh *shell.Shell, root string, now time.Time) error {
+	current, checkpoint := root+"/"+trash.Current, root+"/"+trash.CheckpointName(now)
+	err := sh.FS.Rename(ctx, current, checkpoint, false)
+	for n := 1; errors.Is(err, fs.ErrExist) && n < trashAttempts; n++ {
+		err = sh.FS.Rename(ctx, current, checkpoint+"-"+strconv.Itoa(n), false)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // the leader has just done it
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+)
+
+const (
+	rootTrash   = "/user/root/.Trash"
+	rootCurrent = rootTrash + "/Current"
+)
+
+// newTrashRig returns a rig whose cluster has a trash, and files that contain their own paths.
+func newTrashRig(t *testing.T, files ...string) *rig {
+	r := newRig(t)
+	r.setTrashInterval("24h")
+	r.placeFiles(files...)
+	return r
+}
+
+func (r *rig) setTrashInterval(value string) {
+	r.t.Helper()
+	if refusal, err := r.root().SetSettings(r.t.Context(), map[string]string{"trash_interval": value}); err != nil || refusal != "" {
+		r.t.Fatal(refusal, err)
+	}
+}
+
+func (r *rig) placeFiles(files ...string) {
+	r.t.Helper()
+	for _, p := range files {
+		r.place(p[:strings.LastIndex(p, "/")+1], "", recordedAt)
+		r.place(p, p, recordedAt)
+	}
+}
+
+func (r *rig) wantFiles(dir string, want ...string) {
+	r.t.Helper()
+	var got []string
+	for line := range strings.Lines(r.ok("ls", "-R", dir)) {
+		if fields := strings.Fields(line); line[0] == '-' {
+			got = append(got, strings.TrimPrefix(fields[len(fields)-1], dir+"/"))
+		}
+	}
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		r.t.Errorf("%s has %q, want %q", dir, got, want)
+	}
+}
+
+func (r *rig) wantFailure(text string, args ...string) {
+	r.t.Helper()
+	if code, _, errOut := r.run(args...); code != 1 || !strings.Contains(errOut, text) {
+		r.t.Errorf("dfs %v: exit %d, %q; want 1, %q", args, code, errOut, text)
+	}
+}
+
+func TestRmMovesToTrash(t *testing.T) {
+	long := strings.Repeat("é", 127)
+	r := newTrashRig(t, "/g/f", "/g/skip", "/g/"+long, "/data/x")
+	ms := fmt.Sprint(recordedAt.UnixMilli())
+	if code, out, errOut := r.run("rm", "/g/f", "/g/"+long); code != 0 || out+errOut != "" {
+		t.Errorf("rm: exit %d, %q", code, out+errOut)
+	}
+	if got := r.ok("stat", "%a", "/user", rootTrash, rootCurrent+"/g"); got != "755\n700\n700\n" {
+		t.Errorf("the directories have the modes %q", got)
+	}
+	r.ok("rm", "-skipTrash", "/g/skip")
+	r.placeFiles("/g/f", "/g/"+long)
+	r.ok("rm", "/g/f", "/g/"+long)
+	r.wantFiles(rootCurrent, "g/f", "g/f"+ms, "g/"+long[:242]+ms, "g/"+long)
+	r.ok("rm", "-r", rootCurrent+"/g") // it is in the trash already
+
+	// A link in the trash neither receives later files nor makes its target count as trash.
+	r.ok("ln", "-s", "/data", "/g/link")
+	r.ok("rm", "/g/link")
+	r.placeFiles("/g/link/f")
+	r.ok("rm", "/g/link/f", rootCurrent+"/g/link/x")
+	r.wantFiles(rootCurrent, "data/x", "g/link"+ms+"/f")
+	r.wantFiles("/data")
+	r.wantFailure("it contains the trash. Consider using -skipTrash option", "rm", "-r", "/user")
+}
+
+func TestUnusableTrash(t *testing.T) {
+	r := newTrashRig(t, "/g/f", "/data/200101000000/f", "/user/root/f")
+	r.ok("ln", "-s", "/data", rootTrash)
+	r.wantFailure("is a symbolic link", "rm", "/g/f")
+	r.wantFailure("is a symbolic link", "expunge", "-immediate")
+	r.ok("rm", rootTrash)
+	r.ok("mkdir", rootTrash)
+	r.ok("chown", "bob", rootTrash)
+	r.wantFailure("belongs to another user, bob", "rm", "/g/f")
+	r.wantFiles("/g", "f")
+	r.wantFiles("/data", "200101000000/f")
+}
+
+func TestConfinedClientHasNoTrash(t *testing.T) {
+	r := newRig(t)
+	r.config.Certificates = true
+	r.logIn(auth.RoleAdmin, "admin", auth.Users{Root: true})
+	r.setTrashInterval("24h")
+	r.placeFiles("/g/f")
+	r.logIn(auth.RoleClient, "confined", auth.Users{Root: true, Path: "/g"})
+	r.wantFailure("-skipTrash", "rm", "/g/f")
+	r.ok("rm", "-skipTrash", "/g/f")
+}
+
+func TestExpunge(t *testing.T) {
+	r := newTrashRig(t)
+	r.ok("expunge") // there is no trash yet
+	for _, name := range []string{"200101000000", "261123000000", "261123033046", "271123000000", "Current", "notes"} {
+		r.placeFiles(rootTrash + "/" + name + "/f")
+	}
+	r.now = r.now.Add(1000 * 24 * time.Hour) // only the leader's clock counts
+	if code, _, errOut := r.run("-expunge"); code != 0 || !strings.Contains(errOut, "271123000000, which is dated in the future") {
+		t.Errorf("expunge: exit %d, %q", code, errOut)
+	}
+	r.wantFiles(rootTrash, "261123000000/f", "261123033046/f", "261123033046-1/f", "271123000000/f", "notes/f")
+	if err := r.root().SetFlags(t.Context(), rootTrash+"/261123000000/f", client.Immutable); err != nil {
+		t.Fatal(err)
+	}
+	r.placeFiles(rootCurrent + "/f")
+	r.wantFailure("immutable", "expunge", "-immediate")
+	r.wantFiles(rootTrash, "261123000000/f", "notes/f")
+}
+
+// TestTrashProperty follows what HDFS 3.4 did with fs.trash.interval on the command line.
+func TestTrashProperty(t *testing.T) {
+	r := newRig(t)
+	r.placeFiles("/g/t.txt", "/g/u.txt")
+	r.wantFailure("fs.trash.interval", "-D", "fs.trash.interval=soon", "-rm", "/g/t.txt")
+	r.ok("-D", "fs.trash.interval=60", "-rm", "/g/t.txt")
+	r.wantFiles(rootTrash, "Current/g/t.txt")
+	r.ok("-D", "fs.trash.interval=60", "-expunge")
+	r.wantFiles(rootTrash, "261123033046/g/t.txt")
+	r.ok("-expunge")
+	r.ok("-D", "fs.trash.interval=60", "-expunge", "-immediate")
+	if got := r.ok("ls", "-C", "-R", "/user/root"); got != rootTrash+"\n" {
+		t.Errorf("the home directory has %q", got)
+	}
+	r.setTrashInterval("1h")
+	r.ok("-D", "fs.trash.interval=0", "-rm", "/g/u.txt") // the cluster's setting wins
+	r.wantFiles(rootTrash, "Current/g/u.txt")
+}

@@ -1,0 +1,45 @@
+// Package trash defines the layout of a user's trash, which is that of HDFS. The shell moves files
+// into it, and the leader empties it. The package has no state. It is implementation and may change.
+package trash
+
+import (
+	"strings"
+	"time"
+)
+
+// A user's trash is Homes/NAME/Dir. It holds Current, which receives the removed files, and the
+// checkpoints, which are earlier Current directories.
+const (
+	Homes   = "/user"
+	Dir     = ".Trash"
+	Current = "Current"
+)
+
+// Root returns the path of a user's trash.
+func Root(user string) string { return Homes + "/" + user + "/" + Dir }
+
+// stampLayout is yyMMddHHmmss.
+const stampLayout = "060102150405"
+
+// CheckpointName returns the name of a checkpoint that is made at the given time.
+func CheckpointName(at time.Time) string { return at.UTC().Format(stampLayout) }
+
+// CheckpointTime returns when a checkpoint was made, or false if name is not that of a checkpoint.
+// Hadoop's client appends "-1", "-2" and so on if it makes several in one second.
+func CheckpointTime(name string) (at time.Time, ok bool) {
+	stamp, number, numbered := strings.Cut(name, "-")
+	if len(stamp) != len(stampLayout) || !allDigits(stamp) || numbered && !allDigits(number) {
+		return time.Time{}, false
+	}
+	// The century is explicit, because package time reads the years 69 to 99 as long past.
+	at, err := time.Parse("20"+stampLayout, "20"+stamp)
+	return at, err == nil
+}
+
+// Expired reports whether name is that of a checkpoint that is at least interval old.
+func Expired(name string, now time.Time, interval time.Duration) bool {
+	at, ok := CheckpointTime(name)
+	return ok && now.Sub(at) >= interval
+}
+
+func allDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }

@@ -1,0 +1,68 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/rpc"
+	"dfs/master/fsm"
+	"dfs/master/meta"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// trashCalls implements emptier.Leader. It sends the emptier's requests through the handlers of
+// clients' calls, so that they recall delegations and cached names in the same way. That needs a
+// session, which exists only while there is work. It belongs to the emptier's goroutine.
+type trashCalls struct {
+	*leader
+	master  *Master
+	session dfs.SessionID // 0 if there is none
+	seq     uint64        // of the last request
+}
+
+func (c *trashCalls) TrashInterval() time.Duration {
+	if c.Level < fsm.LevelGateway { // some masters cannot confine a request to a directory
+		return 0
+	}
+	return c.replicas.Settings().TrashInterval
+}
+
+func (c *trashCalls) Rename(ctx context.Context, r *dfsv1.RenameRequest) error {
+	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Rename)
+}
+
+func (c *trashCalls) Remove(ctx context.Context, r *dfsv1.RemoveRequest) error {
+	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Remove)
+}
+
+func (c *trashCalls) Batch(ctx context.Context, r *dfsv1.BatchRequest) error {
+	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Batch)
+}
+
+func (c *trashCalls) EndSession(ctx context.Context) {
+	if c.session != 0 {
+		// If this fails, the session expires.
+		_, _ = c.meta.CloseSession(ctx, &dfsv1.CloseSessionRequest{Session: uint64(c.session)})
+		c.session = 0
+	}
+}
+
+// callAsLeader completes h, which is the header of req, and runs the request.
+func callAsLeader[Q, R any](
+	ctx context.Context, c *trashCalls, req *Q, h *dfsv1.MutationHeader,
+	handle func(*meta.Service, context.Context, *Q) (*R, error),
+) (err error) {
+	if c.session == 0 || c.sessions.Renew(c.session) != nil {
+		if c.session, err = c.meta.OpenOwnSession(ctx, "trash"); err != nil {
+			return err
+		}
+	}
+	c.seq++
+	h.Session, h.Seq = uint64(c.session), c.seq
+	reply, err := answer(ctx, c.master, c.leader, req, c.meta, handle)
+	if log := c.master.audit; log != nil && err == nil {
+		log.Call(ctx, rpc.Answered{Request: req, Reply: reply}, c.master.authority)
+	}
+	return err
+}
