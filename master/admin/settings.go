@@ -83,6 +83,10 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	if wrong != nil {
 		return &dfsv1.SetSettingsReply{Refusal: wrong.Error()}, nil
 	}
+	// Under a leader of an earlier release, dfs rm would delete what users expect in the trash.
+	if set, _ := changes.Values(settings.Values{}); set.TrashInterval > 0 && a.Level < fsm.LevelQuotas {
+		return &dfsv1.SetSettingsReply{Refusal: "trash_interval: some masters do not support the trash: upgrade them"}, nil
+	}
 	cmd := changes.Command()
 	if cmd == nil {
 		return &dfsv1.SetSettingsReply{}, nil
