@@ -36,7 +36,7 @@ type leader struct {
 	authz    *authz.Authorizer
 	meta     *meta.Service
 	admin    *admin.Service
-	emptier *emptier.Emptier
+	emptier  *emptier.Emptier
 }
 
 // These functions select the service whose handler forward calls.

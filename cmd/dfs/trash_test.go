@@ -99,11 +99,10 @@ func TestUnusableTrash(t *testing.T) {
 
 func TestConfinedClientHasNoTrash(t *testing.T) {
 	r := newRig(t)
-	r.config.Certificates = true
-	r.logIn(auth.RoleAdmin, "admin", auth.Users{Root: true})
+	r.logIn(auth.Admin, "admin", auth.Users{})
 	r.setTrashInterval("24h")
 	r.placeFiles("/g/f")
-	r.logIn(auth.RoleClient, "confined", auth.Users{Root: true, Path: "/g"})
+	r.logIn(auth.Client, "confined", auth.Users{Path: "/g"})
 	r.wantFailure("-skipTrash", "rm", "/g/f")
 	r.ok("rm", "-skipTrash", "/g/f")
 }

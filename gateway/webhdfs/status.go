@@ -193,8 +193,8 @@ func (q *request) space(ctx context.Context) error {
 	return q.reply(object{"FsStatus": object{"capacity": s.Capacity, "used": s.Used, "remaining": s.Free}})
 }
 
-// serverDefaults reports the default replication, the chunk size and the trash interval. The other values make a
-// client behave as it does with HDFS.
+// serverDefaults reports the default replication, the chunk size and the trash interval. The other
+// values make a client behave as it does with HDFS.
 func (q *request) serverDefaults(ctx context.Context) error {
 	interval, err := q.FS.TrashInterval(ctx)
 	if err != nil {

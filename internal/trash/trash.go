@@ -1,5 +1,6 @@
 // Package trash defines the layout of a user's trash, which is that of HDFS. The shell moves files
-// into it, and the leader empties it. The package has no state. It is implementation and may change.
+// into it, and the leader empties it. The package has no state. It is implementation and may
+// change.
 package trash
 
 import (

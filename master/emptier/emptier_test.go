@@ -248,7 +248,7 @@ func TestRaces(t *testing.T) {
 					t.Fatalf("there was no request %d", at)
 				}
 				m.want(true, safe...)
-				m.move("/user", fmt.Sprintf("/done%d", at))
+				m.move("/user", fmt.Sprintf("/done/%d", at))
 			}
 		})
 	}

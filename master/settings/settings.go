@@ -23,7 +23,7 @@ type Values struct {
 	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster; the default grows to a quarter of the chunkservers when there are more than 128"`
 	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver"`
 	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies in the cluster, in bytes per second; 0 means no limit"`
-	TrashInterval time.Duration `toml:"trash_interval" range:"0s to 8760h" usage:"how long files that dfs rm has removed stay in the trash before the leader deletes them; 0 turns the trash off"`
+	TrashInterval         time.Duration `toml:"trash_interval" range:"0s to 8760h" usage:"how long files that dfs rm has removed stay in the trash before the leader deletes them; 0 turns the trash off"`
 }
 
 // Default returns the values that apply unless a setting is configured or set.

@@ -167,8 +167,8 @@ func (t *trashCan) makeDir(ctx context.Context) (string, error) {
 	return dir, nil
 }
 
-// subdir returns the directory of that name in dir. It chooses another name if an earlier rm has put
-// something else there: a file, a symbolic link, or a directory that the user may not change.
+// subdir returns the directory of that name in dir. It chooses another name if an earlier rm has
+// put something else there: a file, a symbolic link, or a directory that the user may not change.
 func (t *trashCan) subdir(ctx context.Context, dir, name string) (string, error) {
 	const writeAndSearch = 0o3
 	for attempt := range trashAttempts {

@@ -26,8 +26,8 @@ func treeVerbs() []*shell.Verb {
 	rm := &shell.Verb{
 		Name: "rm", Usage: "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", Short: "Remove files or directories",
 		Long: "If the cluster setting trash_interval or the property fs.trash.interval is not 0, rm moves its operands to /user/NAME/.Trash/Current. " +
-"Otherwise it deletes them.\n\n" +
-"With -r, the master deletes a tree in one step, or not at all if you lack permission for any entry in it. Only a large tree takes several steps. " +
+			"Otherwise it deletes them.\n\n" +
+			"With -r, the master deletes a tree in one step, or not at all if you lack permission for any entry in it. Only a large tree takes several steps. " +
 			"The space is reclaimed in the background.",
 		Flags: rmFlags, Min: 1, PrintsJSON: true, Run: runRm,
 	}
