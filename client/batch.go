@@ -132,6 +132,16 @@ func (b *Batch) Chmod(path string, mode fs.FileMode) {
 	})
 }
 
+// Chtimes sets the access and modification times. A zero time is left unchanged.
+func (b *Batch) Chtimes(path string, atime, mtime time.Time) {
+	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
+		r, err := ref(ctx, path, false)
+		req := &dfsv1.SetAttrRequest{Ref: r}
+		fillTimes(req, atime, mtime)
+		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_SetAttr{SetAttr: req}}, pathErr("chtimes", path, err)
+	})
+}
+
 // Publish links an open file, such as one from CreateUnnamed, at path, replacing any file there.
 // Commit syncs the file first, so it is complete under that name even after a crash. The file stays
 // open.

@@ -498,14 +498,17 @@ func (c *Client) Lchtimes(ctx context.Context, path string, atime, mtime time.Ti
 }
 
 func (c *Client) chtimes(ctx context.Context, op, path string, atime, mtime time.Time, noFollow bool) error {
-	return c.setAttr(ctx, op, path, noFollow, func(r *dfsv1.SetAttrRequest) {
-		if ns := dfs.UnixNano(atime); !atime.IsZero() {
-			r.AtimeNs = &ns
-		}
-		if ns := dfs.UnixNano(mtime); !mtime.IsZero() {
-			r.MtimeNs = &ns
-		}
-	})
+	return c.setAttr(ctx, op, path, noFollow, func(r *dfsv1.SetAttrRequest) { fillTimes(r, atime, mtime) })
+}
+
+// fillTimes puts the times that are not zero into a request.
+func fillTimes(r *dfsv1.SetAttrRequest, atime, mtime time.Time) {
+	if ns := dfs.UnixNano(atime); !atime.IsZero() {
+		r.AtimeNs = &ns
+	}
+	if ns := dfs.UnixNano(mtime); !mtime.IsZero() {
+		r.MtimeNs = &ns
+	}
 }
 
 // Touch sets the access and modification times to the leader's current time.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync/atomic"
+	"time"
 
 	"dfs/client/internal/task"
 	"dfs/client/locks"
@@ -26,6 +27,8 @@ type File struct {
 	deferred       *deferredOpen // nil unless it was opened for writing without the leader
 	wantsWriteBack atomic.Bool   // it has been used for write-back
 	err            error         // guarded by mu: sticky error of a failed write
+
+	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
 }
 
 // Opening is an open whose RPC is in flight.

@@ -157,12 +157,23 @@ func (f *File) recordAgain(at time.Time, closed bool) {
 	}
 }
 
+// SetCloseTime sets the modification time that Close records.
+func (f *File) SetCloseTime(at time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closeTime = at
+}
+
 // closeWriter is Close for a write handle.
 func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
 	last := f.pending.Closing()
 	if last && f.inFlight.Load() > 0 {
 		f.t.Tree.InDoubt().Add(f.id)
 	}
+	f.mu.Lock()
+	at := f.closeTime
+	f.modified = f.modified || !at.IsZero()
+	f.mu.Unlock()
 	modified, needed, err := f.beginRecord(ctx, last)
 	if !needed {
 		if err != nil {
@@ -174,7 +185,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 		}
 		return false, nil, err
 	}
-	c := lastCommit{modified: modified, release: true, rename: r}
+	c := lastCommit{modified: modified, at: at, release: true, rename: r}
 	var p *pause
 	if last {
 		p = f.pause(true)
