@@ -90,7 +90,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 		t.Fatal(err)
 	}
 	operands := map[string]string{
-		"ls": "/", "rm": "/gone", "rmr": "/gone2", "readlink": "/link", "truncate": "0 /empty", "setrep": "1 /empty", "df": "/", "fsck": "/", "admin fsck": "/",
+		"ls": "/", "sync": "-v /empty /synced", "rm": "/gone", "rmr": "/gone2", "readlink": "/link", "truncate": "0 /empty", "setrep": "1 /empty", "df": "/", "fsck": "/", "admin fsck": "/",
 		"admin safemode": "get", "admin token": "client ws1", "admin backup": "backup", "admin drain": "-plan " + server.ID, "admin rebalance": "-plan",
 		"admin forget": "-plan " + server.ID, "admin expel": "-f client nobody", "admin revert": "-plan /empty", "key token": key.ID, "key remove": key.ID,
 	}

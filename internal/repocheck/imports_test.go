@@ -153,7 +153,7 @@ func mayImport() map[string][]string {
 			"cmd/dfs/internal/transfer", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
 			"client", "internal/…",
 		},
-		"cmd/dfs/internal/transfer": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "internal/…"},
+		"cmd/dfs/internal/transfer": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
 		"cmd/dfs/internal/shell":    {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "internal/…"},
 		"cmd/dfs/internal/config":   {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
 		"cmd/dfs/internal/cli":      {"client", "internal/…"},

@@ -3,6 +3,7 @@ package shell
 import (
 	"context"
 	"io"
+	"time"
 
 	"dfs/client"
 )
@@ -85,6 +86,9 @@ func (w *Writer) CloseAs(path string, replace bool) error {
 	}
 	return w.f.CloseRename(path, !replace)
 }
+
+// SetCloseTime sets the modification time that Close and CloseAs record.
+func (w *Writer) SetCloseTime(mtime time.Time) error { return w.f.SetCloseTime(mtime) }
 
 // Abandon closes without waiting for anything.
 func (w *Writer) Abandon() {

@@ -26,6 +26,16 @@ func (sh *Shell) Printf(format string, args ...any) {
 	fmt.Fprintf(sh.Out, format, cli.Shown(args, sh.Text)...)
 }
 
+// PrintLine is Printf for concurrent use, and adds a newline. A terminal gets the line immediately.
+func (sh *Shell) PrintLine(format string, args ...any) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	sh.Printf(format+"\n", args...)
+	if sh.Env.OutIsTerminal {
+		sh.Out.Flush() // Run reports a failed flush
+	}
+}
+
 // PrintJSON writes v as one line on standard output.
 func (sh *Shell) PrintJSON(v any) {
 	sh.mu.Lock()

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
@@ -139,21 +141,29 @@ func (m *mounts) inode(info fs.FileInfo) uint64 {
 // ancestors is Ancestors for a local path.
 func (m *mounts) ancestors(path string) map[uint64]bool {
 	inodes := map[uint64]bool{}
+	for _, info := range localAncestors(path) {
+		inodes[m.inode(info)] = true
+	}
+	delete(inodes, 0)
+	return inodes
+}
+
+// localAncestors describes a local path, if it exists, and the directories above it.
+func localAncestors(path string) (all []fs.FileInfo) {
+	if dir, err := unix.Getwd(); err == nil && !filepath.IsAbs(path) { // unlike $PWD, it has no symbolic links
+		path = dir + "/" + path
+	}
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		real, err = filepath.EvalSymlinks(filepath.Dir(path))
 	}
-	if err == nil {
-		real, err = filepath.Abs(real)
-	}
 	for ; err == nil; real = filepath.Dir(real) {
 		if info, statErr := os.Stat(real); statErr == nil {
-			inodes[m.inode(info)] = true
+			all = append(all, info)
 		}
-		if real == "/" {
+		if real == filepath.Dir(real) {
 			break
 		}
 	}
-	delete(inodes, 0)
-	return inodes
+	return all
 }

@@ -1,12 +1,12 @@
-// Package transfer copies file contents to, from and within a cluster: put, get, cp, moveFromLocal,
-// append, getmerge and cat.
+// Package transfer copies file contents to, from and within a cluster: put, get, cp, sync,
+// moveFromLocal, append, getmerge and cat.
 //
-// A file that put, get or cp writes gets its final name only when it is complete. moveFromLocal
-// removes a source only after its copy is on stable storage.
+// A file that put, get, cp or sync writes gets its final name only when it is complete.
+// moveFromLocal removes a source only after its copy is on stable storage.
 //
 // One goroutine walks the source and creates directories, a bounded group copies the files, and
-// others report progress. The verb joins them all before it returns. copyJob.mu and mounts.mu are
-// never held together.
+// others report progress. For sync, a bounded number of goroutines walk. The verb joins them all
+// before it returns. copyJob.mu and mounts.mu are never held together.
 //
 // The package is implementation of the dfs command, and has no stable API.
 package transfer

@@ -103,7 +103,7 @@ func (c *copyJob) download(ctx context.Context, src source, to localEntry) error
 	case info.mode.IsDir():
 		return c.downloadDir(ctx, src, to)
 	case info.mode&fs.ModeSymlink != 0:
-		c.spawnInto(to.dir, func() error { return c.downloadLink(src, to) })
+		c.spawnInto(to.dir, func() error { return c.downloadLink(ctx, src, to) })
 	case info.mode.IsRegular():
 		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.force, syncsLater: c.tree}
 		c.spawnInto(to.dir, func() error { return c.downloadFile(ctx, src, to, t) })
@@ -151,12 +151,12 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 		if ctx.Err() != nil {
 			return nil // the directory is incomplete
 		}
-		return cli.WithPath(to.shown, c.preserveLocal(src, dir.within("."), dir.chmod))
+		return cli.WithPath(to.shown, c.preserveLocal(ctx, src, dir.within("."), dir.chmod))
 	}
 	return nil
 }
 
-func (c *copyJob) downloadLink(src source, to localEntry) error {
+func (c *copyJob) downloadLink(ctx context.Context, src source, to localEntry) error {
 	target, err := src.Target()
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
@@ -168,7 +168,7 @@ func (c *copyJob) downloadLink(src source, to localEntry) error {
 		return cli.WithPath(to.shown, err)
 	}
 	c.progress.finished()
-	return cli.WithPath(to.shown, c.preserveLocal(src, to, nil))
+	return cli.WithPath(to.shown, c.preserveLocal(ctx, src, to, nil))
 }
 
 // replaceByLink creates a symbolic link under a temporary name and renames it over to.
@@ -192,7 +192,7 @@ func (c *copyJob) replaceByLink(target string, to localEntry) error {
 
 func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t localTarget) error {
 	if c.keep != (preserved{}) {
-		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(src, temp, f.Chmod) }
+		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(ctx, src, temp, f.Chmod) }
 	}
 	err := storeLocal(ctx, c.sh, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)
@@ -224,7 +224,7 @@ func (n *namedReader) Read(p []byte) (int, error) {
 
 // preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
 // the entry's mode; it is nil for a symbolic link, which has none.
-func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMode) error) error {
+func (c *copyJob) preserveLocal(ctx context.Context, src source, at localEntry, chmod func(fs.FileMode) error) error {
 	info := src.Info()
 	if c.keep.owner {
 		now, err := at.lstat()
@@ -236,6 +236,11 @@ func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMod
 				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.uid, info.gid, err)
 			}
 		}
+		if c.keep.xattrs { // after the owner, because a change of owner drops file capabilities
+			if err := c.copyXattrs(ctx, src, localDest{at, now, c}); err != nil {
+				return err
+			}
+		}
 	}
 	if c.keep.times {
 		if err := at.setTimes(info.atime, info.mtime); err != nil {
@@ -243,7 +248,7 @@ func (c *copyJob) preserveLocal(src source, at localEntry, chmod func(fs.FileMod
 		}
 	}
 	if c.keep.mode && chmod != nil { // last, because the mode may lock this user out of a directory
-		return chmod(cli.BitsMode(cli.ModeBits(info.mode)))
+		return chmod(c.keep.modeOf(info))
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -169,6 +170,34 @@ func (p localEntry) remove() error {
 
 func (p localEntry) symlink(target string) error {
 	return vfs.RetryInterrupted(func() error { return unix.Symlinkat(target, p.at(), p.name) })
+}
+
+// readlink returns the target of a symbolic link.
+func (p localEntry) readlink() (string, error) { return os.Readlink(p.pinnedPath()) }
+
+// pinnedPath returns a path that leads to the entry through its open directory, for the system
+// calls that take no directory descriptor.
+func (p localEntry) pinnedPath() string {
+	if p.dir == nil {
+		return p.name
+	}
+	return descriptorPath(p.dir.file) + "/" + p.name
+}
+
+func descriptorPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
+
+// chmod changes the mode without following a symbolic link, which fchmodat(2) can do only since
+// Linux 6.6.
+func (p localEntry) chmod(mode fs.FileMode) error {
+	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || info.Mode()&fs.ModeSymlink != 0 {
+		return err // a symbolic link has no mode
+	}
+	return os.Chmod(descriptorPath(f), mode)
 }
 
 // tempSibling returns an entry with a temporary name in the same directory.

@@ -26,12 +26,24 @@ type Progress struct {
 	Files     atomic.Int64
 	Uncertain atomic.Int64 // files that may or may not have been stored
 	steps     atomic.Int64 // grows with every file and every write
+	total     atomic.Int64 // the bytes to copy; it is valid once surveyed is set
+	surveyed  atomic.Bool
 }
 
 // showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
 // above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
 // total is known, so that it never moves backwards.
 func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
+	return c.showProgressOf(ctx, func(ctx context.Context) (total int64) {
+		for _, src := range sources {
+			total += sizeOf(ctx, src, nil, nil)
+		}
+		return total
+	})
+}
+
+// showProgressOf is showProgress for sources whose total size the caller computes.
+func (c *copyJob) showProgressOf(ctx context.Context, size func(context.Context) int64) (stop func()) {
 	sh, p := c.sh, &c.progress
 	if !sh.Env.ErrIsTerminal {
 		return func() {}
@@ -46,8 +58,10 @@ func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func
 	ctx, cancel := context.WithCancel(ctx)
 	var survey sync.WaitGroup
 	survey.Go(func() {
-		if total := sizeOf(ctx, sources); ctx.Err() == nil {
-			p.bar.SetTotal(total, false)
+		if total := size(ctx); ctx.Err() == nil {
+			p.total.Add(total)
+			p.surveyed.Store(true)
+			p.showTotal()
 		}
 	})
 	return func() {
@@ -129,18 +143,19 @@ func StallReason(ctx context.Context, sh *shell.Shell) string {
 	return health.RefusesData(r)
 }
 
-// sizeOf sums the sizes of the files at and below sources. It ignores errors, which the copy itself
-// reports.
-func sizeOf(ctx context.Context, sources []source) int64 {
-	total := int64(0)
-	for _, src := range sources {
-		switch info := src.Info(); {
-		case info.mode.IsRegular():
-			total += info.size
-		case info.mode.IsDir() && ctx.Err() == nil:
-			if items, err := src.List(ctx, func(error) {}); err == nil {
-				total += sizeOf(ctx, items)
-			}
+// sizeOf sums the sizes of the files at and below src that are not excluded. path leads to src from
+// the root of the copy. sizeOf ignores errors, which the copy itself reports.
+func sizeOf(ctx context.Context, src source, path []string, excluded exclusions) (total int64) {
+	switch info := src.Info(); {
+	case info.mode.IsRegular():
+		return info.size
+	case !info.mode.IsDir() || ctx.Err() != nil:
+		return 0
+	}
+	items, _ := src.List(ctx, func(error) {})
+	for _, item := range items {
+		if !excluded.match(path, item.Base(), item.Info().mode.IsDir()) {
+			total += sizeOf(ctx, item, append(path, item.Base()), excluded)
 		}
 	}
 	return total
@@ -162,6 +177,19 @@ func (p *Progress) moved(n int64) {
 	p.steps.Add(1)
 	if p.bar != nil {
 		p.bar.IncrInt64(n)
+	}
+}
+
+// skipped takes a file of n bytes that needs no copy out of the total.
+func (p *Progress) skipped(n int64) {
+	p.steps.Add(1)
+	p.total.Add(-n)
+	p.showTotal()
+}
+
+func (p *Progress) showTotal() {
+	if p.surveyed.Load() {
+		p.bar.SetTotal(max(0, p.total.Load()), false)
 	}
 }
 

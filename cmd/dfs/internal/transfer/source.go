@@ -38,6 +38,7 @@ type source interface {
 type sourceInfo struct {
 	mode         fs.FileMode
 	size         int64
+	sizeIsBound  bool // size is only a lower bound
 	sparse       bool // it is known to have holes
 	atime, mtime time.Time
 	uid, gid     int
@@ -331,7 +332,10 @@ func (s remoteSource) Base() string  { return s.o.Base() }
 
 func (s remoteSource) Info() sourceInfo {
 	i := s.o.Info
-	return sourceInfo{mode: i.Mode, size: i.Size, sparse: i.Holes > 0, atime: i.Atime, mtime: i.Mtime, uid: int(i.UID), gid: int(i.GID)}
+	return sourceInfo{
+		mode: i.Mode, size: i.Size, sizeIsBound: i.SizeIsBound, sparse: i.Holes > 0,
+		atime: i.Atime, mtime: i.Mtime, uid: int(i.UID), gid: int(i.GID),
+	}
 }
 
 func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
@@ -34,8 +35,8 @@ const (
 // cleanupTimeout bounds the removal of a temporary file after an interrupt.
 const cleanupTimeout = 5 * time.Second
 
-// copyJob is one put, get or cp. The goroutines of group copy the files, and the goroutine that
-// walks the source creates the directories.
+// copyJob is one put, get, cp or sync. The goroutines of group copy the files, and the goroutine
+// that walks the source creates the directories.
 type copyJob struct {
 	sh            *shell.Shell
 	group         *errgroup.Group
@@ -60,7 +61,22 @@ type copyJob struct {
 }
 
 // preserved selects the source attributes that a copy preserves.
-type preserved struct{ times, owner, mode bool }
+type preserved struct {
+	times, owner, mode bool
+	xattrs             bool // extended attributes, including ACLs; it requires owner and mode
+	// basic narrows times and mode to what sync keeps without -p. The access time does not matter,
+	// and a file loses its setuid and setgid bits, because its owner changes.
+	basic bool
+}
+
+// modeOf returns the permission, setuid, setgid and sticky bits that a copy of a source gets.
+func (k preserved) modeOf(info sourceInfo) fs.FileMode {
+	mode := cli.BitsMode(cli.ModeBits(info.mode))
+	if k.basic && !info.mode.IsDir() {
+		mode &^= fs.ModeSetuid | fs.ModeSetgid
+	}
+	return mode
+}
 
 // startCopying prepares a copy with the verb's options. The copy must run under the returned
 // context, which ends on a fatal error or in wait. upload means that the destination is the
@@ -401,13 +417,20 @@ func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, dat
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.sh.FS.WriteSmall(c.sh.PinnedContext(ctx, target), target.Path, data, c.filePerm(src)); err != nil {
+	complete, err := c.writeWithAttributes(ctx, src, data, target)
+	if !complete && err == nil {
+		err = c.sh.FS.WriteSmall(c.sh.PinnedContext(ctx, target), target.Path, data, c.filePerm(src))
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			c.progress.Uncertain.Add(1) // the master may have received the request
 		}
 		return cli.WithPath(target.Shown, err)
 	}
 	c.progress.moved(int64(len(data)))
+	if complete {
+		return nil
+	}
 	return c.preserveAttributes(ctx, src, target, target.Path)
 }
 
@@ -470,7 +493,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 			return cli.WithPath(target.Shown, err)
 		}
 	}
-	if c.keep == (preserved{}) {
+	if c.keep == (preserved{}) || c.closesWithAttributes(w, src, target) {
 		renaming = true
 		return cli.WithPath(target.Shown, w.CloseAs(target.Path, c.force))
 	}
@@ -500,6 +523,9 @@ func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 // is target or will be renamed to it.
 func (c *copyJob) preserveAttributes(ctx context.Context, src source, target shell.Operand, at string) error {
 	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
+	if done, err := c.commitWithAttributes(ctx, &client.Batch{}, info, at); done || err != nil {
+		return cli.WithPath(target.Shown, err)
+	}
 	if c.keep.owner {
 		now, err := c.sh.FS.Lstat(ctx, at)
 		if err != nil {
@@ -510,6 +536,12 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target she
 				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
 			}
 		}
+		if c.keep.xattrs { // after the owner, because a change of owner drops file capabilities
+			target.Path, target.Info = at, &now
+			if err := c.copyXattrs(ctx, src, remoteDest{remoteSource{c.sh, target}, c}); err != nil {
+				return err
+			}
+		}
 	}
 	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
 		if c.keep.times {
@@ -517,8 +549,9 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target she
 		}
 		return nil
 	}
-	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
-		if err := c.sh.FS.Chmod(ctx, at, cli.BitsMode(cli.ModeBits(info.mode))); err != nil {
+	mayDiffer := info.mode.IsDir() || c.keep.basic || c.keep.xattrs // sync also updates existing files
+	if c.keep.mode && (mayDiffer || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
+		if err := c.sh.FS.Chmod(ctx, at, c.keep.modeOf(info)); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
 	}

@@ -2,7 +2,7 @@ package transfer
 
 import "dfs/cmd/dfs/internal/shell"
 
-// Verbs returns put, moveFromLocal, get and cp.
+// Verbs returns put, moveFromLocal, get, cp and sync.
 func Verbs() []*shell.Verb {
 	force := shell.Flag{Name: "f", Long: "force", Help: "overwrite existing files, and replace symbolic links that are in the way of directories"}
 	keep := shell.Flag{Name: "p", Long: "preserve", Help: "preserve times, owner, group and permissions"}
@@ -40,5 +40,34 @@ func Verbs() []*shell.Verb {
 				force, {Name: "p", Attached: "topax", Help: "preserve times (t), ownership (o) and permissions (p); -p without letters preserves all three"}, recursive, recursiveToo, threads,
 			}, Min: 2, Run: runCp,
 		},
+		syncVerb(uploads),
+	}
+}
+
+const syncHelp = `Write a local path as file://<path>; any other path is in the cluster. <dst> becomes a copy of <src>, with or without a trailing slash, as in rsync -rlpt <src>/ <dst>.
+A file is copied if its size or modification time differs. Modification times, permissions and symbolic links are kept. A file appears under its name only when it is complete, and a run that follows an interrupted one skips the finished files.
+Nothing is deleted without --delete, which does not use the trash.
+
+Examples:
+  dfs sync file:///home/ann/photos /backup/photos
+  dfs sync --plan --delete --exclude '*.tmp' /projects/site file://site`
+
+func syncVerb(threads shell.Flag) *shell.Verb {
+	return &shell.Verb{
+		Name: "sync", Usage: "[--plan] [--delete [-f]] [--checksum] [--exclude <pattern>] ... [-p] [-v] <src> <dst>",
+		Short: "Copy only what differs between two trees", Long: syncHelp,
+		Flags: []shell.Flag{
+			{Name: "plan", Help: "print the actions and their bytes, and change nothing"},
+			{Name: "n", Long: "dry-run", Help: "the same as --plan"},
+			{Name: "delete", Help: "delete what the source does not have, except excluded files"},
+			{Name: "f", Long: "force", Help: "with --delete, accept an empty source"},
+			{Name: "c", Long: "checksum", Help: "compare files of equal size by CRC32C instead of by modification time"},
+			{Name: "exclude", Value: "pattern", Repeats: true, Help: "neither copy nor delete what matches, such as '*.o', 'cache/' or '/build'; may be repeated"},
+			{Name: "modify-window", Value: "seconds", Help: "treat modification times as equal if they differ by at most this much; use 2 for FAT"},
+			{Name: "p", Long: "preserve", Help: "also keep owners, groups, setuid and setgid bits, ACLs and extended attributes"},
+			{Name: "v", Long: "verbose", Help: "print each action"},
+			threads,
+		},
+		Min: 2, Max: 2, PrintsJSON: true, Report: true, Run: runSync,
 	}
 }

@@ -1,0 +1,53 @@
+package transfer
+
+import (
+	"context"
+	"io/fs"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+// An upload that keeps only the basic attributes sends them with the request that completes the
+// file. It thus needs no more requests than one that keeps nothing.
+
+// writeWithAttributes creates or replaces a small file together with its attributes. If it returns
+// false and no error, it has changed nothing, and the caller must use separate requests.
+func (c *copyJob) writeWithAttributes(ctx context.Context, src source, data []byte, target shell.Operand) (done bool, err error) {
+	if layout, err := c.sh.Properties.Layout(); err != nil || !c.keep.basic || layout != (client.CreateOptions{}) {
+		return false, err // a batch can create only files with the default layout
+	}
+	var b client.Batch
+	if target.Exists() {
+		b.Remove(target.Path) // other hard links keep the old contents
+	} else {
+		b.If(client.Absent(target.Path))
+	}
+	b.WriteFile(target.Path, data, c.filePerm(src))
+	return c.commitWithAttributes(c.sh.PinnedContext(ctx, target), &b, src.Info(), target.Path)
+}
+
+// commitWithAttributes commits b, followed by the basic attributes of path. It returns only fatal
+// errors. After any other it returns false, so that the caller uses separate requests, which every
+// master supports and whose errors explain more.
+func (c *copyJob) commitWithAttributes(ctx context.Context, b *client.Batch, info sourceInfo, path string) (done bool, err error) {
+	if !c.keep.basic || info.mode&fs.ModeSymlink != 0 {
+		return false, nil
+	}
+	b.Chmod(path, c.keep.modeOf(info))
+	b.Chtimes(path, info.atime, info.mtime)
+	if err = c.sh.FS.Commit(ctx, b); err != nil && !fatal(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// closesWithAttributes reports whether the new file of w has all its attributes once it is closed,
+// and arranges that if it can.
+func (c *copyJob) closesWithAttributes(w *shell.Writer, src source, target shell.Operand) bool {
+	if !c.keep.basic || target.In == nil || target.In.Info.DefaultACL != "" { // a default ACL alters the mode
+		return false
+	}
+	info := src.Info()
+	return info.mode&(fs.ModeSticky|c.sh.At.Umask) == 0 && w.SetCloseTime(info.mtime) == nil
+}

@@ -1,0 +1,299 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"regexp"
+	"slices"
+	"sync"
+
+	"dfs/cmd/dfs/internal/cli"
+)
+
+// Sync merges the listings of a source directory and its destination, which are in byte order. It
+// first deletes, so that the space is free for the copies, and sets the directory's own attributes
+// last. It holds only the listings of the directories that are in progress.
+
+// ownerAccess is what the owner needs to change the entries of a directory.
+const ownerAccess fs.FileMode = 0o700
+
+// syncedDir is a destination directory that is in progress. The parent of the root is nil.
+type syncedDir struct {
+	destDir
+	path    []string       // the names that lead to it from the root
+	pending sync.WaitGroup // the work on its entries
+	unlock  sync.Once
+	changed bool // its entries have changed; valid once pending is done
+}
+
+// pathOf returns the path of an entry of d. If d is nil, the entry is the root.
+func (d *syncedDir) pathOf(name string) []string {
+	if d == nil {
+		return nil
+	}
+	return append(slices.Clip(d.path), name)
+}
+
+// change runs a change of an entry of dir, unless the run is only a plan, and reports it. A
+// read-only directory is writable from then until it is finished.
+func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func() error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if !s.plan {
+		s.totals.changed.Store(true)
+		if dir != nil {
+			dir.unlock.Do(func() {
+				dir.changed = true
+				if mode := dir.self().Info().mode; mode&ownerAccess != ownerAccess {
+					_ = dir.self().chmod(ctx, mode|ownerAccess) // if it matters, the change fails and says why
+				}
+			})
+		}
+		if err := do(); err != nil {
+			return cli.WithPath(a.Path, err)
+		}
+	}
+	s.report(a)
+	return nil
+}
+
+// start runs the work on one entry of dir concurrently. A plan is sequential, so that it prints in
+// order.
+func (s *syncJob) start(ctx context.Context, dir *syncedDir, one func() error) {
+	if s.plan {
+		s.fail(ctx, one())
+		return
+	}
+	dir.pending.Add(1)
+	s.spawn(func() error {
+		defer dir.pending.Done()
+		s.fail(ctx, one())
+		return nil
+	})
+}
+
+// descend is like start for a subdirectory. If all walkers are busy, the caller does the work.
+func (s *syncJob) descend(ctx context.Context, dir *syncedDir, walk func() error) {
+	if !s.plan {
+		select {
+		case s.walkers <- struct{}{}:
+			dir.pending.Go(func() {
+				defer func() { <-s.walkers }()
+				s.fail(ctx, walk())
+			})
+			return
+		default:
+		}
+	}
+	s.fail(ctx, walk())
+}
+
+// fail reports and counts a failure. A fatal one ends the run.
+func (s *syncJob) fail(ctx context.Context, err error) {
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	s.totals.failed.Add(1)
+	if fatal(err) {
+		s.abort(err)
+		return
+	}
+	s.sh.Fail(err)
+}
+
+func isDir(e destEntry) bool { return e.exists() && e.Info().mode.IsDir() }
+
+// isSpecial reports whether a mode is that of a fifo, a socket or a device.
+func isSpecial(mode fs.FileMode) bool { return mode.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 }
+
+// open opens and lists an existing destination directory.
+func (s *syncJob) open(ctx context.Context, parent *syncedDir, dst destEntry) (*syncedDir, []destEntry, error) {
+	if s.aroundSrc[dst.id()] {
+		return nil, nil, cli.Failuref(dst.Shown(), "skipped because it contains the source")
+	}
+	dir, err := dst.openDir()
+	if err != nil {
+		return nil, nil, cli.WithPath(dst.Shown(), err)
+	}
+	entries, err := dir.list(ctx)
+	if err != nil {
+		dir.close()
+		return nil, nil, cli.WithPath(dst.Shown(), err)
+	}
+	return &syncedDir{destDir: dir, path: parent.pathOf(dst.Base())}, entries, nil
+}
+
+// syncDir makes dst, which is an entry of parent, a copy of the directory src.
+func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, dst destEntry) error {
+	if s.aroundDst[s.idOf(src)] {
+		return cli.Failuref(src.Shown(), "skipped because it contains the destination")
+	}
+	var (
+		dir     *syncedDir
+		there   []destEntry
+		dstErr  error
+		listing sync.WaitGroup
+	)
+	if isDir(dst) {
+		listing.Go(func() { dir, there, dstErr = s.open(ctx, parent, dst) })
+	}
+	complete := true
+	items, err := src.List(ctx, func(err error) {
+		complete = false
+		s.fail(ctx, err)
+	})
+	listing.Wait()
+	defer func() {
+		if dir != nil {
+			dir.close()
+		}
+	}()
+	if err = cmp.Or(cli.WithPath(src.Shown(), err), dstErr); err == nil && parent == nil && complete {
+		err = s.checkDeletion(src, items, there)
+	}
+	if err == nil && dir == nil {
+		dir, err = s.createDir(ctx, parent, src, dst)
+	}
+	if err != nil {
+		return err
+	}
+	pairs, extra := s.merge(dir, items, there)
+	switch {
+	case !s.deletes:
+		s.noteLeftovers(extra)
+	case complete:
+		s.deleteEntries(ctx, dir, extra)
+	case len(extra) > 0:
+		s.sh.Notify("%s: `%s': deleting nothing here, because a part of the source could not be read", s.sh.As, dst.Shown())
+	}
+	for _, p := range pairs {
+		if ctx.Err() == nil {
+			s.syncEntry(ctx, dir, p.src, p.dst)
+		}
+	}
+	dir.pending.Wait()
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case s.plan && !isDir(dst):
+		return nil
+	case dir.changed || !isDir(dst):
+		return cli.WithPath(dst.Shown(), dir.self().update(ctx, src))
+	}
+	_, err = s.syncAttributes(ctx, src, dir.self())
+	return err
+}
+
+// createDir creates dst, in place of a file or link if there is one.
+func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src source, dst destEntry) (*syncedDir, error) {
+	dir := &syncedDir{destDir: dst.removed().plannedDir(), path: parent.pathOf(dst.Base())}
+	if dst.exists() {
+		if err := s.deleteOne(ctx, parent, dst); err != nil {
+			return nil, err
+		}
+	}
+	err := s.change(ctx, parent, action{Action: "mkdir", Path: dst.Shown()}, func() (err error) {
+		dir.destDir, err = dst.removed().makeDir(ctx, src.Info().mode.Perm()|ownerAccess)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return dir, nil
+}
+
+// pair is a source and the name that it is copied to.
+type pair struct {
+	src source
+	dst destEntry
+}
+
+// merge pairs the sources that are not excluded with their destinations. extra holds the entries of
+// the destination that have no source.
+func (s *syncJob) merge(dir *syncedDir, items []source, there []destEntry) (pairs []pair, extra []destEntry) {
+	for _, src := range items {
+		name := src.Base()
+		for len(there) > 0 && there[0].Base() < name {
+			extra, there = append(extra, there[0]), there[1:]
+		}
+		var dst destEntry
+		if len(there) > 0 && there[0].Base() == name {
+			dst, there = there[0], there[1:]
+		} else {
+			dst = dir.within(name)
+		}
+		if !s.excluded.match(dir.path, name, src.Info().mode.IsDir()) {
+			pairs = append(pairs, pair{src, dst})
+		}
+	}
+	return pairs, append(extra, there...)
+}
+
+// syncEntry starts the work on one entry of dir.
+func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst destEntry) {
+	switch mode := src.Info().mode; {
+	case mode.IsDir():
+		s.descend(ctx, dir, func() error { return s.syncDir(ctx, dir, src, dst) })
+	case isSpecial(mode):
+		s.sh.Notify("%s: `%s': skipped because it is a %s", s.sh.As, src.Shown(), cli.TypeText(mode))
+		s.totals.skipped.Add(1)
+	case isDir(dst):
+		if err := s.clearDir(ctx, dir, dst); err != nil {
+			s.fail(ctx, err)
+			return
+		}
+		s.start(ctx, dir, func() error { return s.syncFile(ctx, dir, src, dst.removed()) })
+	default:
+		s.start(ctx, dir, func() error { return s.syncFile(ctx, dir, src, dst) })
+	}
+}
+
+// syncFile makes dst, which is no directory, a copy of the file or symbolic link src.
+func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src source, dst destEntry) error {
+	a := action{Action: "link", Path: dst.Shown()}
+	if info := src.Info(); info.mode.IsRegular() {
+		a.Action, a.Bytes = "copy", info.size
+	}
+	same, err := s.sameContents(ctx, src, dst)
+	if err != nil {
+		return err
+	}
+	if same {
+		s.progress.skipped(a.Bytes)
+		if same, err = s.syncAttributes(ctx, src, dst); same {
+			s.totals.skipped.Add(1)
+		}
+		return err
+	}
+	if dst.exists() && isSpecial(dst.Info().mode) {
+		if err := s.deleteOne(ctx, dir, dst); err != nil {
+			return err
+		}
+		dst = dst.removed()
+	}
+	s.firstCopy()
+	return s.change(ctx, dir, a, func() error { return dst.store(ctx, src) })
+}
+
+// syncAttributes gives dst the attributes of src, and reports whether it had them already.
+func (s *syncJob) syncAttributes(ctx context.Context, src source, dst destEntry) (same bool, err error) {
+	if same, err = s.sameAttributes(ctx, src, dst); same || err != nil {
+		return err == nil, err
+	}
+	return false, s.change(ctx, nil, action{Action: "update", Path: dst.Shown()}, func() error { return dst.update(ctx, src) })
+}
+
+// temporaryEnd matches the end of a name from TemporaryName.
+var temporaryEnd = regexp.MustCompile(regexp.QuoteMeta(TemporaryMark) + `[0-9a-f]{12}$`)
+
+// noteLeftovers points out the temporary files among entries. It leaves them, because another
+// process may still be writing them.
+func (s *syncJob) noteLeftovers(entries []destEntry) {
+	for _, e := range entries {
+		if temporaryEnd.MatchString(e.Base()) {
+			s.sh.Notify("%s: `%s': is an incomplete copy from another run; --delete removes it", s.sh.As, e.Shown())
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+)
+
+// Linux and the cluster both present an ACL as an extended attribute of the same format, so this
+// file copies ACLs too.
+
+// keepsXattr reports whether a copy keeps an attribute. Only root can set those of the namespaces
+// trusted and security. An SELinux label belongs to the machine's policy.
+func (c *copyJob) keepsXattr(name string) bool {
+	space, _, _ := strings.Cut(name, ".")
+	privileged := space == "trusted" || space == "security" && name != "security.selinux"
+	return space == "user" || namespace.IsACLName(name) || privileged && c.sh.FS.IDs.UID == 0
+}
+
+// xattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.
+func (c *copyJob) xattrsOf(ctx context.Context, of inspected) (map[string]string, error) {
+	if of.Info().mode&fs.ModeSymlink != 0 {
+		return nil, nil
+	}
+	all, err := of.xattrs(ctx, c.keepsXattr)
+	return all, cli.WithPath(of.Shown(), err)
+}
+
+// copyXattrs makes the attributes of dst equal to those of src. The caller must set the mode of dst
+// afterwards.
+func (c *copyJob) copyXattrs(ctx context.Context, src source, dst destEntry) error {
+	want, srcErr := c.xattrsOf(ctx, src.(inspected))
+	have, dstErr := c.xattrsOf(ctx, dst)
+	if err := cmp.Or(srcErr, dstErr); err != nil || maps.Equal(want, have) {
+		return err
+	}
+	if mode := dst.Info().mode; mode&0o200 == 0 { // user attributes need write permission
+		if err := dst.chmod(ctx, mode.Perm()|0o200); err != nil {
+			return cli.WithPath(dst.Shown(), err)
+		}
+	}
+	for name := range have {
+		if _, wanted := want[name]; !wanted {
+			if err := dst.removeXattr(ctx, name); err != nil {
+				return xattrError(dst, "remove", name, err)
+			}
+		}
+	}
+	// In this order user attributes come before the ACL, which may take the write permission away.
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(want))) {
+		if value, there := have[name]; !there || value != want[name] {
+			if err := dst.setXattr(ctx, name, []byte(want[name])); err != nil {
+				return xattrError(dst, "preserve", name, err)
+			}
+		}
+	}
+	return nil
+}
+
+func xattrError(dst destEntry, verb, name string, err error) error {
+	return &cli.OperandError{Path: dst.Shown(), Text: fmt.Sprintf("cannot %s the attribute %q: %s", verb, name, cli.Describe(err)), Err: err}
+}
+
+func (s remoteSource) xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {
+	if s.o.Info.Xattrs == 0 && !s.o.Info.HasACL() {
+		return nil, nil
+	}
+	ctx = s.sh.PinnedContext(ctx, s.o)
+	names, err := s.sh.FS.Listxattr(ctx, s.o.Path)
+	if err != nil {
+		return nil, err
+	}
+	return readXattrs(names, keeps, func(name string) ([]byte, error) { return s.sh.FS.Getxattr(ctx, s.o.Path, name) })
+}
+
+func (s localSource) xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
+	if !s.link {
+		return localXattrs(s.path, keeps)
+	}
+	real, err := filepath.EvalSymlinks(s.path)
+	if err != nil {
+		return nil, err
+	}
+	return localXattrs(real, keeps)
+}
+
+// localXattrs reads the attributes of a local file, and does not follow a final symbolic link.
+func localXattrs(path string, keeps func(string) bool) (map[string]string, error) {
+	n, err := unix.Llistxattr(path, nil)
+	if err == nil && n == 0 || errors.Is(err, errors.ErrUnsupported) {
+		return nil, nil
+	}
+	buf := make([]byte, dfs.XattrValueMax) // Linux has this limit too, also for the list of names
+	if n, err = unix.Llistxattr(path, buf); err != nil {
+		return nil, err
+	}
+	return readXattrs(strings.Split(string(buf[:n]), "\x00"), keeps, func(name string) ([]byte, error) {
+		n, err := unix.Lgetxattr(path, name, buf)
+		return buf[:max(n, 0)], err
+	})
+}
+
+func readXattrs(names []string, keeps func(string) bool, get func(string) ([]byte, error)) (map[string]string, error) {
+	all := map[string]string{}
+	for _, name := range names {
+		if keeps(name) {
+			value, err := get(name)
+			if err != nil {
+				return nil, err
+			}
+			all[name] = string(value)
+		}
+	}
+	return all, nil
+}
