@@ -249,6 +249,7 @@ type ClusterReport struct {
 	ClusterID                         dfs.ClusterID
 	Leader                            string // address
 	SafeMode                          bool
+	ManualSafeMode                    bool // an administrator has made the leader refuse changes
 	Totals                            FSStats
 	Servers                           []ServerReport
 	UnderReplicated, Missing, Corrupt int64 // chunks
@@ -297,6 +298,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	}
 	out := &ClusterReport{
 		ClusterID: dfs.ClusterID(r.GetClusterId()), Leader: r.GetLeader(), SafeMode: r.GetSafeMode(), Totals: statsOf(r.GetTotals()),
+		ManualSafeMode:  r.GetManualSafeMode(),
 		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(),
 		OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),

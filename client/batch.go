@@ -162,9 +162,10 @@ func (b *Batch) Publish(f *File, path string) {
 // changes, and no failure loses only some. For a Batch without changes, Commit checks that all
 // conditions hold at the same moment.
 //
-// After ErrUnknownSession, ErrUnavailable, ErrNoSpace or an error of ctx, the whole Batch may have
-// been applied. After any other error, nothing was. A failed condition gives ErrConflict, or
-// ErrLocksLost if it is Lock.Held. The error of a failed change identifies that change.
+// After ErrUnknownSession, ErrUnavailable, ErrNoSpace, ErrReadOnly or an error of ctx, the whole
+// Batch may have been applied. After any other error, nothing was. A failed condition gives
+// ErrConflict, or ErrLocksLost if it is Lock.Held. The error of a failed change identifies that
+// change.
 func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
 		return dfserr.Errorf(dfserr.ErrTooBig, "the batch has %d changes or conditions, the limit is %d", n, MaxBatch)

@@ -28,7 +28,7 @@ var (
 	ErrFileTooLarge = dfserr.ErrFileTooLarge
 	ErrNoSpace      = dfserr.ErrNoSpace
 	ErrTooManyOpen  = dfserr.ErrTooManyOpen // the client has reached its limit of open files
-	ErrReadOnly     = dfserr.ErrReadOnly    // the machine or the key is read-only
+	ErrReadOnly     = dfserr.ErrReadOnly    // the machine or the key is read-only, or manual safe mode is on
 	ErrBadHandle    = dfserr.ErrBadHandle   // the file is not open for this kind of access
 	ErrStaleInode   = dfserr.ErrStaleInode  // the file has been removed
 

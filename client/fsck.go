@@ -12,6 +12,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// OpenForWrite is the problem of the findings that FsckOptions.ListOpen adds.
+const OpenForWrite = "open"
+
 // FsckOptions configures FsckWith. The zero value checks the whole tree.
 type FsckOptions struct {
 	// Resume is a cursor that Progress has received during an earlier check of the same path. The
@@ -19,6 +22,9 @@ type FsckOptions struct {
 	Resume string
 	// PageSize is the most names that one call to the leader checks. 0 lets the leader choose.
 	PageSize int
+	// ListOpen adds a Finding with the problem OpenForWrite, and without a chunk, for each file
+	// that is open for writing. A leader of an earlier release ignores it.
+	ListOpen bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.
 	Progress func(sofar *FsckTotals, cursor string)
@@ -39,7 +45,7 @@ func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each 
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
-	req := &dfsv1.FsckRequest{Caller: c.caller, Ref: r, PageSize: math.MaxInt32}
+	req := &dfsv1.FsckRequest{Caller: c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen}
 	if o.PageSize > 0 {
 		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))
 	}

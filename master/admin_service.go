@@ -58,6 +58,9 @@ func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamin
 		now := time.Now()
 		return s.dir.RecordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
 	}
+	if r.GetKeep() {
+		return l.admin.KeepBackup(stream)
+	}
 	return l.admin.SendBackup(r, stream)
 }
 

@@ -102,6 +102,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.authz = authz.New(l.Term, m.authority, l.sessions, l.keys)
 	l.admin = admin.New(l.Term, admin.Config{
 		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
+		Writers: l.sessions.Writers,
 	})
 	l.meta, err = meta.New(l.Term, meta.Config{
 		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Intents: m.intents, Audit: m.audit,

@@ -88,8 +88,8 @@ func run(ctx context.Context, env *cli.Env, args []string) int {
 }
 
 // normalize rewrites every accepted spelling into the order that cobra expects: `dfs [generic
-// options] [dfs|fs] [generic options] [-]verb …` becomes the verb, the generic options and the rest. It also maps
-// dfsadmin to admin.
+// options] [dfs|fs] [generic options] [-]verb …` becomes the verb, the generic options and the
+// rest. It also maps dfsadmin to admin.
 func normalize(args []string) ([]string, error) {
 	generic, rest, err := cutGeneric(nil, args)
 	if err == nil && len(rest) > 0 && (rest[0] == "dfs" || rest[0] == "fs") {

@@ -42,9 +42,7 @@ func TestGenericOptions(t *testing.T) {
 		{"-conf text.xml ls /", 1, "is not XML"},
 		{"-conf none.xml ls /", 1, "No such file"},
 	} {
-		if code, out, errOut := r.run(strings.Fields(c.line)...); code != c.code || !strings.Contains(out+errOut, c.want) {
-			t.Errorf("dfs %s: exit %d, want %d and %q\n%s%s", c.line, code, c.code, c.want, out, errOut)
-		}
+		r.expect(c.line, c.code, c.want)
 	}
 }
 

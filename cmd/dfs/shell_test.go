@@ -597,11 +597,26 @@ Replicated Blocks:
  Minimally replicated blocks:	16 (100.0 %)
  Over-replicated blocks:	0 (0.0 %)
  Under-replicated blocks:	0 (0.0 %)
+ Mis-replicated blocks:		0 (0.0 %)
  Default replication factor:	3
  Average block replication:	2.9375
  Missing blocks:		0
  Corrupt blocks:		0
  Missing replicas:		0 (0.0 %)
+ Blocks queued for replication:	0
+
+Erasure Coded Block Groups:
+ Total size:	0 B
+ Total files:	0
+ Total block groups (validated):	0
+ Minimally erasure-coded block groups:	0
+ Over-erasure-coded block groups:	0
+ Under-erasure-coded block groups:	0
+ Unsatisfactory placement block groups:	0
+ Average block group size:	0.0
+ Missing block groups:		0
+ Corrupt block groups:		0
+ Missing internal blocks:	0
  Blocks queued for replication:	0
 FSCK ended at Mon Nov 23 03:30:46 UTC 2026 in 0 milliseconds
 

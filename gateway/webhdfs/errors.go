@@ -106,6 +106,8 @@ func (q *request) explain(err error) *exception {
 		return alreadyExists.errorf("%s already exists", path)
 	case is(client.ErrNotEmpty):
 		return notEmpty.errorf("`%s is non empty': Directory is not empty", path)
+	case is(client.ErrReadOnly) && q.keyLimitHint(err) == "" && !q.FS.ReadOnly(): // safe mode
+		return accessDenied.errorf("Permission denied: user=%s, path=\"%s\": %v", q.userName(), path, cause)
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
 		return accessDenied.errorf("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.keyLimitHint(err))
 	case is(client.ErrWouldBlock):

@@ -84,6 +84,8 @@ func (q *request) operation(name string) operation {
 		return q.cancelToken
 	case "POST APPEND":
 		return q.append
+	case "POST CONCAT":
+		return q.concat
 	case "POST TRUNCATE":
 		return q.truncate
 	case "DELETE DELETE":
@@ -98,8 +100,6 @@ func (q *request) operation(name string) operation {
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveDefault) }
 	case "PUT REMOVEACL":
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
-	case "POST CONCAT":
-		return q.notSupported("file concatenation")
 	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
 		return q.notSupported("quotas")
 	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":

@@ -33,7 +33,6 @@ func differences() []difference {
 		{"Messages", `(26|40)\S+ \S+message: Permission denied.* → Permission denied: user=dave, path="/\S*"`},
 		{"Messages", `41\S+ \S+message: (op=NULL is not supported|Invalid path name Invalid file name: /x:y) → (op=NULL is not supported|Invalid path name Invalid file name: /x:y): .*`},
 		{"`GET_BLOCK_LOCATIONS`", `28\S+ \S+\.(locations|storageTypes)(: list of 3 → list of 0|\.\d\S*: \S+ → )`},
-		{"`CONCAT`", `31\S+#5 (status: 200 → 400|Content-\w+: .*|RemoteException.\w+:  → .*(UnsupportedOperationException|CONCAT is not supported.*))`},
 		{"`OPTIONS`", `44\S+#1 Content-Type: application/vnd.sun.wadl\+xml → application/octet-stream`},
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/hadoop"
 	"dfs/internal/namespace"
 	"dfs/internal/trash"
 )
@@ -203,7 +204,7 @@ func (q *request) serverDefaults(ctx context.Context) error {
 	trashMinutes := int64((interval + time.Minute - 1) / time.Minute) // rounded up, because 0 turns the trash off
 	const crc32c, hot = 2, 7
 	return q.reply(object{"FsServerDefaults": object{
-		"replication": dfs.DefaultReplication, "blockSize": dfs.DefaultChunkSize, "checksumType": crc32c, "bytesPerChecksum": bytesPerCRC,
+		"replication": dfs.DefaultReplication, "blockSize": dfs.DefaultChunkSize, "checksumType": crc32c, "bytesPerChecksum": hadoop.BytesPerCRC,
 		"writePacketSize": 64 << 10, "fileBufferSize": 4 << 10, "trashInterval": trashMinutes, "encryptDataTransfer": false, "keyProviderUri": "",
 		"defaultStoragePolicyId": hot,
 	}})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/hadoop"
 )
 
 // Hadoop decodes a token, modifies it and encodes it again, so the gateway wraps its own token in
@@ -18,7 +19,7 @@ import (
 
 // Token unwraps a token from GETDELEGATIONTOKEN. It returns any other string unchanged.
 func Token(urlString string) string {
-	rest, err := decodeBase64(urlString)
+	rest, err := hadoop.DecodeBase64(urlString)
 	var parts [4][]byte
 	ok := err == nil
 	for i := 0; ok && i < len(parts); i++ {

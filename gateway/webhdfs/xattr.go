@@ -2,15 +2,13 @@ package webhdfs
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"dfs/client"
+	"dfs/internal/hadoop"
 )
 
 // isOffered reports whether an attribute is in one of the two namespaces that HDFS exposes to
@@ -69,7 +67,7 @@ func (q *request) getXattrs(ctx context.Context) (err error) {
 	for _, name := range names {
 		switch value, err := q.FS.Getxattr(ctx, q.path, name); {
 		case err == nil:
-			list = append(list, object{"name": encodeName(name), "value": encodeValue(value, encoding)})
+			list = append(list, object{"name": encodeName(name), "value": hadoop.EncodeXattr(value, encoding)})
 		case !errors.Is(err, client.ErrNoAttr):
 			return q.notFoundError(err)
 		case !all:
@@ -81,7 +79,7 @@ func (q *request) getXattrs(ctx context.Context) (err error) {
 
 func (q *request) setXattr(ctx context.Context) error {
 	name, flags := q.xattrName(q.required("xattr.name")), q.words("flag", "CREATE", "REPLACE")
-	value, err := decodeValue(q.params.Get("xattr.value"))
+	value, err := hadoop.DecodeXattr(q.params.Get("xattr.value"))
 	if err != nil {
 		q.refuse(invalid("xattr.value", "%v", err))
 	}
@@ -115,36 +113,4 @@ func (q *request) removeXattr(ctx context.Context) error {
 		return refused.errorf("No matching attributes found for remove operation")
 	}
 	return q.done(q.notFoundError(err))
-}
-
-// encodeValue encodes a value in a form that identifies the encoding. It uses base64 for invalid
-// UTF-8 even if the client asked for text, so that no byte is lost.
-func encodeValue(value []byte, encoding string) string {
-	switch {
-	case encoding == "HEX":
-		return "0x" + hex.EncodeToString(value)
-	case encoding == "TEXT" && utf8.Valid(value):
-		return `"` + string(value) + `"`
-	}
-	return "0s" + base64.StdEncoding.EncodeToString(value)
-}
-
-// decodeValue is the inverse of encodeValue. A value without an encoding marker is text.
-func decodeValue(text string) ([]byte, error) {
-	switch {
-	case len(text) < 2:
-	case text[0] == '"' && text[len(text)-1] == '"':
-		text = text[1 : len(text)-1]
-	case strings.EqualFold(text[:2], "0x"):
-		return hex.DecodeString(text[2:])
-	case strings.EqualFold(text[:2], "0s"):
-		return decodeBase64(text[2:])
-	}
-	return []byte(text), nil
-}
-
-// decodeBase64 accepts both alphabets, with or without padding, as Hadoop does. It reads a space as
-// a plus that the client did not escape.
-func decodeBase64(text string) ([]byte, error) {
-	return base64.RawURLEncoding.DecodeString(strings.NewReplacer("+", "-", " ", "-", "/", "_", "=", "").Replace(text))
 }

@@ -90,7 +90,7 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 		return access, nil
 	}
 	change := func(list []client.ACLEntry, isDefault bool) []client.ACLEntry {
-		begun := false
+		begun, hadMask := false, slices.ContainsFunc(list, isMask)
 		for _, e := range c.Entries {
 			if e.isDefault != isDefault {
 				continue
@@ -108,12 +108,20 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 			if c.How != Remove {
 				list = append(list, e.ACLEntry)
 			}
+			hadMask = hadMask && !isMask(e.ACLEntry)
+		}
+		// Without named entries the client adds no mask, but HDFS and setfacl(1) keep it.
+		group := slices.IndexFunc(list, func(e client.ACLEntry) bool { return e.Tag == client.ACLOwnerGroup })
+		if begun && hadMask && c.How != Set && group >= 0 && !slices.ContainsFunc(list, client.ACLEntry.Named) {
+			list = append(list, client.ACLEntry{Tag: client.ACLMask, Perm: list[group].Perm})
 		}
 		return list
 	}
 	access = change(access, false)
 	return access, change(def, true)
 }
+
+func isMask(e client.ACLEntry) bool { return e.Tag == client.ACLMask }
 
 // baseEntries returns the entries for the owner, the owning group and others.
 func baseEntries(entries []client.ACLEntry) []client.ACLEntry {

@@ -88,6 +88,10 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	if r.Refuses != "" {
 		v.add(Critical, "the master refuses changes: "+r.Refuses, "", masterSpaceAdvice(r.Leader))
 	}
+	if r.ManualSafeMode {
+		v.add(Warning, "safe mode: an administrator has made the cluster refuse changes", "",
+			Step{"Leave safe mode when the maintenance is over.", "dfs admin safemode leave"})
+	}
 	if apart := Apart(r); len(apart) > 0 {
 		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
 	}

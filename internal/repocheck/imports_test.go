@@ -42,6 +42,8 @@ func mayImport() map[string][]string {
 		"internal/logfile":      {},
 		"internal/accounts":     {},
 		"internal/aclspec":      {"client", "internal/accounts"},
+		"internal/concat":       {"client"},
+		"internal/hadoop":       {},
 		"internal/health":       {"client", "internal/dfs", "internal/quote", "internal/wording"},
 		"internal/wording":      {},
 		"internal/planted":      {},

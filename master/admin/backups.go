@@ -106,6 +106,34 @@ const (
 // BackupIfDue writes a backup into dir unless the last one there is less than an hour old. It
 // returns how long to wait before the next check.
 func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Duration, err error) {
+	return a.keepBackup(ctx, dir, BackupEvery, func() error { return nil })
+}
+
+// KeepBackup writes a backup into the directory of the periodic ones. Meanwhile it sends empty
+// messages, so that the caller can tell a long backup from a stalled master.
+func (a *Service) KeepBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
+	dir := a.cfg.DataDir.BackupReport().GetDir()
+	if dir == "" {
+		return dfserr.Errorf(dfserr.ErrInvalid, "the leader has no backup_dir")
+	}
+	ctx, release := a.Detach(stream.Context()) // ends with the term
+	defer release()
+	var sentAt time.Time
+	_, err := a.keepBackup(ctx, dir, 0, func() error {
+		if time.Since(sentAt) < time.Second {
+			return nil
+		}
+		sentAt = time.Now()
+		return stream.Send(&dfsv1.BackupReply{})
+	})
+	return err
+}
+
+// keepBackup writes a backup into dir unless the last one there is younger than minAge. It calls
+// progress before each write.
+func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Duration, progress func() error) (next time.Duration, err error) {
+	a.backupMu.Lock()
+	defer a.backupMu.Unlock()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return BackupRetry, err
 	}
@@ -120,8 +148,8 @@ func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Durati
 		return BackupRetry, err
 	}
 	if n := len(list); n > 0 {
-		if age := time.Since(list[n-1].Time); age >= 0 && age < BackupEvery {
-			return min(BackupCheckEvery, BackupEvery-age), nil
+		if age := time.Since(list[n-1].Time); age >= 0 && age < minAge {
+			return min(BackupCheckEvery, minAge-age), nil
 		}
 	}
 	index, err := a.pinState(ctx)
@@ -129,12 +157,12 @@ func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Durati
 		return BackupRetry, err
 	}
 	defer a.DB.Unpin(index)
-	checkSpace := func() error { return nil }
+	check := progress
 	if SameDisk(a.Dir, dir) {
-		checkSpace = a.Space.Check // a backup must not fill the master's disk
+		check = func() error { return errors.Join(a.Space.Check(), progress()) } // a backup must not fill the master's disk
 	}
 	made, err := keeper.Add(a.backupHeader(index), func(w io.Writer) error {
-		return a.DB.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
+		return a.DB.WriteSnapshot(ctx, index, checkingWriter{w, check})
 	})
 	if made.Name != "" {
 		a.Log.Info("backup created", "file", filepath.Join(dir, made.Name))
@@ -146,14 +174,14 @@ func (a *Service) BackupIfDue(ctx context.Context, dir string) (next time.Durati
 	return BackupCheckEvery, nil
 }
 
-// checkingWriter checks for free space before each write.
+// checkingWriter calls check before each write.
 type checkingWriter struct {
-	w          io.Writer
-	checkSpace func() error
+	w     io.Writer
+	check func() error
 }
 
 func (c checkingWriter) Write(p []byte) (int, error) {
-	if err := c.checkSpace(); err != nil {
+	if err := c.check(); err != nil {
 		return 0, err
 	}
 	return c.w.Write(p)

@@ -58,6 +58,9 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 		view: v, replicas: a.cfg.Replicas, states: map[dfs.ServerID]cluster.Server{},
 		size: maxFsckPage, at: at, totals: &dfsv1.FsckReply_Totals{},
 	}
+	if r.GetListOpen() {
+		p.writers = a.cfg.Writers
+	}
 	if n := r.GetPageSize(); n > 0 {
 		p.size = int(min(n, maxFsckPage))
 	}

@@ -27,8 +27,9 @@ type fsckPage struct {
 	view     *fsm.View // closed before send
 	replicas *replicas.Replicas
 	states   map[dfs.ServerID]cluster.Server
-	size     int               // the most names
-	at       *dfsv1.FsckCursor // where the page begins
+	size     int                   // the most names
+	at       *dfsv1.FsckCursor     // where the page begins
+	writers  func(dfs.InodeID) int // nil unless open files are to be listed
 
 	entries []fsm.WalkEntry
 	files   []checkedFile  // in the order of the walk
@@ -167,6 +168,9 @@ func (p *fsckPage) selectFile(f *checkedFile, resumed bool) error {
 	} else {
 		p.totals.Files++
 		p.totals.Bytes += f.length
+		if p.writers != nil && p.writers(f.Inode) > 0 {
+			p.findings = append(p.findings, finding{f.WalkEntry, &dfsv1.FsckReply_Finding{Inode: uint64(f.Inode), Problem: "open", Length: f.length}})
+		}
 	}
 	if f.chunks <= fewChunks {
 		for index := from; index < f.chunks; index++ {

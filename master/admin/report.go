@@ -43,6 +43,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
 		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
 		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
+		ManualSafeMode: a.cfg.Replicas.Settings().ManualSafeMode(),
 	}
 	if full := a.CheckSpace(); full != nil {
 		reply.Refuses = full.Error()

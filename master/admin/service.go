@@ -3,6 +3,7 @@ package admin
 import (
 	"sync"
 
+	"dfs/internal/dfs"
 	"dfs/internal/meter"
 	"dfs/master/datadir"
 	"dfs/master/replicas"
@@ -15,8 +16,9 @@ type Config struct {
 	Replicas *replicas.Replicas
 	DataDir  *datadir.Dir
 	Meter    *meter.Meter
-	Defaults settings.Values // of the settings that have not been set
-	Software string          // the version that backups name
+	Writers  func(dfs.InodeID) int // counts the handles that may write a file
+	Defaults settings.Values       // of the settings that have not been set
+	Software string                // the version that backups name
 }
 
 // Service answers the calls of administrators during one term. It is safe for concurrent use.
@@ -25,6 +27,7 @@ type Service struct {
 	cfg Config
 
 	settingsMu sync.Mutex // serializes changes of settings; held across proposals
+	backupMu   sync.Mutex // serializes the backups into backup_dir; held while one is written
 }
 
 // New returns the service for a term.

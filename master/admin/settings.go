@@ -87,6 +87,9 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	if set, _ := changes.Values(settings.Values{}); set.TrashInterval > 0 && a.Level < fsm.LevelQuotas {
 		return &dfsv1.SetSettingsReply{Refusal: "trash_interval: some masters do not support the trash: upgrade them"}, nil
 	}
+	if set, _ := changes.Values(settings.Values{}); set.ManualSafeMode() && a.Level < fsm.LevelQuotas {
+		return &dfsv1.SetSettingsReply{Refusal: "safe_mode: some masters do not support manual safe mode: upgrade them"}, nil
+	}
 	cmd := changes.Command()
 	if cmd == nil {
 		return &dfsv1.SetSettingsReply{}, nil

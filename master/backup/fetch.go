@@ -51,6 +51,21 @@ func (s *Source) Stored(ctx context.Context, index dfs.Index) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{Stored: uint64(index)}, io.Discard)
 }
 
+// Keep makes the leader write a backup into its own backup directory.
+func (s *Source) Keep(ctx context.Context) error {
+	return s.ask(ctx, &dfsv1.BackupRequest{Keep: true}, noData{})
+}
+
+// noData fails if a leader that does not know BackupRequest.Keep sends the backup instead.
+type noData struct{}
+
+func (noData) Write(p []byte) (int, error) {
+	if len(p) > 0 {
+		return 0, errors.New("the leader runs an earlier release, which writes only hourly backups; use 'dfs admin backup'")
+	}
+	return 0, nil
+}
+
 // ask sends a request to the leader. It does not retry once it has written to w.
 func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer) error {
 	var pause resolver.Backoff

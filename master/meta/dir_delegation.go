@@ -35,13 +35,19 @@ func (s *Service) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeade
 		return ctx, func() {}
 	}
 	release := s.Coherence.Withhold([]dfs.InodeID{dir}, id)
-	if s.CheckSpace() != nil || !s.Coherence.OnStream(id, h.GetCache(), now) || !s.onlyUser(id, dir, now) {
+	if s.endsDelegations() || !s.Coherence.OnStream(id, h.GetCache(), now) || !s.onlyUser(id, dir, now) {
 		h.Names = false
 		release()
 		return ctx, func() {}
 	}
 	ctx, cancel := s.Detach(ctx)
 	return ctx, func() { cancel(); release() }
+}
+
+// endsDelegations reports whether the leader refuses changes, so that clients must not make them by
+// themselves.
+func (s *Service) endsDelegations() bool {
+	return s.CheckSpace() != nil || s.replicas.Settings().ManualSafeMode()
 }
 
 // onlyUser reports whether no other session uses or wants a directory.
@@ -184,7 +190,7 @@ func (s *Service) ChangeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) 
 	index := dfs.Index(res.GetIndex())
 	reply := &dfsv1.ChangeNamesReply{
 		Index: res.GetIndex(), Refused: res.GetRefused(), Reserved: res.GetReserved(),
-		Tails: res.GetTails(), Enough: s.CheckSpace() != nil || res.GetNearQuota(), Dirs: true, OldDirs: true, Unused: s.unused(session, files),
+		Tails: res.GetTails(), Enough: s.endsDelegations() || res.GetNearQuota(), Dirs: true, OldDirs: true, Unused: s.unused(session, files),
 	}
 	refused, made := res.GetRefused(), res.GetChunks()
 	for i, c := range r.GetChanges() {

@@ -19,6 +19,7 @@ type Values struct {
 	Fence                 string        `toml:"fence" choice:"auto, process or lease" usage:"how the leader makes sure that an excluded chunkserver has stopped serving reads: lease waits until its lease expires; process also accepts a refused connection as proof; auto uses process on the master's host and lease elsewhere, because a firewall can refuse connections to a running server"`
 	DeadAfter             time.Duration `toml:"dead_after" range:"1s to 8760h" usage:"time without heartbeats after which a chunkserver is declared dead and its chunks are re-replicated"`
 	GarbageGrace          time.Duration `toml:"garbage_grace" range:"0s to 8760h" usage:"how long chunkservers keep the replicas of deleted chunks; these count as free space, and are removed earlier if the space is needed"`
+	SafeMode              string        `toml:"safe_mode" choice:"auto or on" usage:"on makes the leader refuse changes, as 'dfs admin safemode enter' does; auto enters safe mode only while a new leader waits for the chunkservers"`
 	SafeModeTimeout       time.Duration `toml:"safe_mode_timeout" range:"0s to 8760h" usage:"time after which a new leader leaves safe mode even if some chunkservers have not reported"`
 	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster; the default grows to a quarter of the chunkservers when there are more than 128"`
 	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver"`
@@ -29,7 +30,7 @@ type Values struct {
 // Default returns the values that apply unless a setting is configured or set.
 func Default() Values {
 	return Values{
-		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", DeadAfter: time.Minute,
+		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", SafeMode: "auto", DeadAfter: time.Minute,
 		GarbageGrace: 24 * time.Hour, SafeModeTimeout: 30 * time.Second, RepairCopies: 32, RepairCopiesPerServer: 2,
 	}
 }
@@ -42,6 +43,9 @@ func (v Values) RepairCopiesFor(servers int) int {
 	}
 	return max(v.RepairCopies, servers/4)
 }
+
+// ManualSafeMode reports whether an administrator has made the leader refuse changes.
+func (v *Values) ManualSafeMode() bool { return v.SafeMode == "on" }
 
 // OrDefault returns v with zero fields replaced by their defaults.
 func (v Values) OrDefault() Values {

@@ -36,6 +36,7 @@ func share(n, all int64) string {
 // fsckOptions have their own parser, because HDFS accepts them before and after the path.
 type fsckOptions struct {
 	files, blocks, locations, listCorrupt bool
+	racks, openForWrite                   bool
 	resume                                string // the cursor of an earlier run
 }
 
@@ -55,6 +56,11 @@ func parseFsck(args []string) (fsckOptions, string, error) {
 			o.blocks = true
 		case "-locations":
 			o.locations = true
+		case "-racks":
+			o.locations, o.racks = true, true
+		case "-openforwrite":
+			o.openForWrite = true
+		case "-showprogress": // a terminal always shows it
 		case "-list-corruptfileblocks":
 			o.listCorrupt = true
 		default:
@@ -188,7 +194,15 @@ func listCorrupt(sh *shell.Shell, found []finding) int {
 }
 
 // fsckFindings prints a line per problem, in HDFS's words.
-func fsckFindings(sh *shell.Shell, found []finding) {
+func fsckFindings(sh *shell.Shell, all []finding) {
+	var found []finding
+	for _, f := range all {
+		if f.Problem == client.OpenForWrite {
+			sh.Printf("%s %d bytes, OPENFORWRITE:\n", f.Path, f.Length)
+		} else {
+			found = append(found, f)
+		}
+	}
 	for i, f := range found {
 		switch f.Problem {
 		case "missing":
@@ -236,13 +250,32 @@ func fsckTotals(ctx context.Context, sh *shell.Shell, t *client.FsckTotals) erro
 	sh.Printf(" Minimally replicated blocks:\t%s\n", share(t.MinimallyReplicated, t.Chunks))
 	sh.Printf(" Over-replicated blocks:\t%s\n", share(t.OverReplicated, t.Chunks))
 	sh.Printf(" Under-replicated blocks:\t%s\n", share(t.UnderReplicated, t.Chunks))
+	sh.Printf(" Mis-replicated blocks:\t\t%s\n", share(0, t.Chunks))
 	sh.Printf(" Default replication factor:\t%d\n", t.DefaultReplication)
 	sh.Printf(" Average block replication:\t%s\n", javaFloat(average))
 	sh.Printf(" Missing blocks:\t\t%d\n Corrupt blocks:\t\t%d\n", t.MissingChunks, t.CorruptChunks)
 	sh.Printf(" Missing replicas:\t\t%s\n", share(t.MissingReplicas, t.Replicas+t.MissingReplicas))
 	sh.Printf(" Blocks queued for replication:\t%d\n", report.RepairsRunning)
+	fmt.Fprint(w, noErasureCoding)
 	return nil
 }
+
+// noErasureCoding is the last part of HDFS's totals, which its parsers expect.
+const noErasureCoding = `
+Erasure Coded Block Groups:
+ Total size:	0 B
+ Total files:	0
+ Total block groups (validated):	0
+ Minimally erasure-coded block groups:	0
+ Over-erasure-coded block groups:	0
+ Under-erasure-coded block groups:	0
+ Unsatisfactory placement block groups:	0
+ Average block group size:	0.0
+ Missing block groups:		0
+ Corrupt block groups:		0
+ Missing internal blocks:	0
+ Blocks queued for replication:	0
+`
 
 // fsckFiles lists what was checked, as -files, -blocks and -locations do.
 func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckOptions) error {
@@ -276,6 +309,9 @@ func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 			if opts.locations {
 				var at []string
 				for _, r := range c.Replicas {
+					if opts.racks {
+						r.Addr = rackPath(r.Rack) + "/" + r.Addr
+					}
 					at = append(at, r.Addr)
 				}
 				sh.Printf("  [%s]", strings.Join(at, ", "))
@@ -287,7 +323,8 @@ func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 	})
 }
 
-// finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt".
+// finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt",
+// or with -openforwrite "open".
 type finding struct {
 	Path    string `json:"path"`
 	Chunk   string `json:"chunk"`

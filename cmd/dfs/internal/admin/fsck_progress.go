@@ -20,7 +20,8 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 	cursor := opts.resume
 	progress := fsckProgress{sh: sh}
 	totals, err := sh.FS.Fsck(ctx, o.Path, client.FsckOptions{
-		Resume: opts.resume,
+		Resume:   opts.resume,
+		ListOpen: opts.openForWrite,
 		Progress: func(sofar *client.FsckTotals, next string) {
 			cursor = next
 			progress.show(sofar.Files)

@@ -25,7 +25,7 @@ func runReport(ctx context.Context, sh *shell.Shell, args []string) error {
 		return nil
 	}
 	w, t := sh.Out, r.Totals
-	if r.SafeMode {
+	if r.SafeMode || r.ManualSafeMode {
 		fmt.Fprintln(w, "Safe mode is ON")
 	}
 	present := t.Free + t.Used
@@ -146,7 +146,7 @@ func reportJSON(r *client.ClusterReport) map[string]any {
 		apart = append(apart, [2]string{p[0].String(), p[1].String()})
 	}
 	return map[string]any{
-		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID.String(), "leader": r.Leader, "safe_mode": r.SafeMode,
+		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID.String(), "leader": r.Leader, "safe_mode": r.SafeMode || r.ManualSafeMode,
 		"capacity_bytes": r.Totals.Capacity, "used_bytes": r.Totals.Used, "free_bytes": r.Totals.Free,
 		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
 		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt, "in_one_rack": r.OneRack,

@@ -2,27 +2,68 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"strings"
+	"time"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
 
-func runSafeMode(ctx context.Context, sh *shell.Shell, args []string) error {
-	if args[0] != "get" {
-		return cli.Usagef("safemode supports only 'get'")
+// safeModePoll is how often `safemode wait` asks the leader.
+const safeModePoll = time.Second
+
+func runSafeMode(ctx context.Context, sh *shell.Shell, args []string) (err error) {
+	action := strings.ToLower(args[0])
+	switch action {
+	case "get", "wait":
+	case "enter":
+		err = setSafeMode(ctx, sh, "on")
+	case "leave", "forceexit":
+		err = setSafeMode(ctx, sh, "")
+	default:
+		err = cli.Usagef("expected get, enter, leave or wait, not %q", args[0])
 	}
-	r, err := sh.FS.Admin.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
-	if sh.JSON {
-		sh.PrintJSON(map[string]bool{"safe_mode": r.SafeMode})
-		return nil
+	poll := time.NewTicker(safeModePoll)
+	defer poll.Stop()
+	for {
+		r, err := sh.FS.Admin.ClusterReport(ctx)
+		if err != nil {
+			return err
+		}
+		if on := r.SafeMode || r.ManualSafeMode; !on || action != "wait" {
+			printSafeMode(sh, on)
+			return nil
+		}
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	state := "OFF"
-	if r.SafeMode {
-		state = "ON"
+}
+
+func setSafeMode(ctx context.Context, sh *shell.Shell, value string) error {
+	if err := sh.RequireSuperuser(); err != nil {
+		return err
 	}
-	sh.Printf("Safe mode is %s\n", state)
-	return nil
+	refusal, err := sh.FS.Admin.SetSettings(ctx, map[string]string{"safe_mode": value})
+	if refusal != "" { // the value is valid, so only the release can be the cause
+		return errors.New("some masters run an earlier release, which has no manual safe mode: upgrade them")
+	}
+	return err
+}
+
+func printSafeMode(sh *shell.Shell, on bool) {
+	switch {
+	case sh.JSON:
+		sh.PrintJSON(map[string]bool{"safe_mode": on})
+	case on:
+		sh.Printf("Safe mode is ON\n")
+	default:
+		sh.Printf("Safe mode is OFF\n")
+	}
 }

@@ -26,8 +26,10 @@ The text after the '|' is performance data in the format of Nagios plugins.`,
 			Max: shell.NoLimit, PrintsJSON: true, Report: true, ForAnyUser: true, Timeout: healthTimeout, OnUnreachable: healthUnknown, Run: runHealth,
 		},
 		{
-			Name: "safemode", Parent: "admin", Usage: "get", Short: "Print whether the master is in safe mode", Min: 1,
-			Max: 1, PrintsJSON: true, ForAnyUser: true, Run: runSafeMode,
+			Name: "safemode", Parent: "admin", Usage: "get | enter | leave | wait", Short: "Print whether the cluster is in safe mode, or enter or leave it",
+			Long: `After 'enter', the leader refuses changes until 'leave', also across restarts. Files that are already open for writing can still be written and closed.
+A new leader is also in safe mode until the chunkservers have reported; 'leave' does not shorten that. 'wait' returns when safe mode is off.`,
+			Min: 1, Max: 1, PrintsJSON: true, ForAnyUser: true, Run: runSafeMode,
 		},
 		{
 			Name: "forget", Parent: "admin", Usage: "<server> ...", Short: "Remove permanently lost or decommissioned chunkservers from the master",
@@ -94,6 +96,9 @@ Example:
 		drainVerb(),
 		rebalanceVerb(),
 		revertVerb(),
+		saveNamespaceVerb(),
+		printTopologyVerb(),
+		refreshNodesVerb(),
 	}
 }
 
@@ -101,9 +106,9 @@ Example:
 func InspectVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		{
-			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations]]]] [-resume <cursor>]",
+			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-resume <cursor>]",
 			Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
-			Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt.
+			Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt. Files that are open for writing are always checked; -openforwrite also lists them.
 
 The check continues by itself after a change of leader. If it is interrupted or fails, it prints the problems found so far, and a cursor. Run it again with the same path and -resume to continue there; the totals and the exit status then cover both runs. A file that is renamed during the check may be skipped or counted twice.`,
 			Raw: true, ForAnyUser: true, PrintsJSON: true, Report: true, Run: runFsck,
@@ -113,5 +118,6 @@ The check continues by itself after a change of leader. If it is interrupted or 
 			Min: 1, PrintsJSON: true, Run: runFileinfo,
 		},
 		{Name: "current", Short: "Print which cluster commands connect to, and why", NoSession: true, PrintsJSON: true, Run: runCurrent},
+		getconfVerb(),
 	}
 }

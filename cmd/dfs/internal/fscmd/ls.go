@@ -25,11 +25,12 @@ func lsVerbs() []*shell.Verb {
 		{Name: "S", Help: "sort by size, largest first"},
 		{Name: "r", Long: "reverse", Help: "reverse the sort order"},
 		{Name: "u", Help: "show and sort by the access time instead of the modification time"},
+		{Name: "e", Help: "add HDFS's column for the erasure coding policy, which is Replicated for every file"},
 		{Name: "l", Help: "ignored: ls always uses the long format"},
 		{Name: "a", Long: "all", Help: "ignored: ls always lists all entries"},
 	}
 	ls := &shell.Verb{
-		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", Short: "List files and directories",
+		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", Short: "List files and directories",
 		Long:  "The columns are the permissions (followed by + if there is an ACL), replication factor, owner, group, size in bytes, modification time in the local time zone, and path.",
 		Flags: flags, PrintsJSON: true, Run: runLs,
 	}
@@ -47,6 +48,7 @@ type lister struct {
 	sh                     *shell.Shell
 	replWidth, lenWidth    int
 	ownerWidth, groupWidth int
+	policyWidth            int
 	pathsOnly, human, recv bool
 	order                  func(a, b shell.Operand) int
 }
@@ -83,9 +85,9 @@ func lsOrder(opts cli.Options) func(a, b shell.Operand) int {
 	}
 	switch {
 	case opts.On("t"):
-		order = func(a, b shell.Operand) int { return cmp.Or(when(b).Compare(when(a)), byName(a, b)) }
+		order = func(a, b shell.Operand) int { return when(b).Compare(when(a)) }
 	case opts.On("S"):
-		order = func(a, b shell.Operand) int { return cmp.Or(cmp.Compare(b.Info.Size, a.Info.Size), byName(a, b)) }
+		order = func(a, b shell.Operand) int { return cmp.Compare(b.Info.Size, a.Info.Size) }
 	case opts.On("r"):
 		order = byName
 	default:
@@ -95,7 +97,7 @@ func lsOrder(opts cli.Options) func(a, b shell.Operand) int {
 		forward := order
 		order = func(a, b shell.Operand) int { return forward(b, a) }
 	}
-	return order
+	return func(a, b shell.Operand) int { return cmp.Or(order(a, b), byName(a, b)) } // -r does not reverse ties
 }
 
 // directory lists the entries of dir, recursively with -R.
@@ -142,9 +144,18 @@ func (l *lister) measure(items []shell.Operand) {
 	for _, item := range items {
 		l.replWidth = max(l.replWidth, len(strconv.Itoa(item.Info.Replication)))
 		l.lenWidth = max(l.lenWidth, len(strconv.FormatInt(item.Info.Size, 10)))
+		l.policyWidth = max(l.policyWidth, len(policyOf(item)))
 		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.User(item.Info.UID)))
 		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.Group(item.Info.GID)))
 	}
+}
+
+// policyOf returns the column of -e.
+func policyOf(item shell.Operand) string {
+	if item.Info.Mode.IsRegular() {
+		return "Replicated"
+	}
+	return ""
 }
 
 func (l *lister) row(item shell.Operand) {
@@ -178,11 +189,15 @@ func (l *lister) row(item shell.Operand) {
 	if info.HasACL() {
 		more = "+"
 	}
+	group := cli.Pad(names.Group(info.GID), l.groupWidth, false)
+	if l.sh.Opts.On("e") {
+		group += " " + cli.Pad(policyOf(item), l.policyWidth, true)
+	}
 	l.sh.Printf("%s%s%s %s %s %s %s %s\n",
 		cli.ModeText(info.Mode), more,
 		cli.Pad(repl, l.replWidth, true),
 		cli.Pad(names.User(info.UID), l.ownerWidth, false),
-		cli.Pad(names.Group(info.GID), l.groupWidth, false),
+		group,
 		cli.Pad(cli.SizeText(size, l.human), l.lenWidth, true),
 		when.In(l.sh.Env.Zone).Format("2006-01-02 15:04"),
 		shown)

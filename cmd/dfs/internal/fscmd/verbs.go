@@ -12,7 +12,7 @@ import (
 
 // Verbs returns the verbs that work on files, in the order of the help.
 func Verbs() []*shell.Verb {
-	return slices.Concat(lsVerbs(), treeVerbs(), transfer.Verbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), findVerbs())
+	return slices.Concat(lsVerbs(), treeVerbs(), transfer.Verbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), xattrVerbs(), findVerbs())
 }
 
 func treeVerbs() []*shell.Verb {
@@ -83,9 +83,10 @@ func contentVerbs() []*shell.Verb {
 		{Name: "n", Long: "lines", Value: "n", Help: "print n lines"},
 	}
 	appendFile := &shell.Verb{
-		Name: "append", Aliases: []string{"appendToFile"}, Usage: "<localsrc> ... <dst>",
+		Name: "append", Aliases: []string{"appendToFile"}, Usage: "[-n] <localsrc> ... <dst>",
 		Short: "Append local files to a file in the cluster",
 		Long:  "The destination is created if it does not exist. Use - as the source to read standard input.",
+		Flags: []shell.Flag{{Name: "n", Help: "ignored: the data always continues the last chunk"}},
 		Min:   2, Run: transfer.RunAppend,
 	}
 	return []*shell.Verb{
@@ -117,9 +118,11 @@ func contentVerbs() []*shell.Verb {
 		},
 		{
 			Name: "checksum", Usage: "[-v] <src> ...", Short: "Print the CRC32C checksums of files",
+			Long:  "With -D dfs.checksum.combine.mode=MD5MD5CRC, the command reads the file and prints the default checksum of HDFS, which depends on the chunk size.",
 			Flags: []shell.Flag{{Name: "v", Long: "verbose", Help: "also print the chunk size"}}, Min: 1, PrintsJSON: true, Run: runChecksum,
 		},
 		appendFile,
+		concatVerb(),
 		{
 			Name: "truncate", Usage: "[-w] [-g] <length> <path> ...", Short: "Truncate files to a given length",
 			Flags: []shell.Flag{

@@ -113,7 +113,7 @@ func (sh *Shell) operandsFor(ctx context.Context, before []string) (all []string
 	first := len(before) == 0
 	switch {
 	case sh.Verb.Name == "safemode" && first:
-		return []string{"get"}, 0
+		return []string{"get", "enter", "leave", "wait"}, 0
 	case strings.Contains(sh.Verb.Usage, "<server>"):
 		r, err := sh.FS.Admin.ClusterReport(ctx)
 		if err != nil {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"dfs/client"
@@ -171,6 +173,22 @@ func (c *FS) SetACL(ctx context.Context, path string, entries []client.ACLEntry)
 // SetDefaultACL replaces a directory's default ACL.
 func (c *FS) SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error {
 	return c.explainOwnerOnly(ctx, c.Client.SetDefaultACL(ctx, path, entries), "ACL", path)
+}
+
+// XattrNames lists the extended attributes, except those that hold ACLs.
+func (c *FS) XattrNames(ctx context.Context, path string) ([]string, error) {
+	names, err := c.Listxattr(ctx, path)
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "system.") }), c.Explain(ctx, err, ToRead, path)
+}
+
+// SetXattr creates or replaces an extended attribute.
+func (c *FS) SetXattr(ctx context.Context, path, name string, value []byte) error {
+	return c.Explain(ctx, c.Setxattr(ctx, path, name, value, client.XattrSet), toWrite, path)
+}
+
+// RemoveXattr removes an extended attribute.
+func (c *FS) RemoveXattr(ctx context.Context, path, name string) error {
+	return c.Explain(ctx, c.Removexattr(ctx, path, name), toWrite, path)
 }
 
 // Checksum returns the CRC-32C of a file's bytes.

@@ -15,9 +15,11 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 	keep := preserved{}
 	if letters, ok := sh.Opts["p"]; ok {
 		keep = preserved{
-			times: letters == "" || strings.Contains(letters, "t"),
-			owner: letters == "" || strings.Contains(letters, "o"),
-			mode:  letters == "" || strings.Contains(letters, "p"),
+			times:  letters == "" || strings.Contains(letters, "t"),
+			owner:  letters == "" || strings.Contains(letters, "o"),
+			mode:   letters == "" || strings.ContainsAny(letters, "pa"),
+			acl:    strings.Contains(letters, "a"),
+			xattrs: strings.Contains(letters, "x"),
 		}
 	}
 	last := len(args) - 1

@@ -47,7 +47,7 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	all, toCluster := sh.Opts.On("p"), !strings.HasPrefix(args[1], localScheme)
-	c, work, err := startCopying(ctx, sh, preserved{times: true, mode: true, owner: all, xattrs: all, basic: !all}, toCluster)
+	c, work, err := startCopying(ctx, sh, preserved{times: true, mode: true, owner: all, xattrs: all, acl: all, basic: !all}, toCluster)
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,8 @@ type copyJob struct {
 // preserved selects the source attributes that a copy preserves.
 type preserved struct {
 	times, owner, mode bool
-	xattrs             bool // extended attributes, including ACLs; it requires owner and mode
+	xattrs             bool // extended attributes other than ACLs
+	acl                bool // it requires mode
 	// basic narrows times and mode to what sync keeps without -p. The access time does not matter,
 	// and a file loses its setuid and setgid bits, because its owner changes.
 	basic bool
@@ -462,7 +463,9 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	temp := tempSibling(target)
 	w, err := c.sh.FS.Create(into, temp, c.filePerm(src), !src.Info().sparse)
 	if err != nil {
-		c.discard(into, temp)
+		if !errors.Is(err, dfserr.ErrReadOnly) { // the removal would be refused too
+			c.discard(into, temp)
+		}
 		return cli.WithPath(target.Shown, err)
 	}
 	renaming := false // the final rename has started
@@ -526,17 +529,17 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target she
 	if done, err := c.commitWithAttributes(ctx, &client.Batch{}, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	if c.keep.owner {
+	if c.keep.owner || c.keep.xattrs || c.keep.acl {
 		now, err := c.sh.FS.Lstat(ctx, at)
 		if err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
-		if info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
+		if c.keep.owner && info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
 			if err := c.sh.FS.Chown(ctx, at, info.uid, info.gid); err != nil {
 				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
 			}
 		}
-		if c.keep.xattrs { // after the owner, because a change of owner drops file capabilities
+		if c.keep.xattrs || c.keep.acl { // after the owner, because a change of owner drops file capabilities
 			target.Path, target.Info = at, &now
 			if err := c.copyXattrs(ctx, src, remoteDest{remoteSource{c.sh, target}, c}); err != nil {
 				return err
@@ -549,7 +552,7 @@ func (c *copyJob) preserveAttributes(ctx context.Context, src source, target she
 		}
 		return nil
 	}
-	mayDiffer := info.mode.IsDir() || c.keep.basic || c.keep.xattrs // sync also updates existing files
+	mayDiffer := info.mode.IsDir() || c.keep.basic || c.keep.xattrs || c.keep.acl // sync also updates existing files
 	if c.keep.mode && (mayDiffer || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
 		if err := c.sh.FS.Chmod(ctx, at, c.keep.modeOf(info)); err != nil {
 			return cli.WithPath(target.Shown, err)

@@ -24,9 +24,12 @@ import (
 // keepsXattr reports whether a copy keeps an attribute. Only root can set those of the namespaces
 // trusted and security. An SELinux label belongs to the machine's policy.
 func (c *copyJob) keepsXattr(name string) bool {
+	if namespace.IsACLName(name) {
+		return c.keep.acl
+	}
 	space, _, _ := strings.Cut(name, ".")
 	privileged := space == "trusted" || space == "security" && name != "security.selinux"
-	return space == "user" || namespace.IsACLName(name) || privileged && c.sh.FS.IDs.UID == 0
+	return c.keep.xattrs && (space == "user" || privileged && c.sh.FS.IDs.UID == 0)
 }
 
 // xattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.

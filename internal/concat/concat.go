@@ -1,0 +1,163 @@
+// Package concat implements HDFS's concat for the shell and WebHDFS. It copies the bytes, because a
+// chunk belongs to one file for life.
+//
+// No source is removed before its bytes are on stable storage in the target, and the target is cut
+// back only while every source is known to exist. If the process dies, some bytes may therefore
+// exist twice, but none is lost. The package has no locks or goroutines of its own.
+package concat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"dfs/client"
+)
+
+// cutBackTimeout bounds the repair of the target, which runs even after the caller's context ends.
+const cutBackTimeout = 30 * time.Second
+
+// BadOperand is the error for a target or source that cannot be used. Nothing has changed.
+type BadOperand string
+
+func (b BadOperand) Error() string { return string(b) }
+
+// Unfinished is the error after which the target has, or may have, more bytes than before.
+// Repeating the call would append them again.
+type Unfinished string
+
+func (u Unfinished) Error() string { return string(u) }
+
+type source struct {
+	path string
+	info *client.FileInfo
+}
+
+// Files appends the sources to the target, in order, and removes them. All must be different
+// regular files. After any error but Unfinished, the files have their former contents. A lock of
+// another program on the target gives client.ErrWouldBlock.
+func Files(ctx context.Context, c *client.Client, target string, paths []string) error {
+	sources, err := lookUp(ctx, c, target, paths)
+	if err != nil {
+		return err
+	}
+	lock, held, err := c.TryLock(ctx, target)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Unlock() }() // the data is synced, and each removal has checked the lock
+	f := lock.File().WithContext(held)
+	if slices.ContainsFunc(sources, func(s source) bool { return s.info.Attr.Inode == f.Inode() }) {
+		return BadOperand(target + " has been replaced by one of the sources")
+	}
+	before, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	if err := appendAll(held, c, f, sources); err != nil {
+		return cutBack(ctx, c, f, before, err)
+	}
+	removed := 0
+	for part := range slices.Chunk(sources, client.MaxBatch-1) {
+		var b client.Batch
+		b.If(lock.Held())
+		for _, s := range part {
+			b.If(client.Unchanged(s.path, s.info))
+			b.Remove(s.path)
+		}
+		switch err := c.Commit(held, &b); {
+		case err == nil:
+			removed += len(part)
+		case removed == 0 && held.Err() == nil && errors.Is(err, client.ErrLocksLost):
+			return cutBack(ctx, c, f, before, BadOperand("the target was replaced, or its lock was lost"))
+		case removed == 0 && errors.Is(err, client.ErrConflict):
+			return cutBack(ctx, c, f, before, BadOperand("a source has changed while it was copied"))
+		case removed == 0 && (errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrTooBig)):
+			return cutBack(ctx, c, f, before, err)
+		default:
+			return Unfinished(fmt.Sprintf("all sources were appended to %s, but those from %s on may still exist: %v", target, part[0].path, err))
+		}
+	}
+	return nil
+}
+
+// lookUp checks the operands, and notes the state in which each source may be removed.
+func lookUp(ctx context.Context, c *client.Client, target string, paths []string) (sources []source, err error) {
+	seen := map[uint64]string{}
+	for i, path := range append([]string{target}, paths...) {
+		info, err := c.Lstat(ctx, path)
+		switch {
+		case err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, client.ErrNotDir):
+			return nil, err
+		case (err != nil || !info.Mode().IsRegular()) && i == 0:
+			return nil, BadOperand("Target path " + path + " does not exist or is not file.")
+		case err != nil || !info.Mode().IsRegular():
+			return nil, BadOperand(path + " does not exist or is not file.")
+		}
+		switch other := seen[uint64(info.Attr.Inode)]; other {
+		case "":
+		case target:
+			return nil, BadOperand("the src file " + path + " is the same with the target file " + target)
+		default:
+			return nil, BadOperand("the sources " + other + " and " + path + " are the same file")
+		}
+		seen[uint64(info.Attr.Inode)] = path
+		sources = append(sources, source{path, info})
+	}
+	return sources[1:], nil
+}
+
+// appendAll writes the sources at the position of to, and makes the bytes and the length durable.
+func appendAll(ctx context.Context, c *client.Client, to *client.File, sources []source) error {
+	for _, s := range sources {
+		if err := appendOne(ctx, c, to, s); err != nil {
+			return err
+		}
+	}
+	if err := to.Sync(ctx); err != nil {
+		return err
+	}
+	return to.Record(ctx, func() time.Time { return time.Time{} })
+}
+
+func appendOne(ctx context.Context, c *client.Client, to *client.File, s source) error {
+	from, err := c.Open(ctx, s.path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = from.Close() }() // it was only read
+	n, err := to.ReadFrom(io.LimitReader(from.WithContext(ctx), s.info.Size()))
+	if err == nil && (n != s.info.Size() || from.Inode() != s.info.Attr.Inode) {
+		err = BadOperand(s.path + " has changed while it was copied")
+	}
+	return err
+}
+
+// cutBack restores the target's length after the failure cause, and returns the error to report.
+func cutBack(ctx context.Context, c *client.Client, f *client.File, length int64, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cutBackTimeout)
+	defer cancel()
+	if err := f.UnderLocks(ctx, func(ctx context.Context) error { return truncate(ctx, c, f, length) }); err != nil {
+		return Unfinished(fmt.Sprintf("%v; no source was removed, but %s could not be cut back to its %d bytes: %v", cause, f.Name(), length, err))
+	}
+	return cause
+}
+
+// truncate uses a new handle, because a failed write makes every later call of f fail.
+func truncate(ctx context.Context, c *client.Client, f *client.File, length int64) error {
+	again, err := c.OpenFile(ctx, f.Name(), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if again.Inode() != f.Inode() {
+		err = errors.New("the path leads to another file now")
+	} else {
+		err = again.Truncate(ctx, length)
+	}
+	return errors.Join(err, again.WithContext(ctx).Close())
+}
