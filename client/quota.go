@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"io/fs"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -22,6 +23,28 @@ type Quota struct {
 	// Counting means that the cluster is still counting its files after an upgrade or a restore.
 	// Names and Space are then too low, and the limits are not enforced.
 	Counting bool
+}
+
+// IsSet reports whether there is any limit.
+func (q Quota) IsSet() bool { return q.NameLimit != NoLimit || q.SpaceLimit != NoLimit }
+
+// QuotaMessage returns the master's sentence for an ErrQuota, which names the directory and its
+// limit as HDFS does. It returns "" for other errors, and for an ErrQuota without one, such as that
+// of a call that the client had to repeat.
+func QuotaMessage(err error) string {
+	if !errors.Is(err, ErrQuota) {
+		return ""
+	}
+	sentinel := dfserr.Sentinel(err)
+	for ; err != nil; err = errors.Unwrap(err) {
+		if errors.Unwrap(err) != sentinel { //nolint:errorlint // looks for the innermost wrapper
+			continue
+		}
+		if _, bare := errors.AsType[*fs.PathError](err); !bare && dfserr.Words(err) != err.Error() {
+			return dfserr.Words(err)
+		}
+	}
+	return ""
 }
 
 func quotaOf(m *dfsv1.Quota) Quota {

@@ -8,6 +8,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/client"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -18,10 +19,12 @@ import (
 // so that they do not hang. All other requests wait for a master, or for the first connection to
 // the cluster.
 
-// lastKnown holds the root's attributes and the cluster's capacity as last sent to the kernel.
+// lastKnown holds the root's attributes and quota, and the cluster's capacity, as last sent to the
+// kernel.
 type lastKnown struct {
-	root   atomic.Pointer[Attr]
-	totals atomic.Pointer[Totals]
+	root      atomic.Pointer[Attr]
+	totals    atomic.Pointer[Totals]
+	rootQuota atomic.Pointer[client.Quota]
 }
 
 // setPlaceholders sets the values for a mount that has not reached its cluster: no capacity, and a
@@ -36,7 +39,7 @@ func (s *lastKnown) setPlaceholders(mapped bool) {
 	s.totals.Store(&Totals{})
 }
 
-// refreshLastKnown fetches both values, in case the masters become unavailable before the first
+// refreshLastKnown fetches these values, in case the masters become unavailable before the first
 // query.
 func (s *Server) refreshLastKnown(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
@@ -44,8 +47,8 @@ func (s *Server) refreshLastKnown(ctx context.Context) {
 	if a, err := s.backend.GetAttr(ctx, s.root); err == nil {
 		s.lastKnown.root.Store(&a)
 	}
-	if t, err := s.backend.StatFS(ctx); err == nil {
-		s.lastKnown.totals.Store(&t)
+	if u, err := s.usageAt(ctx, client.Caller{}, s.root); err == nil {
+		s.lastKnown.setUsage(u, true)
 	}
 }
 
@@ -153,7 +156,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
-		s.sendStatfs(r, s.lastKnown.totals.Load())
+		s.sendStatfs(r, s.lastKnown.usage(true))
 	case *fuse.GetxattrRequest:
 		if r.Name == flushName { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil

@@ -2,11 +2,15 @@ package fusefs_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/suite"
 )
@@ -32,5 +36,30 @@ func TestStatfsReturnsLastTotals(t *testing.T) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(mount, &fs); err != nil || int64(fs.Blocks)*fs.Bsize != 1<<30 {
 		t.Errorf("%d blocks of %d bytes: %v", fs.Blocks, fs.Bsize, err)
+	}
+}
+
+func TestStatfsShowsQuota(t *testing.T) {
+	m := masters(t)
+	mount, _ := mountOf(t, m)
+	dir := freshDir(t, mount)
+	c, err := client.Dial(t.Context(), client.Config{Masters: strings.Split(m, ","), LoginDir: t.TempDir()})
+	must(t, err)
+	defer c.Close()
+	must(t, os.Mkdir(dir+"/sub", 0o700))
+	must(t, os.WriteFile(dir+"/sub/f", make([]byte, 4096), 0o600))
+	must(t, c.SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Names: new(int64(10)), Space: new(int64(3 * 100 * 4096))}))
+	var fs unix.Statfs_t
+	for _, path := range []string{dir, dir + "/sub", dir + "/sub/f"} {
+		if must(t, unix.Statfs(path, &fs)); fs.Blocks != 100 || fs.Bavail != 99 || fs.Files != 10 || fs.Ffree != 7 {
+			t.Errorf("%s: %+v", path, fs)
+		}
+	}
+	if must(t, unix.Statfs(mount, &fs)); fs.Blocks <= 100 || fs.Files <= 10 {
+		t.Errorf("the root has %+v", fs)
+	}
+	must(t, c.SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Space: new(int64(1 << 62))}))
+	if must(t, unix.Statfs(dir, &fs)); fs.Bavail >= 1<<40 || fs.Blocks != fs.Bavail+1 {
+		t.Errorf("a quota that is larger than the cluster gives %+v", fs)
 	}
 }

@@ -23,6 +23,8 @@ type Risks struct {
 	SlowDisks      int
 	Partitions     int   // pairs of chunkservers that cannot reach each other
 	OneRack        int64 // chunks with all replicas in one rack
+	// QuotasNearlyFull counts the directories that have used 90 % of a limit.
+	QuotasNearlyFull int64
 	// AnyGroupClients are limited to some users, but not to those users' groups.
 	AnyGroupClients int
 	// The state of the hourly backups: backup_dir is set, the last attempt failed, the directory is
@@ -39,7 +41,7 @@ func (l *leader) risks(v *fsm.View, report *dfsv1.ClusterReportReply) (Risks, er
 	backup := report.GetBackup()
 	r := Risks{
 		MinReplicas: int(report.GetMinReplicas()), Partitions: len(report.GetApart()), OneRack: report.GetOneRack(),
-		AnyGroupClients: len(report.GetAnyGroup()),
+		AnyGroupClients: len(report.GetAnyGroup()), QuotasNearlyFull: report.GetQuotasNearlyFull(),
 		BackupScheduled: backup.GetDir() != "", BackupFailed: backup.GetFailure() != "", BackupOnMasterDisk: backup.GetBeside(),
 	}
 	for _, s := range report.GetServers() {

@@ -185,6 +185,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunkservers are full and accept no new data."
           description: "Run 'dfs admin rebalance --plan'."
+      - alert: DfsQuotaNearlyFull
+        expr: max(dfs_master_quotas_nearly_full) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} directories have used at least 90% of a quota."
+          description: "Run 'dfs quota ls' to see which."
 
   - name: dfs-upkeep
     rules:

@@ -117,7 +117,7 @@ func normalize(args []string) ([]string, error) {
 		}
 		return []string{"admin"}, nil
 	}
-	if (name == "key" || name == "keys") && len(rest) > 1 {
+	if (name == "key" || name == "keys" || name == "quota") && len(rest) > 1 {
 		return slices.Concat(rest[:2], generic, rest[2:]), nil
 	}
 	if name == "--version" {
@@ -199,7 +199,12 @@ File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs 
 	for _, v := range admin.KeyVerbs() {
 		key.AddCommand(verbCommand(env, v, ""))
 	}
-	root.AddCommand(key, verbCommand(env, admin.WebVerb(), "web"))
+	quota := &cobra.Command{Use: "quota", Short: "Set, clear and list the quotas of directories", GroupID: "admin"}
+	cli.OnlySubcommands(env, quota)
+	for _, v := range admin.QuotaVerbs() {
+		quota.AddCommand(verbCommand(env, v, ""))
+	}
+	root.AddCommand(quota, key, verbCommand(env, admin.WebVerb(), "web"))
 	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
@@ -313,8 +318,8 @@ func verbCommand(env *cli.Env, v *shell.Verb, group string) *cobra.Command {
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
-			if v.Parent == "key" { // "new" and "list" alone say little
-				as = "key " + as
+			if v.Parent == "key" || v.Parent == "quota" { // "new" and "list" alone say little
+				as = v.Parent + " " + as
 			}
 			if code := shell.Run(cmd.Context(), env, v, as, args); code != cli.ExitDone {
 				return &cli.ExitError{Code: code}

@@ -107,6 +107,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 	}
 	add("", append(shellVerbs(), admin.WebVerb())...)
 	add("admin ", verbsOfAdmin()...)
+	add("quota ", admin.QuotaVerbs()...)
 	add("key ", admin.KeyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {

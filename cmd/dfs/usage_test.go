@@ -44,6 +44,9 @@ func TestWrongUsage(t *testing.T) {
 	for _, v := range admin.KeyVerbs() {
 		verbs["key "+v.Name] = v
 	}
+	for _, v := range admin.QuotaVerbs() {
+		verbs["quota "+v.Name] = v
+	}
 	for _, v := range verbsOfAdmin() {
 		verbs["admin "+v.Name] = v
 	}

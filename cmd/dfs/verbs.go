@@ -17,7 +17,7 @@ import (
 
 // verbsOfAdmin returns the verbs of `dfs admin`.
 func verbsOfAdmin() []*shell.Verb {
-	return append(admin.Verbs(), shell.VerbNamed(admin.InspectVerbs(), "fsck"))
+	return slices.Concat(admin.Verbs(), admin.HadoopQuotaVerbs(), []*shell.Verb{shell.VerbNamed(admin.InspectVerbs(), "fsck")})
 }
 
 // verbOf returns the verb that a command runs, or nil if the command is not a verb.
@@ -27,6 +27,8 @@ func verbOf(c *cobra.Command) *shell.Verb {
 		return shell.VerbNamed(append(shellVerbs(), admin.WebVerb()), c.Name())
 	case "dfs key":
 		return shell.VerbNamed(admin.KeyVerbs(), c.Name())
+	case "dfs quota":
+		return shell.VerbNamed(admin.QuotaVerbs(), c.Name())
 	case "dfs admin":
 		return shell.VerbNamed(verbsOfAdmin(), c.Name())
 	}

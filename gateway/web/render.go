@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"embed"
 	"errors"
 	"fmt"
@@ -178,6 +179,8 @@ func (q *request) explain(err error) (status int, why string) {
 		{client.ErrExist, http.StatusConflict, "The name already exists."},
 		{client.ErrIsDir, http.StatusConflict, "A directory with this name already exists."},
 		{client.ErrNameTooLong, http.StatusBadRequest, "The name is too long: the limit is 255 bytes for a name and 4,095 for a path."},
+		{client.ErrQuota, http.StatusInsufficientStorage, sentence(cmp.Or(client.QuotaMessage(err), "A directory's quota is exceeded")) +
+			" Delete files, or ask an administrator for a higher limit."},
 		{client.ErrNoSpace, http.StatusInsufficientStorage, "The cluster has no free space left."},
 		{client.ErrNoReplica, http.StatusServiceUnavailable, "No chunkserver that stores this data is responding."},
 		{client.ErrTooFewReplicas, http.StatusServiceUnavailable, "Too few chunkservers accept writes."},

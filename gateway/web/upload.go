@@ -57,7 +57,8 @@ func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err 
 
 // outcomeUnknown reports whether a change may have taken effect despite an error.
 func outcomeUnknown(err error) bool {
-	return frontend.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+	return frontend.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) ||
+		errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrQuota)
 }
 
 // mkdir creates the directory that the form field "name" specifies.

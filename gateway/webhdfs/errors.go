@@ -1,6 +1,7 @@
 package webhdfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ var (
 	beingWritten    = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.AlreadyBeingCreatedException"}
 	nameTooLong     = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"}
 	badACL          = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.AclException"}
+	nameQuota       = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException"}
+	spaceQuota      = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException"}
 	refused         = kind{http.StatusForbidden, "java.io.IOException"}
 	notFound        = kind{http.StatusNotFound, "java.io.FileNotFoundException"}
 	failed          = kind{http.StatusInternalServerError, "java.io.IOException"}
@@ -116,6 +119,10 @@ func (q *request) explain(err error) *exception {
 		return unsupported.errorf("%s: %v", path, cause)
 	case is(client.ErrInvalid, client.ErrRange, client.ErrTooBig, client.ErrFileTooLarge, client.ErrNameTooLong):
 		return illegalArgument.errorf("%s: %v", path, cause)
+	case is(client.ErrNameQuota):
+		return nameQuota.errorf("%s", cmp.Or(client.QuotaMessage(err), "A NameSpace quota (directories and files) is exceeded at "+path))
+	case is(client.ErrQuota):
+		return spaceQuota.errorf("%s", cmp.Or(client.QuotaMessage(err), "A DiskSpace quota is exceeded at "+path))
 	case is(client.ErrNoSpace, client.ErrLoop, client.ErrTooManyLinks, client.ErrNoAttr):
 		return refused.errorf("%s: %v", path, cause)
 	}

@@ -146,7 +146,7 @@ func TestChunkserversAway(t *testing.T) {
 	for _, s := range []step{
 		do("GET /d/f?op=GETACLSTATUS", 200), do("GET /d/f?op=CHECKACCESS&fsaction=r--", 200), do("PUT /d/f?op=REMOVEACL", 200),
 		do("PUT /d/f?op=CREATE", 403, "already exists"), do("PUT /other?op=RENAME&destination=/d/f", 200, no),
-		do("GET /d?op=LISTSTATUS", 503), do("GET /d?op=LISTSTATUS_BATCH", 503), do("GET /d?op=GETCONTENTSUMMARY", 503),
+		do("GET /d?op=LISTSTATUS", 503), do("GET /d?op=LISTSTATUS_BATCH", 503), do("GET /d?op=GETCONTENTSUMMARY", 200, `"fileCount":1`),
 	} {
 		patience := map[bool]string{true: "3s"}[s.status == 503]
 		all.Go(func() {

@@ -100,8 +100,10 @@ func (q *request) operation(name string) operation {
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveDefault) }
 	case "PUT REMOVEACL":
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
-	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
-		return q.notSupported("quotas")
+	case "PUT SETQUOTA":
+		return q.setQuota
+	case "PUT SETQUOTABYSTORAGETYPE":
+		return q.notSupported("storage types")
 	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":
 		return q.notSupported("storage policies")
 	case "GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY":

@@ -2,7 +2,8 @@ package webhdfs
 
 import (
 	"context"
-	"io/fs"
+	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -20,44 +21,76 @@ func (q *request) longContext(ctx context.Context, instead string) (context.Cont
 	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s timed out after %v: %s", q.op, q.path, longTaskTimeout, instead))
 }
 
-// summary holds the totals of a tree.
-type summary struct {
-	dirs, files  int64
-	length, used int64 // bytes; used counts all replicas
-}
-
 func (q *request) contentSummary(ctx context.Context) error {
-	s, err := q.summarize(ctx)
+	s, err := q.summarize(ctx, false)
 	if err != nil {
 		return err
 	}
 	return q.reply(object{"ContentSummary": object{
-		"directoryCount": s.dirs, "fileCount": s.files, "length": s.length, "spaceConsumed": s.used,
-		"quota": -1, "spaceQuota": -1, "typeQuota": object{}, "ecPolicy": "",
+		"directoryCount": s.Directories, "fileCount": s.Files, "length": s.Length, "spaceConsumed": s.Space,
+		"quota": s.Quota.NameLimit, "spaceQuota": s.Quota.SpaceLimit, "typeQuota": object{}, "ecPolicy": "",
 		"snapshotDirectoryCount": 0, "snapshotFileCount": 0, "snapshotLength": 0, "snapshotSpaceConsumed": 0,
 	}})
 }
 
 func (q *request) quotaUsage(ctx context.Context) error {
-	s, err := q.summarize(ctx)
+	s, err := q.summarize(ctx, true)
 	if err != nil {
 		return err
 	}
+	names, space := s.Directories+s.Files, s.Space
+	if s.Quota.IsSet() {
+		names, space = s.Quota.Names, s.Quota.Space
+	}
 	return q.reply(object{"QuotaUsage": object{
-		"fileAndDirectoryCount": s.dirs + s.files, "spaceConsumed": s.used, "quota": -1, "spaceQuota": -1, "typeQuota": object{},
+		"fileAndDirectoryCount": names, "spaceConsumed": space, "quota": s.Quota.NameLimit, "spaceQuota": s.Quota.SpaceLimit, "typeQuota": object{},
 	}})
 }
 
-// summarize computes the totals of the request's path. It follows no symbolic links below that
-// path.
-func (q *request) summarize(quick context.Context) (s summary, _ error) {
-	top, err := q.FS.Stat(quick, q.path)
-	if err != nil {
-		return s, q.notFoundError(err)
+// setQuota follows HDFS: -1 clears a limit, and the largest number keeps it.
+func (q *request) setQuota(ctx context.Context) error {
+	limit := func(param string) *int64 {
+		if n := q.number(param, math.MaxInt64, client.NoLimit, math.MaxInt64); n != math.MaxInt64 {
+			return &n
+		}
+		return nil
 	}
-	if !top.IsDir() {
-		s.add(&top.Attr)
+	change := client.QuotaChange{Names: limit("namespacequota"), Space: limit("storagespacequota")}
+	switch {
+	case q.paramErr != nil:
+		return q.paramErr
+	case q.ReadOnly:
+		return client.ErrReadOnly
+	case q.User.UID != 0 || q.confined():
+		return accessDenied.errorf("Access denied for user %s. Superuser privilege is required", q.userName())
+	}
+	switch err := q.FS.SetQuota(ctx, q.path, change); {
+	case errors.Is(err, client.ErrNoAccess):
+		return accessDenied.errorf("This gateway cannot set quotas, because it does not run with an administrator's login. Use 'dfs quota set'.")
+	case errors.Is(err, client.ErrNotDir):
+		return notFound.errorf("Directory does not exist: %s", q.path)
+	default:
+		return q.done(err)
+	}
+}
+
+// summarize is Client.Summary with the gateway's limits on walks. With quotaOnly, it does not walk
+// a directory whose quota has its use.
+func (q *request) summarize(quick context.Context, quotaOnly bool) (client.Summary, error) {
+	s, ok, err := q.FS.Sums(quick, q.path)
+	switch {
+	case ok, quotaOnly && s.Quota.IsSet() && !s.Quota.Counting && err == nil:
 		return s, nil
+	case errors.Is(err, client.ErrNotDir):
+		a, err := q.stat(quick)
+		if err != nil {
+			return s, err
+		}
+		if !a.Mode.IsDir() {
+			return client.SummaryOfFile(a), nil
+		}
+	case err != nil:
+		return s, q.notFoundError(err)
 	}
 	leave, err := q.d.walks.enter(quick, q.User.UID)
 	if err != nil {
@@ -70,35 +103,8 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 	defer stop()
 	ctx, cancel := q.longContext(ctx, "request its subdirectories separately, or use dfs count")
 	defer cancel()
-	err = q.FS.Walk(client.Below(ctx, q.path, top.Dir()), q.path, func(path string, entry fs.DirEntry, err error) error {
-		dog.feed()
-		switch {
-		case absent(err) && path != q.path: // removed meanwhile
-			return nil
-		case err != nil:
-			return q.notFoundError(err)
-		case nameOnly(entry.(*client.FileInfo)):
-			return &fs.PathError{Op: "stat", Path: path, Err: client.ErrPermission}
-		}
-		a, err := q.exact(ctx, path, entry.(*client.FileInfo))
-		if err == nil {
-			s.add(a)
-		}
-		return err
-	})
-	return s, withCause(ctx, err)
-}
-
-func (s *summary) add(a *client.Attr) {
-	if a.Mode.IsDir() {
-		s.dirs++
-		return
-	}
-	s.files++
-	if a.Mode.IsRegular() {
-		s.length += a.Size
-		s.used += a.Allocated() * int64(a.Replication) // as in HDFS, even for an inline file
-	}
+	s, err = q.FS.SumByWalk(ctx, q.path, client.SumOptions{Quota: &s.Quota, Progress: dog.feed})
+	return s, withCause(ctx, q.notFoundError(err))
 }
 
 // maxWalksPerUser bounds the concurrent tree walks of one user at a gateway.

@@ -278,7 +278,7 @@ func testPermissions(t *testing.T, g *rig, dir string) {
 	)
 	for _, line := range []string{
 		"GET ./f?op=OPEN", "GET ./f?op=OPEN&data=true", "GET ./f?op=GETFILECHECKSUM&data=true", "GET ./f?op=GETFILEBLOCKLOCATIONS",
-		"GET ./unsearchable?op=LISTSTATUS", "GET .?op=GETCONTENTSUMMARY", "PUT ./g?op=CREATE", "PUT ./f?op=CREATE&overwrite=true",
+		"GET ./unsearchable?op=LISTSTATUS", "GET ./unsearchable?op=GETCONTENTSUMMARY", "PUT ./g?op=CREATE", "PUT ./f?op=CREATE&overwrite=true",
 		"POST ./f?op=APPEND&data=true", "POST ./f?op=TRUNCATE&newlength=0", "PUT ./f?op=RENAME&destination=./g", "DELETE ./f?op=DELETE",
 		"DELETE ./unsearchable?op=DELETE&recursive=true", "PUT ./f?op=SETPERMISSION&permission=777", "PUT ./f?op=SETREPLICATION&replication=1",
 		"PUT ./f?op=SETTIMES&modificationtime=1", "PUT ./f?op=MODIFYACLENTRIES&aclspec=user:dave:rwx", "PUT ./f?op=SETXATTR&xattr.name=user.a",

@@ -101,6 +101,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	}
 	v.servers(r, now)
 	v.capacity()
+	v.quotas(r)
 	v.metadata(r)
 	v.replicas(r)
 	if p, ok := Backups(r, now); ok {

@@ -49,6 +49,9 @@ func WithPath(path string, err error) error {
 	if errors.As(err, &known) {
 		return err
 	}
+	if client.QuotaMessage(err) != "" { // it names the directory
+		return &Refusal{Text: Describe(err), Err: err}
+	}
 	return &OperandError{Path: path, Text: Describe(err), Err: err}
 }
 
@@ -104,6 +107,8 @@ func Describe(err error) string {
 		return "Directory is not empty"
 	case errors.Is(err, dfserr.ErrNameTooLong):
 		return "File name too long"
+	case errors.Is(err, dfserr.ErrQuota):
+		return cmp.Or(client.QuotaMessage(err), wording.Capital(dfserr.Sentinel(err).Error()))
 	case errors.Is(err, dfserr.ErrNoSpace):
 		if words := dfserr.Words(Cause(err)); words != "" {
 			return "No space left: " + words

@@ -175,6 +175,7 @@ func (s MetricSink) risks(f master.Figures) {
 	s.gauge("min_replicas", "Replicas that a write needs (the setting min_replicas)", float64(r.MinReplicas))
 	s.gauge("slow_disks", "Disks that are much slower than the others", float64(r.SlowDisks))
 	s.gauge("clients_without_group_limit", "Clients that are limited to some users but not to their groups", float64(r.AnyGroupClients))
+	s.gauge("quotas_nearly_full", "Directories that have used at least 90% of a quota", float64(r.QuotasNearlyFull))
 	s.gauge("backup_scheduled", "1 if the leader writes a backup every hour", oneIf(r.BackupScheduled))
 	s.gauge("backup_failed", "1 if the leader's last hourly backup failed", oneIf(r.BackupFailed))
 	s.gauge("backup_on_master_disk", "1 if the only recent backups are on the leader's own disk", oneIf(r.BackupOnMasterDisk))

@@ -2,39 +2,131 @@ package fscmd
 
 import (
 	"context"
-	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
 
+// The formats of the groups of columns, as in HDFS.
+const (
+	quotaColumns       = "%12s %15s %15s %15s "
+	countColumns       = "%12s %12s %18s "
+	storageTypeColumns = "%14s %18s "
+	policyColumn       = "%20s "
+	snapshotColumns    = "%18s %24s %24s %28s "
+)
+
+// countLayout says which columns count prints.
+type countLayout struct {
+	storageTypes                     []string
+	quota, counts, policy, snapshots bool
+	human                            bool
+}
+
 func runCount(ctx context.Context, sh *shell.Shell, args []string) error {
-	quota, only, human := sh.Opts.On("q"), sh.Opts.On("u"), sh.Opts.On("h")
-	if sh.Opts.On("v") && !sh.JSON {
-		if quota || only {
-			sh.Printf("%12s %15s %15s %15s ", "QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA")
-		}
-		if !only {
-			sh.Printf("%12s %12s %18s ", "DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE")
-		}
-		fmt.Fprintln(sh.Out, "PATHNAME")
+	types, args, err := cutStorageTypes(sh, args)
+	if err != nil {
+		return err
+	}
+	on := sh.Opts.On
+	l := countLayout{quota: on("q") || on("u"), counts: !on("u"), policy: on("e"), snapshots: on("s"), human: on("h")}
+	if l.quota && on("t") {
+		l.storageTypes, l.quota, l.counts = types, false, false
+	}
+	if on("v") && !sh.JSON {
+		l.printHeader(sh)
 	}
 	return sh.EachOperand(ctx, args, true, nil, func(o shell.Operand) error {
-		s, err := summarize(ctx, sh, o)
-		if err != nil {
-			return err
+		s, err := countOf(ctx, sh, o, l.counts || sh.JSON)
+		switch {
+		case err != nil:
+		case sh.JSON:
+			line := map[string]any{"path": o.Shown, "directories": s.Directories, "files": s.Files, "length": s.Length, "disk_bytes": s.Space}
+			sh.PrintJSON(cli.AddQuotaFields(line, s.Quota))
+		default:
+			l.printRow(sh, o, s)
 		}
-		if sh.JSON {
-			sh.PrintJSON(map[string]any{"path": o.Shown, "directories": s.dirs, "files": s.files, "length": s.length, "disk_bytes": s.disk})
-			return nil
-		}
-		if quota || only { // dfs has no quotas
-			sh.Printf("%12s %15s %15s %15s ", "none", "inf", "none", "inf")
-		}
-		if !only {
-			sh.Printf("%12s %12s %18s ", cli.SizeText(s.dirs, human), cli.SizeText(s.files, human), cli.SizeText(s.length, human))
-		}
-		sh.Printf("%s\n", o.Shown)
-		return nil
+		return err
 	})
+}
+
+// cutStorageTypes returns the storage types of -t, and the paths. The list is optional, so the
+// parser has left it among the operands, together with the options that follow it.
+func cutStorageTypes(sh *shell.Shell, args []string) (types, paths []string, err error) {
+	all := []string{"SSD", "DISK", "ARCHIVE", "PROVIDED", "NVDIMM"}
+	if !sh.Opts.On("t") || len(args) < 2 {
+		return all, args, nil
+	}
+	types = strings.Split(strings.ToUpper(args[0]), ",")
+	if args[0] == "" || strings.EqualFold(args[0], "all") {
+		types = all
+	}
+	if slices.ContainsFunc(types, func(t string) bool { return t != "RAM_DISK" && !slices.Contains(all, t) }) {
+		return all, args, nil
+	}
+	more, paths, err := sh.Verb.Parse(args[1:])
+	maps.Copy(sh.Opts, more)
+	return types, paths, err
+}
+
+// countOf returns the summary of o. Without totals, it may set only the quota, which needs no walk.
+func countOf(ctx context.Context, sh *shell.Shell, o shell.Operand, totals bool) (client.Summary, error) {
+	if !totals && o.IsDir() {
+		if q, err := sh.FS.OwnQuota(sh.PinnedContext(ctx, o), o.Path); err != nil || !q.Counting {
+			return client.Summary{Quota: q}, err
+		}
+	}
+	return summarize(ctx, sh, o)
+}
+
+func (l countLayout) printHeader(sh *shell.Shell) {
+	for _, t := range l.storageTypes {
+		sh.Printf(storageTypeColumns, t+"_QUOTA", "REM_"+t+"_QUOTA")
+	}
+	if l.quota {
+		sh.Printf(quotaColumns, "QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA")
+	}
+	if l.counts {
+		sh.Printf(countColumns, "DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE")
+	}
+	if l.policy {
+		sh.Printf(policyColumn, "ERASURECODING_POLICY")
+	}
+	if l.snapshots {
+		sh.Printf(snapshotColumns, "SNAPSHOT_LENGTH", "SNAPSHOT_FILE_COUNT", "SNAPSHOT_DIR_COUNT", "SNAPSHOT_SPACE_CONSUMED")
+	}
+	sh.Printf("PATHNAME\n")
+}
+
+func (l countLayout) printRow(sh *shell.Shell, o shell.Operand, s client.Summary) {
+	for range l.storageTypes {
+		sh.Printf(storageTypeColumns, "none", "inf")
+	}
+	if l.quota {
+		names, namesLeft := l.limitCells(s.Quota.NameLimit, s.Quota.Names)
+		space, spaceLeft := l.limitCells(s.Quota.SpaceLimit, s.Quota.Space)
+		sh.Printf(quotaColumns, names, namesLeft, space, spaceLeft)
+	}
+	if l.counts {
+		sh.Printf(countColumns, cli.SizeText(s.Directories, l.human), cli.SizeText(s.Files, l.human), cli.SizeText(s.Length, l.human))
+	}
+	if l.policy {
+		sh.Printf(policyColumn, "Replicated")
+	}
+	if l.snapshots {
+		sh.Printf(snapshotColumns, "0", "0", "0", "0")
+	}
+	sh.Printf("%s\n", o.Shown)
+}
+
+// limitCells formats a limit and what is left of it, which may be negative.
+func (l countLayout) limitCells(limit, used int64) (whole, left string) {
+	if limit == client.NoLimit {
+		return "none", "inf"
+	}
+	return cli.SizeText(limit, l.human), cli.SizeText(limit-used, l.human)
 }

@@ -19,10 +19,10 @@ func runDu(ctx context.Context, sh *shell.Shell, args []string) error {
 			return err
 		}
 		if sh.JSON {
-			sh.PrintJSON(map[string]any{"path": o.Shown, "length": s.length, "disk_bytes": s.disk})
+			sh.PrintJSON(map[string]any{"path": o.Shown, "length": s.Length, "disk_bytes": s.Space})
 			return nil
 		}
-		t.Add(cli.SizeText(s.length, human), cli.SizeText(s.disk, human), sh.Text(o.Shown))
+		t.Add(cli.SizeText(s.Length, human), cli.SizeText(s.Space, human), sh.Text(o.Shown))
 		return nil
 	}
 	flush := func() {

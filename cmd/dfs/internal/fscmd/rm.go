@@ -64,7 +64,7 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 			if err != nil {
 				return err
 			}
-			if s.files > safelyLimit && !confirm(ctx, sh, fmt.Sprintf("Proceed deleting %d files?", s.files)) {
+			if s.Files > safelyLimit && !confirm(ctx, sh, fmt.Sprintf("Proceed deleting %d files?", s.Files)) {
 				sh.Notify("Delete aborted at user request.\n")
 				return nil
 			}

@@ -161,10 +161,11 @@ Example:
 func usageVerbs() []*shell.Verb {
 	human := shell.Flag{Name: "h", Long: "human-readable", Help: "print sizes with units, such as 1.5 K or 64 M"}
 	header := shell.Flag{Name: "v", Long: "header", Help: "print a header line"}
+	noSnapshots := shell.Flag{Name: "x", Help: "exclude snapshots; accepted for compatibility with HDFS"}
 	du := &shell.Verb{
-		Name: "du", Usage: "[-s] [-h] [-v] <path> ...", Short: "Print the size of files and directories",
+		Name: "du", Usage: "[-s] [-h] [-v] [-x] <path> ...", Short: "Print the size of files and directories",
 		Long:  "The columns are the size in bytes, the size of all replicas together, and the path. For a directory, du prints one line per entry.",
-		Flags: []shell.Flag{{Name: "s", Long: "summarize", Help: "print one total per argument"}, human, header}, Min: 1, PrintsJSON: true, Run: runDu,
+		Flags: []shell.Flag{{Name: "s", Long: "summarize", Help: "print one total per argument"}, human, header, noSnapshots}, Min: 1, PrintsJSON: true, Run: runDu,
 	}
 	dus := *du
 	dus.Name, dus.Replaced, dus.Short = "dus", "du -s", "Print total sizes (deprecated: use du -s)"
@@ -180,12 +181,15 @@ func usageVerbs() []*shell.Verb {
 			Flags: []shell.Flag{human}, PrintsJSON: true, Run: runDf,
 		},
 		{
-			Name: "count", Usage: "[-q] [-h] [-v] [-u] <path> ...", Short: "Count directories, files and bytes",
-			Long: "The columns are DIR_COUNT, FILE_COUNT, CONTENT_SIZE and PATHNAME. The quota columns exist for compatibility with HDFS: dfs has no quotas, so they always show none and inf.",
+			Name: "count", Usage: "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-e] [-s] <path> ...", Short: "Count directories, files and bytes",
+			Long: "The columns are DIR_COUNT, FILE_COUNT, CONTENT_SIZE and PATHNAME. The quota columns show the directory's own limits on names and on space, and what is left of each; none and inf mean that it has no limit.",
 			Flags: []shell.Flag{
 				{Name: "q", Long: "quota", Help: "print the quota columns before the others"},
 				{Name: "u", Help: "print only the quota columns and the path"},
-				human, header,
+				{Name: "t", Help: "with -q or -u, print HDFS's columns for quotas by storage type, which dfs does not have"},
+				{Name: "e", Help: "print the erasure coding policy, which is always Replicated"},
+				{Name: "s", Help: "print HDFS's columns for snapshots, which are always 0"},
+				human, header, noSnapshots,
 			}, Min: 1, PrintsJSON: true, Run: runCount,
 		},
 		{

@@ -333,7 +333,7 @@ func (sh *Shell) connect(ctx context.Context, operands []string) (err error) {
 	if err := sh.configure(); err != nil {
 		return err
 	}
-	admin := sh.Verb.Parent == "admin"
+	admin := sh.Verb.Parent == "admin" || sh.Verb.Parent == "quota"
 	if admin && !sh.Verb.ForAnyUser {
 		if err := sh.RequireSuperuser(); err != nil {
 			return err

@@ -460,6 +460,9 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
 	}
+	if err := c.checkQuota(into, src.Info().size, target); err != nil {
+		return err
+	}
 	temp := tempSibling(target)
 	w, err := c.sh.FS.Create(into, temp, c.filePerm(src), !src.Info().sparse)
 	if err != nil {

@@ -1,0 +1,100 @@
+package fusefs
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/client"
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
+)
+
+// statfsTimeout is how long statfs(2) waits for fresh totals if it has older ones. A new leader
+// delays its answer for some seconds if a chunkserver has died.
+const statfsTimeout = time.Second
+
+// usage is what statfs(2) reports for a file or directory.
+type usage struct {
+	Totals
+	quota *client.Quota // the tightest limits; may be nil
+}
+
+// quotaReader is a Backend that knows of quotas.
+type quotaReader interface {
+	usageAt(ctx context.Context, who client.Caller, inode dfs.InodeID) (usage, error)
+}
+
+// usageAt returns the usage for an inode, or the cluster's totals if its quota cannot be read.
+func (s *Server) usageAt(ctx context.Context, who client.Caller, inode dfs.InodeID) (usage, error) {
+	if b, ok := s.backend.(quotaReader); ok {
+		if u, err := b.usageAt(ctx, who, inode); err == nil || ctx.Err() != nil {
+			return u, err
+		}
+	}
+	t, err := s.backend.StatFS(ctx)
+	return usage{Totals: t}, err
+}
+
+// usage returns the last known usage. Only the root's includes a quota.
+func (s *lastKnown) usage(root bool) *usage {
+	u := &usage{Totals: *s.totals.Load()}
+	if root {
+		u.quota = s.rootQuota.Load()
+	}
+	return u
+}
+
+func (s *lastKnown) setUsage(u usage, root bool) {
+	s.totals.Store(&u.Totals)
+	if root {
+		s.rootQuota.Store(u.quota)
+	}
+}
+
+func (s *Server) statfs(ctx context.Context, r *fuse.StatfsRequest) error {
+	who, inode := s.caller(&r.Header), s.inodeOf(r.Node)
+	var last atomic.Pointer[usage]
+	if last.Store(s.lastKnown.usage(inode == s.root)); last.Load().Capacity > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statfsTimeout)
+		defer cancel()
+	}
+	u, err := orLastKnown(ctx, s, &last, func(ctx context.Context) (usage, error) { return s.usageAt(ctx, who, inode) })
+	if deadline, ok := ctx.Deadline(); err != nil && ok && !time.Now().Before(deadline) {
+		u, err = *last.Load(), nil
+	}
+	if err != nil {
+		return err
+	}
+	s.lastKnown.setUsage(u, inode == s.root)
+	s.sendStatfs(r, &u)
+	return nil
+}
+
+func (s *Server) sendStatfs(r *fuse.StatfsRequest, u *usage) {
+	s.send(&r.Header, wire.StatfsReply(u.response()))
+}
+
+// response shows a quota as a file system of that size. If the cluster has less free space than the
+// quota leaves, the size shrinks, so that the used space stays right.
+func (u *usage) response() *fuse.StatfsResponse {
+	const block = 4096
+	const maxInodes = 1 << 40
+	capacity, free, inodes, usedInodes := u.Capacity, u.Free, int64(maxInodes), u.Inodes
+	if q := u.quota; q != nil && q.SpaceLimit != client.NoLimit {
+		used := min(q.Space, q.SpaceLimit) / dfs.DefaultReplication
+		free = min(free, q.SpaceLimit/dfs.DefaultReplication-used)
+		capacity = used + free
+	}
+	if q := u.quota; q != nil && q.NameLimit != client.NoLimit {
+		inodes, usedInodes = q.NameLimit, min(q.Names, q.NameLimit)
+	}
+	return &fuse.StatfsResponse{
+		Blocks: uint64(capacity / block), Bfree: uint64(free / block), Bavail: uint64(free / block),
+		Files: uint64(inodes), Ffree: uint64(inodes - usedInodes),
+		Bsize: block, Frsize: block, Namelen: dfs.NameMax,
+	}
+}
