@@ -183,6 +183,9 @@ func (l *life) diskFull(context.Context) {
 			for _, d := range m.disks {
 				d.data.SetCapacity(0)
 			}
+			for _, image := range m.image { // setBack may have put a full disk aside
+				image.SetCapacity(0)
+			}
 		}
 		return
 	}

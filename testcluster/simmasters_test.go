@@ -142,14 +142,19 @@ func (m *simMasters) faults(ctx context.Context, stop <-chan struct{}) {
 
 // dial makes the administrator's client.
 func (m *simMasters) dial(ctx context.Context) {
-	cl := m.s.cl
-	cfg := client.Config{Masters: cl.Masters(), Network: cl.network(ClientHost(99)), OpTimeout: 10 * time.Minute, DialTimeout: 10 * time.Minute}
+	m.admin = m.s.administrator(ctx, 99)
+}
+
+// administrator returns a client with an administrator's login on the given client host.
+func (s *sim) administrator(ctx context.Context, host int) *client.Client {
+	cl := s.cl
+	cfg := client.Config{Masters: cl.Masters(), Network: cl.network(ClientHost(host)), OpTimeout: 10 * time.Minute, DialTimeout: 10 * time.Minute}
 	if cl.cfg.Certificates {
 		cfg.LoginDir, cfg.Caller = cl.loginDir(auth.Admin, "admin"), &client.Caller{}
 	}
-	var err error
-	m.admin, err = client.Dial(ctx, cfg)
-	m.s.must(err)
+	admin, err := client.Dial(ctx, cfg)
+	s.must(err)
+	return admin
 }
 
 // ms draws a time.

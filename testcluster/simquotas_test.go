@@ -30,8 +30,10 @@ var simQuotas = []client.Quota{
 func (quotas) setup(ctx context.Context, s *sim, c *client.Client) {
 	s.must(c.MkdirAll(ctx, "/quota/inner", 0o777))
 	s.must(c.Mkdir(ctx, "/unlimited", 0o777))
+	admin := s.administrator(ctx, 98)
+	defer admin.Close()
 	for _, q := range simQuotas {
-		s.must(c.SetQuota(ctx, q.Path, client.QuotaChange{Names: &q.NameLimit, Space: &q.SpaceLimit}))
+		s.must(admin.SetQuota(ctx, q.Path, client.QuotaChange{Names: &q.NameLimit, Space: &q.SpaceLimit}))
 	}
 }
 
