@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"io/fs"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -35,16 +34,7 @@ func QuotaMessage(err error) string {
 	if !errors.Is(err, ErrQuota) {
 		return ""
 	}
-	sentinel := dfserr.Sentinel(err)
-	for ; err != nil; err = errors.Unwrap(err) {
-		if errors.Unwrap(err) != sentinel { //nolint:errorlint // looks for the innermost wrapper
-			continue
-		}
-		if _, bare := errors.AsType[*fs.PathError](err); !bare && dfserr.Words(err) != err.Error() {
-			return dfserr.Words(err)
-		}
-	}
-	return ""
+	return dfserr.ServerWords(err)
 }
 
 func quotaOf(m *dfsv1.Quota) Quota {

@@ -55,6 +55,17 @@ func Words(err error) string {
 	return strings.TrimSuffix(err.Error(), ": "+s.Error())
 }
 
+// ServerWords is Words for the message that a server has sent, without what callers have added. It
+// returns "" if there is none.
+func ServerWords(err error) string {
+	if e, ok := errors.AsType[*textError](err); ok {
+		if words, ok := strings.CutSuffix(e.text, ": "+e.sentinel.Error()); ok {
+			return words
+		}
+	}
+	return ""
+}
+
 // textError pairs a message, which may have come over the wire, with a sentinel for errors.Is.
 type textError struct {
 	text     string
