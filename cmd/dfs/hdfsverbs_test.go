@@ -11,14 +11,6 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// expect runs a command line, and checks its exit status and a part of its output.
-func (r *rig) expect(line string, code int, want string) {
-	r.t.Helper()
-	if got, out, errOut := r.run(strings.Fields(line)...); got != code || !strings.Contains(out+errOut, want) {
-		r.t.Errorf("dfs %s: exit %d, want %d and %q\n%s%s", line, got, code, want, out, errOut)
-	}
-}
-
 func TestConcatMoreThanOneBatch(t *testing.T) {
 	r := newRig(t)
 	want := seqText(2000)

@@ -15,7 +15,7 @@ import (
 func (r *rig) expect(line string, wantCode int, want string) {
 	r.t.Helper()
 	code, out, errOut := r.run(strings.Fields(line)...)
-	if got := strings.Join(strings.Fields(out+errOut), " "); code != wantCode || !strings.Contains(got, want) || want == "" && got != "" {
+	if got := strings.Join(strings.Fields(out+errOut), " "); code != wantCode || !strings.Contains(got, strings.Join(strings.Fields(want), " ")) || want == "" && got != "" {
 		r.t.Errorf("dfs %s: exit %d, want %d and %q\n%s%s", line, code, wantCode, want, out, errOut)
 	}
 }
@@ -116,7 +116,7 @@ func TestQuotaErrorsWithoutDetails(t *testing.T) {
 		switch {
 		case op == "StatFs":
 			return dfserr.ErrInvalid
-		case op == "Create" && path == "/d":
+		case op == "Create" && path == "d":
 			return dfserr.ErrNameQuota
 		}
 		return nil

@@ -20,15 +20,6 @@ import (
 
 // This file replays the recordings in testdata/hdfs against the shell.
 
-// casesNotComparedYet are the recordings that the replay skips.
-func casesNotComparedYet() []string {
-	return []string{
-		"65-du", "67-du-h", "68-du-v", "70-count", "71-count-q", "72-count-hv", // the options of du and count
-		"73-quota",                       // quotas
-		"59-rm-with-trash", "63-expunge", // the trash
-	}
-}
-
 // hdfsDifference is a difference from HDFS that stays.
 type hdfsDifference struct {
 	listed string // begins its row in docs/reference/hdfs-shell.md, which gives the reason
@@ -43,6 +34,7 @@ func hdfsDifferences() []hdfsDifference {
 		{"`-cat` into a closed pipe", `107#5 (exit 1 → 0|stderr cat: Unable to write to output stream. → )`},
 		{"`-truncate`", `85#2 (-Truncating /g/tr.txt to length: 10. Wait .*|\+Truncated /g/tr.txt to length: 10)|85#3 \+Waiting for /g/tr.txt \.\.\.`},
 		{"`-getfattr`", `90#3 order of lines`},
+		{"Space quotas", `73#4 (exit 1 → 0|stderr put: The DiskSpace quota of /g/empty is exceeded.* → )`},
 		{"`-df` and `-report`", `69#[12] [-+](Filesystem +Size +Used +Available +Use%|hdfs://127.0.0.1:18820( +[\d.]+( [KMGT])?){3} +0%)`},
 		{"`-df` and `-report`", `109#1 (exit 255 → 0|stderr report: Access denied .* → |[-+]((Configured|Present) Capacity|DFS (Remaining|Used)): \d+ \([\d.]+ [KMGT]?B\))`},
 		{"`-saveNamespace`", `107#6 stderr  → saveNamespace: .* no backup_dir`},
@@ -62,7 +54,8 @@ func hdfsDifferences() []hdfsDifference {
 	}
 }
 
-// missingSteps returns, by case, the commands that stand in for the unrecorded ones before it.
+// missingSteps returns, by CASE or CASE#COMMAND, the commands that stand in for the unrecorded ones
+// before it.
 func missingSteps() map[string][]string {
 	return map[string][]string{
 		"03-ls-dir": {
@@ -75,6 +68,9 @@ func missingSteps() map[string][]string {
 			"rm -r /g/new /g/m.txt /g/d2", "mkdir -p /g/ld /user/root/.Trash", "put a.txt.gz stdin.txt /g", "put a.txt /g/cfl.txt", "put a.txt /g/d",
 			"put a.txt b.txt /g/ld", "put b.txt /g/p.txt", "touch -t 20200102:030405 /g/p.txt", "chgrp root /g/p.txt",
 		},
+		"59-rm-with-trash#3":   {"touch -t 20261123:033200 /user/root/.Trash/Current /user/root/.Trash/Current/g /user/root/.Trash/Current/g/t.txt"},
+		"63-expunge#4":         {"touch -t 20261123:033200 /user/root/.Trash"},
+		"73-quota#5":           {"rm /g/empty/big.bin"},
 		"77-test":              {"touchz /g/z"},
 		"81-chown":             {"chmod 740 /g/a.txt", "chmod -R 750 /g/ld"},
 		"83-permission-denied": {"chgrp -R wheel /g/a.txt /g/ld"},
@@ -110,13 +106,14 @@ func TestRecordedHDFS(t *testing.T) {
 	var found []string
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
-		for _, step := range missingSteps()[name] {
-			r.ok(strings.Fields(step)...)
+		steps := func(key string) {
+			for _, step := range missingSteps()[key] {
+				r.ok(strings.Fields(step)...)
+			}
 		}
-		if slices.Contains(casesNotComparedYet(), name) {
-			continue
-		}
+		steps(name)
 		for i, block := range strings.Split("\n"+texts[file], "\n$ ")[1:] {
+			steps(fmt.Sprintf("%s#%d", name, i+1))
 			line, theirs := parseRecording(t, block)
 			for _, d := range compareAnswers(theirs, r.replay(line)) {
 				found = append(found, fmt.Sprintf("%d#%d %s", number(file), i+1, d))
@@ -181,7 +178,7 @@ func parseRecording(t *testing.T, block string) (line string, a recordedAnswer) 
 
 // replay runs a recorded command line, with dfs in the place of hdfs.
 func (r *rig) replay(line string) (a recordedAnswer) {
-	line = strings.NewReplacer("timeout 60 $here/hdfs.sh cli $D", "hdfs", "${NN_RPC:-19820}", "18820").Replace(line)
+	line = strings.NewReplacer("timeout 60 $here/hdfs.sh cli $D", "hdfs", "${NN_RPC:-19820}", "18820", ` 2>&1 | sed "s/^20[^ ]* [^ ]* //"`, "").Replace(line)
 	line, asDave := strings.CutPrefix(line, "HADOOP_USER_NAME=dave ")
 	r.env.Lookup = func(name string) (string, bool) {
 		if asDave && name == "HADOOP_USER_NAME" {

@@ -51,7 +51,7 @@ func HadoopQuotaVerbs() []*shell.Verb {
 	// set takes the limit from the first operand. It is lenient so that a negative one gets here.
 	set := func(name, option string) *shell.Verb {
 		return &shell.Verb{
-			Name: name, Parent: "admin", Usage: "<quota> <path> ...", Short: "Do what 'dfs quota set --" + option + "' does, in HDFS's syntax", Min: 2, Lenient: true,
+			Name: name, Parent: "admin", Usage: "<quota> <path> ...", Short: "Set the limit on " + option + ", in HDFS's syntax", Min: 2, Lenient: true,
 			Run: func(ctx context.Context, sh *shell.Shell, args []string) error {
 				sh.Opts[option] = args[0]
 				return runQuotaSet(ctx, sh, args[1:])
@@ -60,7 +60,7 @@ func HadoopQuotaVerbs() []*shell.Verb {
 	}
 	remove := func(name, option string) *shell.Verb {
 		return &shell.Verb{
-			Name: name, Parent: "admin", Usage: "<path> ...", Short: "Do what 'dfs quota clear --" + option + "' does, in HDFS's syntax", Min: 1,
+			Name: name, Parent: "admin", Usage: "<path> ...", Short: "Clear the limit on " + option + ", in HDFS's syntax", Min: 1,
 			Run: func(ctx context.Context, sh *shell.Shell, args []string) error {
 				sh.Opts[option] = ""
 				return runQuotaClear(ctx, sh, args)
