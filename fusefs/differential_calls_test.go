@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -474,10 +473,7 @@ const largeDirNames = 8500
 func largeDirName(root string, i int) string { return fmt.Sprintf("%s/large/%05d", root, i) }
 
 // makeLargeDirs makes the directory that all sequences share, on ext4 and in the cluster.
-func makeLargeDirs(t *testing.T, local, masters string) {
-	c, err := client.Dial(t.Context(), client.Config{Masters: strings.Split(masters, ","), Caller: &client.Caller{}})
-	must(t, err)
-	defer c.Close()
+func makeLargeDirs(t *testing.T, local string, c *client.Client) {
 	must(t, cmp.Or(unix.Mkdir(local+"/large", 0o755), c.Mkdir(t.Context(), "/large", 0o755)))
 	for first := 0; first < largeDirNames; first += dfs.BatchMax {
 		var b client.Batch

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/internal/race"
 	"dfs/internal/suite"
 )
@@ -20,8 +22,9 @@ import (
 // The differential test makes random system calls on a local ext4 directory and, in turn, on two
 // mounts of one cluster. After every call, refused or not, it compares the result and the state of
 // the files that the call names. It compares the whole tree at intervals, and through both mounts
-// at the end of a sequence. differential_calls_test.go has the calls, differential_state_test.go
-// the state, and differential_declared_test.go the differences that are tolerated.
+// at the end of a sequence. Each sequence runs below a quota. differential_calls_test.go has the
+// calls, differential_state_test.go the state, and differential_declared_test.go the differences
+// that are tolerated.
 
 var (
 	differentialCalls = flag.Int("differential-calls", 0, "calls of TestDifferential; 0: 1,000, with the race detector 250")
@@ -50,6 +53,7 @@ type differential struct {
 	t         *testing.T
 	local     string
 	mounts    [2]string
+	admin     *client.Client
 	threads   []chan func() // by user
 	runs      int
 	made      map[string][2]int // by kind of call: how many succeeded, and how many were refused
@@ -70,9 +74,9 @@ func TestDifferential(t *testing.T) {
 	}
 	t.Logf("-differential-seed=%d", seed)
 	for done, failures := 0, 0; done < calls && failures < *maxFailures; done, seed = done+sequenceCalls, seed+1 {
-		if made, difference := d.run(newGenerator(t, seed).next); difference != "" {
+		if made, difference := d.run(newGenerator(t, seed).next, nameLimitOf(seed)); difference != "" {
 			failures++
-			made, difference = shrink(made, difference, func(calls []call) ([]call, string) { return d.run(replay(calls)) })
+			made, difference = shrink(made, difference, func(calls []call) ([]call, string) { return d.run(replay(calls), nameLimitOf(seed)) })
 			t.Errorf("-differential-seed=%d differs from ext4 after these calls:\n%s%s", seed, describe(made), difference)
 		}
 	}
@@ -83,8 +87,8 @@ func TestDifferential(t *testing.T) {
 func newDifferential(t *testing.T) *differential {
 	needFuse(t)
 	d := &differential{t: t, local: t.TempDir(), made: map[string][2]int{}, tolerated: map[string]int{}}
-	var fs unix.Statfs_t
-	if must(t, unix.Statfs(d.local, &fs)); fs.Type != unix.EXT4_SUPER_MAGIC {
+	var disk unix.Statfs_t
+	if must(t, unix.Statfs(d.local, &disk)); disk.Type != unix.EXT4_SUPER_MAGIC {
 		t.Skipf("%s is not on ext4: set TMPDIR", d.local)
 	}
 	must(t, os.Chmod(d.local, 0o755))
@@ -93,7 +97,11 @@ func newDifferential(t *testing.T) *differential {
 	for i := range d.mounts {
 		d.mounts[i], _ = mountOf(t, masters)
 	}
-	makeLargeDirs(t, d.local, masters)
+	var err error
+	d.admin, err = client.Dial(t.Context(), client.Config{Masters: strings.Split(masters, ","), Caller: &client.Caller{}})
+	must(t, err)
+	t.Cleanup(func() { d.admin.Close() })
+	makeLargeDirs(t, d.local, d.admin)
 	for _, u := range users {
 		work, ready := make(chan func()), make(chan error)
 		go func() {
@@ -134,12 +142,13 @@ func replay(calls []call) source {
 
 // run makes a sequence of calls in new directories, up to the first difference. It returns the
 // calls that it has made, and the difference.
-func (d *differential) run(next source) (made []call, difference string) {
+func (d *differential) run(next source, nameLimit int64) (made []call, difference string) {
 	d.runs++
 	name := fmt.Sprint(d.runs)
 	local, mounted := newSide(d.t, name, d.local, d.local), newSide(d.t, name, d.mounts[0], d.mounts[1])
 	defer local.remove(d.t)
 	defer mounted.closeAll()
+	must(d.t, d.admin.SetQuota(d.t.Context(), "/"+name, client.QuotaChange{Names: &nameLimit}))
 	for c := next(local); c != nil; c = next(local) {
 		made = append(made, *c)
 		difference = d.step(local, mounted, c)
@@ -156,7 +165,30 @@ func (d *differential) run(next source) (made []call, difference string) {
 		mounted.closeAll()
 		difference = compareTrees(local, mounted, 0) + compareTrees(local, mounted, 1)
 	}
-	return made, difference
+	return made, cmp.Or(difference, d.compareQuota(local, "/"+name))
+}
+
+// nameLimitOf returns the quota of a sequence, which no sequence reaches. The low one is so close
+// that mounts do not write names back.
+func nameLimitOf(seed uint64) int64 {
+	if seed%4 == 0 {
+		return 4000
+	}
+	return 1 << 30
+}
+
+// compareQuota compares the names that are charged to a directory with the local ones.
+func (d *differential) compareQuota(local *side, dir string) string {
+	var names int64
+	must(d.t, filepath.WalkDir(local.roots[0], func(_ string, _ fs.DirEntry, err error) error {
+		names++
+		return err
+	}))
+	q, err := d.admin.QuotaAt(d.t.Context(), dir)
+	if must(d.t, err); q.Names != names {
+		return fmt.Sprintf("the quota counts %d names, and ext4 has %d\n", q.Names, names)
+	}
+	return ""
 }
 
 // step makes one call on both sides and returns how they differ.
