@@ -6,6 +6,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
 )
 
 // An upload that keeps only the basic attributes sends them with the request that completes the
@@ -17,26 +18,41 @@ func (c *copyJob) writeWithAttributes(ctx context.Context, src source, data []by
 	if layout, err := c.sh.Properties.Layout(); err != nil || !c.keep.basic || layout != (client.CreateOptions{}) {
 		return false, err // a batch can create only files with the default layout
 	}
-	var b client.Batch
-	if target.Exists() {
-		b.Remove(target.Path) // other hard links keep the old contents
-	} else {
-		b.If(client.Absent(target.Path))
+	var dir dfs.InodeID
+	if target.In != nil {
+		dir = target.In.Info.Inode
 	}
-	b.WriteFile(target.Path, data, c.filePerm(src))
-	return c.commitWithAttributes(c.sh.PinnedContext(ctx, target), &b, src.Info(), target.Path)
+	return doneOrFatal(c.smallFiles.do(c.sh.PinnedContext(ctx, target), dir, func(b *client.Batch) {
+		if target.Exists() {
+			b.Remove(target.Path) // other hard links keep the old contents
+		} else {
+			b.If(client.Absent(target.Path))
+		}
+		b.WriteFile(target.Path, data, c.filePerm(src))
+		c.addAttributes(b, src.Info(), target.Path)
+	}))
 }
 
-// commitWithAttributes commits b, followed by the basic attributes of path. It returns only fatal
-// errors. After any other it returns false, so that the caller uses separate requests, which every
-// master supports and whose errors explain more.
-func (c *copyJob) commitWithAttributes(ctx context.Context, b *client.Batch, info sourceInfo, path string) (done bool, err error) {
+// commitAttributes sets the basic attributes of path in one request, if the copy keeps only those.
+func (c *copyJob) commitAttributes(ctx context.Context, info sourceInfo, path string) (done bool, err error) {
 	if !c.keep.basic || info.mode&fs.ModeSymlink != 0 {
 		return false, nil
 	}
+	var b client.Batch
+	c.addAttributes(&b, info, path)
+	return doneOrFatal(c.sh.FS.Commit(ctx, &b))
+}
+
+func (c *copyJob) addAttributes(b *client.Batch, info sourceInfo, path string) {
 	b.Chmod(path, c.keep.modeOf(info))
 	b.Chtimes(path, info.atime, info.mtime)
-	if err = c.sh.FS.Commit(ctx, b); err != nil && !fatal(err) {
+}
+
+// doneOrFatal passes on only the fatal errors of a commit. After any other it returns false, so
+// that the caller uses separate requests, which every master supports and whose errors explain
+// more.
+func doneOrFatal(err error) (bool, error) {
+	if err != nil && !fatal(err) {
 		return false, nil
 	}
 	return err == nil, err

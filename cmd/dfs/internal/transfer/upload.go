@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
@@ -46,6 +45,7 @@ type copyJob struct {
 	keep          preserved
 	tree          bool          // a directory is being downloaded
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
+	smallFiles    *commitGroups
 	mounts        *mounts
 	lastAncestors struct { // caches the last lookup of isInside
 		path   string
@@ -100,7 +100,7 @@ func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload b
 		g.SetLimit(smallFactor * workers)
 	}
 	c := &copyJob{
-		sh: sh, group: g, force: sh.Opts.On("f"), keep: keep, large: make(chan struct{}, workers),
+		sh: sh, group: g, force: sh.Opts.On("f"), keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
 		targetDirs: map[uint64]bool{}, mounts: &mounts{master: strings.TrimPrefix(sh.FS.URI(), cli.Scheme), own: map[uint64]bool{}},
 	}
 	sh.Stored = c.progress.Stored
@@ -529,7 +529,7 @@ func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 // is target or will be renamed to it.
 func (c *copyJob) preserveAttributes(ctx context.Context, src source, target shell.Operand, at string) error {
 	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
-	if done, err := c.commitWithAttributes(ctx, &client.Batch{}, info, at); done || err != nil {
+	if done, err := c.commitAttributes(ctx, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
 	if c.keep.owner || c.keep.xattrs || c.keep.acl {
