@@ -55,8 +55,9 @@ test: ## the short tier: all tests but those that call suite.Long
 test-all: ## all tests, the short tier with the race detector, and the tests of the tools
 	@$(MAKE) -j2 --no-print-directory test-long test-race
 
+# DONE names a file that make test has written to DFS_TEST_RECORD. The tests in it are not repeated.
 test-long:
-	$(TEST) $(PKGS)
+	@$(TEST) $(if $(DONE),-skip "$$(cat '$(DONE)')") $(PKGS)
 
 # The tests of internal/compat run another program, which the detector would not see.
 test-race:

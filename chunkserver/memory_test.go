@@ -46,6 +46,7 @@ func TestMemoryIsSharedFairly(t *testing.T) {
 // TestMemoryIsBounded has many streams acquire and release frames of all sizes, in any order. The
 // limits always hold, no stream waits for ever, and no memory leaks.
 func TestMemoryIsBounded(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := newMemory(1000)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -46,6 +47,7 @@ func (w *world) ring(chunks, frames int) error {
 // TestChainsInRing fills the windows between three servers in all directions. Frames that still
 // need forwarding must not block those on their last hop.
 func TestChainsInRing(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, 3, func(c *Config) { c.StreamWindow = 2 * dfs.MiB }, func(w *world) {
 		if err := w.ring(6, 4); err != nil {
 			t.Error(err)

@@ -108,7 +108,7 @@ func TestListingReportsErrors(t *testing.T) {
 func TestSeekInAChangingDirectory(t *testing.T) {
 	d, rng := newTestDir(t, 4*pageEntries), rand.New(rand.NewPCG(1, 2))
 	stayed, known := slices.Clone(d.names), d.rest(0, 4096)[dots:]
-	for round := range suite.Scale(15, 40) {
+	for round := range suite.Scale(t, 15, 40) {
 		d.change(func() {
 			i := rng.IntN(len(d.names))
 			gone := d.names[i:min(len(d.names), i+rng.IntN(500))]

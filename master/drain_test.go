@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -78,6 +79,7 @@ func (w *world) files(n int, length int64) (inodes []uint64) {
 
 // TestDrain empties a server. The master is killed meanwhile, and no chunk ever has fewer replicas.
 func TestDrain(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(5)
 		defer w.keepAlive(w.session)()

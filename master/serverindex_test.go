@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -44,6 +45,7 @@ func (w *world) recordsRead() int64 { return w.m.Counts().RecordsRead }
 // A server that holds nothing restarts. Neither its report nor the scans that follow may read the
 // chunks of the others.
 func TestRestartCostsWhatTheServerHolds(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		defer w.keepAlive(w.session)()

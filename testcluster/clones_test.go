@@ -13,6 +13,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -52,6 +53,7 @@ func startClone(ctx context.Context, t *testing.T, cl *Cluster, i int, dir strin
 
 // Two or three clones used to elect a leader, which then truncated the original's log.
 func TestClonesElectNoLeader(t *testing.T) {
+	suite.Long(t)
 	for _, first := range []int{0, 1} {
 		t.Run(fmt.Sprint(3-first, " clones"), func(t *testing.T) {
 			threeMasters(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -88,6 +90,7 @@ func TestClonesElectNoLeader(t *testing.T) {
 
 // The last master of the original must not take two clones for its peers that have moved.
 func TestTwoMovesNeedARelocation(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		dirs := cloneMasters(ctx, t, cl)
 		cl.killMaster(1)
@@ -105,6 +108,7 @@ func TestTwoMovesNeedARelocation(t *testing.T) {
 
 // Relocated clones are a cluster of their own, which knows no address of the original.
 func TestRelocatedClones(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		original := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, original, "/f", pattern(dfs.MiB, 1))

@@ -9,12 +9,14 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // TestRulesOfTheCache has several users change names in directories of all kinds. A client with a
 // delegation must give the same results as the master gives a client without one, and the master
 // must accept all of its write-back changes.
 func TestRulesOfTheCache(t *testing.T) {
+	suite.Long(t)
 	withHome(t, 10*time.Second, func(w *homeCluster) {
 		w.cl.cfg.Client = nil
 		plain := w.cl.dial(w.ctx, w.t).Inodes()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/suite"
 )
 
 // Leadership transfers. All waiting is in virtual time.
@@ -50,6 +51,7 @@ func TestHandOverToADeadMaster(t *testing.T) {
 
 // After a failed transfer, the same master used to win an election and never serve.
 func TestLeadsAgainAfterAFailedHandOver(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		for round := range 8 {

@@ -123,6 +123,7 @@ func (l *late) wantOwn(when string) {
 // TestLateWriteOfAFormerHolder: a write sent under a lock has no effect once another client holds
 // the lock, however the lock was transferred.
 func TestLateWriteOfAFormerHolder(t *testing.T) {
+	suite.Long(t)
 	const size = 3 * dfs.MinChunkSize
 	cut := func(l *late) { l.cl.Net.Cut(MasterHost, ClientHost(0)) }
 	t.Run("session expired", func(t *testing.T) {

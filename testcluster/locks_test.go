@@ -500,6 +500,7 @@ type section struct {
 // order, the counters only grow, by the acknowledged increments, and the tokens appear in the file
 // in that order, each at most once.
 func TestLockSimulation(t *testing.T) {
+	suite.Long(t)
 	first, n := uint64(1), 2
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
 		v, err := strconv.Atoi(s)

@@ -45,6 +45,7 @@ func (c *Cluster) transfer(t *testing.T, what, host string, n int64, f func()) {
 // TestSlowClientLink: over 5 Mbit/s a client writes and reads at the link's speed, and hardly sends
 // anything twice.
 func TestSlowClientLink(t *testing.T) {
+	suite.Long(t)
 	const size = 8 * dfs.MiB // at least the amount in flight at a time
 	for _, kind := range []struct {
 		name   string
@@ -152,6 +153,7 @@ func TestFrameSlowerThanItsTimeout(t *testing.T) {
 
 // TestSlowCopy: a lost replica is copied to a chunkserver behind 5 Mbit/s in one go.
 func TestSlowCopy(t *testing.T) {
+	suite.Long(t)
 	const files, size = 6, 4 * dfs.MiB
 	inMemory(t, Config{Master: func(c *master.Config) { c.DeadAfter = time.Second }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

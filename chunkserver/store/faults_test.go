@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -485,6 +486,7 @@ var faultKinds = map[string]vfstest.Fault{
 // TestFailEveryOperation fails each disk operation of the workload, in each way; then it kills the
 // process and opens the disk again, and it cuts the power and opens it again.
 func TestFailEveryOperation(t *testing.T) {
+	suite.Long(t)
 	numbers := operations(t)
 	t.Logf("%d disk operations", len(numbers))
 	for name, fault := range faultKinds {
@@ -596,6 +598,7 @@ func (w *workload) afterwards(s *Store, fsys *vfstest.Crashable, label string) {
 // refused, no disk is marked as failed, nothing is left half done, and the same call succeeds when
 // there is space again.
 func TestNoSpaceEveryWrite(t *testing.T) {
+	suite.Long(t)
 	for i := 0; ; i++ {
 		fsys := formattedDisk(t)
 		w, in := newWorkload(t, fsys)

@@ -9,9 +9,11 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 func TestConcatMoreThanOneBatch(t *testing.T) {
+	suite.Long(t)
 	r := newRig(t)
 	want := seqText(2000)
 	r.place("/all", want, recordedAt)

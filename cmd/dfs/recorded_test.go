@@ -16,6 +16,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/accounts"
+	"dfs/internal/suite"
 )
 
 // This file replays the recordings in testdata/hdfs against the shell.
@@ -84,6 +85,7 @@ const recordedAddress = "127.0.0.1:18820"
 // TestRecordedHDFS compares the exit status and both outputs of every command. The listings among
 // them compare the resulting tree, and 111-fsck lists all of it at the end.
 func TestRecordedHDFS(t *testing.T) {
+	suite.Long(t)
 	files, err := filepath.Glob("testdata/hdfs/*.txt")
 	if err != nil || len(files) != 68 {
 		t.Fatalf("found %d recordings, want 68 (%v)", len(files), err)

@@ -24,7 +24,7 @@ func mayImport() map[string][]string {
 		"internal/async":        {},
 		"internal/smallset":     {},
 		"internal/bubble":       {},
-		"internal/suite/report": {},
+		"internal/suite/report": {"internal/suite"},
 		"internal/suite":        {},
 		"internal/race":         {},
 		"internal/boottime":     {"internal/planted"},

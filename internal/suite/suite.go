@@ -14,9 +14,13 @@ func Long(t testing.TB) {
 	}
 }
 
+// Reduced is what Scale logs in the short tier.
+const Reduced = "fewer cases: 'make test-all' runs all"
+
 // Scale returns how many cases an exhaustive or randomized test runs in the current tier.
-func Scale(short, full int) int {
+func Scale(t testing.TB, short, full int) int {
 	if testing.Short() {
+		t.Log(Reduced)
 		return short
 	}
 	return full

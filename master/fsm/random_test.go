@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/chunks"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -283,6 +284,7 @@ func checkState(t testing.TB, v *View) {
 
 // TestRandomState runs random commands at each level and verifies the whole state now and then.
 func TestRandomState(t *testing.T) {
+	suite.Long(t)
 	for level := range uint32(Level + 1) {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			t.Parallel()

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -16,6 +17,7 @@ import (
 // interleaved with other files, some with locks. Then it changes some. The removal must see the
 // current values; otherwise the state hash would differ or locks would remain.
 func TestReadAhead(t *testing.T) {
+	suite.Long(t)
 	const files, part = 400, 250
 	for _, others := range []int{0, 1, 2 * maxSkippedPerID} { // unrelated inodes per file
 		t.Run(fmt.Sprint(others), func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -110,6 +111,7 @@ func TestServerIndexIsBuiltWhileRecordsChange(t *testing.T) {
 // With the most replicas and the longest ids, the index's keys must not make a deletion too large
 // for one transaction.
 func TestDeletionsFitWithTheServerIndex(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	m.index = 1 << 60
 	var servers []uint64

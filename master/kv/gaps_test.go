@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // changeAll sets or deletes the keys prefix+i for which pick is true, in batches.
@@ -41,6 +42,7 @@ func keysOf(t *testing.T, in iterator, prefix, after []byte) (keys []string) {
 // TestScanStepsOverTombstonesOnce lists 10 keys that are left of 20,000. After the first scan, a
 // scan by a reader or by the writer touches at most three times as many versions as it returns.
 func TestScanStepsOverTombstonesOnce(t *testing.T) {
+	suite.Long(t)
 	const held, left = 20_000, 10
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/dgraph-io/badger/v4/table"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // streamOf returns a snapshot as of index 9 with keys numbered from 0, and values of one size.
@@ -41,6 +42,7 @@ const threeTables = 5 * tableWeight / 2 >> 10
 // TestBulkLoadNeedsNoCompaction checks that all tables are in the last level, and that Badger
 // reads and changes them as its own, also after a restart.
 func TestBulkLoadNeedsNoCompaction(t *testing.T) {
+	suite.Long(t)
 	dir := t.TempDir()
 	db := mustOpen(t, dir, small)
 	must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(streamOf(t, threeTables, 1<<10))))
@@ -66,6 +68,7 @@ func TestBulkLoadNeedsNoCompaction(t *testing.T) {
 // TestDiskFillsDuringBulkLoad fills the disk at the second table, so that the check of the free
 // space notices it, or only the write does.
 func TestDiskFillsDuringBulkLoad(t *testing.T) {
+	suite.Long(t)
 	stream := streamOf(t, threeTables, 1<<10)
 	for name, fill := range map[string]func(gen string) error{
 		"check": func(string) error { return dfserr.Errorf(dfserr.ErrNoSpace, "free some space") },

@@ -134,7 +134,7 @@ func TestFailEveryOperation(t *testing.T) {
 // none and random parts of what was not synced.
 func TestCrashAfterEveryOperation(t *testing.T) {
 	crashes := 0
-	step := suite.Scale(7, 1)
+	step := suite.Scale(t, 7, 1)
 	for i := 0; ; i += step {
 		disk := vfstest.NewCrashable()
 		inject := vfstest.NewInject(disk)
