@@ -28,8 +28,8 @@ const (
 	maxItems         = 4096    // inodes in a ReclaimCommand, items in a GarbageDoneCommand
 	maxIndexKeys     = 2048    // keys that one IndexChunksCommand adds, plus those of the last record
 	maxDeletedChunks = 512     // chunks that one truncation deletes in one command, with their keys in the server index
-	maxCountKeys     = 512     // keys that one CountNamesCommand changes, plus those of the last entry
-	maxCountBytes    = 1 << 18 // the same as a weight
+	maxCountKeys     = 128     // keys that one CountNamesCommand changes, plus those of the last entry
+	maxCountBytes    = 1 << 16 // the same as a weight
 )
 
 // Limits on the depth of a tree of sums. A change rewrites the sums of all its ancestors, and those
