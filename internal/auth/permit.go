@@ -7,6 +7,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"dfs/internal/dfs"
@@ -17,7 +18,11 @@ import (
 // Inode and chunk numbers can be guessed, so a number alone gives a limited member
 // (Peer.Limited) no access. The master attaches a permit to each inode and chunk that it
 // returns, and only that member can use it. An inode permit has 8 bytes and goes back to the
-// master. A chunk permit has 16 bytes and is valid at one chunkserver.
+// master. A chunk permit has 16 bytes and is valid at one chunkserver. A permit for a chunk in a
+// snapshot is followed by the snapshot's index.
+
+// chunkPermitSize is the length of a chunk permit without a snapshot's index.
+const chunkPermitSize = 16
 
 // Permits issues permits. Its key is derived from the CA's, so all masters issue the same permits,
 // even after a restart.
@@ -63,9 +68,14 @@ func (p *Permits) InodesOfAdmission(member string) InodePermits {
 }
 
 // Of returns the permit for an inode. It is never 0.
-func (p InodePermits) Of(inode dfs.InodeID) uint64 {
+func (p InodePermits) Of(inode dfs.InodeID) uint64 { return p.InSnapshot(inode, 0) }
+
+// InSnapshot returns the permit for an inode in the snapshot with the given index, or in the live
+// tree if that is 0. It is never 0.
+func (p InodePermits) InSnapshot(inode dfs.InodeID, snapshot dfs.Index) uint64 {
 	var b [aes.BlockSize]byte
 	binary.BigEndian.PutUint64(b[:], uint64(inode))
+	binary.BigEndian.PutUint64(b[8:], uint64(snapshot))
 	p.block.Encrypt(b[:], b[:])
 	return max(1, binary.BigEndian.Uint64(b[:]))
 }
@@ -101,6 +111,25 @@ func (p *Permits) ChunkKeys(server dfs.ServerID, now time.Time) []ChunkKey {
 // ChunkPermit returns a permit for a member to read, or also write, a chunk at the key's
 // chunkserver.
 func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []byte {
+	return k.permit(member, chunk, write, 0)
+}
+
+// SnapshotPermit returns a permit for a member to read a chunk only as it is in the snapshot with
+// index asOf.
+func (k ChunkKey) SnapshotPermit(member string, chunk dfs.ChunkID, asOf dfs.Index) []byte {
+	return k.permit(member, chunk, false, asOf)
+}
+
+// PermitAsOf returns the index of the snapshot that a chunk permit is for, or 0 if it is for the
+// live chunk. The result counts only if CheckChunk accepts the permit.
+func PermitAsOf(permit []byte) dfs.Index {
+	if len(permit) != chunkPermitSize+8 {
+		return 0
+	}
+	return dfs.Index(binary.BigEndian.Uint64(permit[chunkPermitSize:]))
+}
+
+func (k ChunkKey) permit(member string, chunk dfs.ChunkID, write bool, asOf dfs.Index) []byte {
 	h := hmac.New(sha256.New, k.Key)
 	kind := byte(k.Period) << 1
 	if write {
@@ -111,7 +140,13 @@ func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []by
 	}
 	h.Write(binary.BigEndian.AppendUint64([]byte{kind}, uint64(chunk)))
 	h.Write([]byte(member))
-	return append([]byte{kind}, h.Sum(nil)[:15]...)
+	var index []byte
+	if asOf != 0 {
+		index = binary.BigEndian.AppendUint64(nil, uint64(asOf))
+		h.Write([]byte{0}) // no member's name contains this byte
+		h.Write(index)
+	}
+	return slices.Concat([]byte{kind}, h.Sum(nil)[:chunkPermitSize-1], index)
 }
 
 // SealKey returns a chunkserver's key for Seal. It never changes, because sealed content has its
@@ -132,11 +167,12 @@ func Seal(key, text []byte) []byte {
 func Sealed(key, text, seal []byte) bool { return hmac.Equal(Seal(key, text), seal) }
 
 // CheckChunk returns nil if a permit lets a member use a chunk. Errors wrap ErrNoPermit; an
-// authorized client can then get a new permit from the master.
+// authorized client can then get a new permit from the master. A caller that serves the chunk's
+// data must also compare PermitAsOf with the request.
 func CheckChunk(keys []ChunkKey, permit []byte, member string, chunk dfs.ChunkID, write bool) error {
 	if len(permit) > 0 && (!write || permit[0]&1 == 1) {
 		for _, k := range keys {
-			if byte(k.Period)<<1 == permit[0]&^1 && hmac.Equal(permit, k.ChunkPermit(member, chunk, permit[0]&1 == 1)) {
+			if byte(k.Period)<<1 == permit[0]&^1 && hmac.Equal(permit, k.permit(member, chunk, permit[0]&1 == 1, PermitAsOf(permit))) {
 				return nil
 			}
 		}

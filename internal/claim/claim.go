@@ -6,6 +6,7 @@ package claim
 
 import (
 	"encoding/binary"
+	"strconv"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -143,6 +144,15 @@ func Config(c *dfsv1.ChunkConfig) []byte {
 	b = append(b, c.GetSeed()...)
 	for _, r := range c.GetReplicas() {
 		b = binary.BigEndian.AppendUint64(b, r.GetServer())
+	}
+	if len(c.GetPins()) == 0 && !c.GetOwnerless() && c.GetAsOf() == 0 {
+		return b // as in releases without snapshots
+	}
+	b = binary.BigEndian.AppendUint64(b, 0) // ends the replicas, because no server has id 0
+	b = strconv.AppendBool(b, c.GetOwnerless())
+	b = binary.AppendUvarint(b, c.GetAsOf())
+	for _, pin := range c.GetPins() {
+		b = binary.AppendUvarint(b, pin)
 	}
 	return b
 }

@@ -170,7 +170,11 @@ func TestConfig(t *testing.T) {
 		f, changed := fields.Get(i), proto.CloneOf(whole).ProtoReflect()
 		switch f.Kind() {
 		case protoreflect.Uint64Kind:
-			changed.Set(f, protoreflect.ValueOfUint64(99))
+			if f.IsList() {
+				changed.Mutable(f).List().Append(protoreflect.ValueOfUint64(99))
+			} else {
+				changed.Set(f, protoreflect.ValueOfUint64(99))
+			}
 		case protoreflect.Int64Kind:
 			changed.Set(f, protoreflect.ValueOfInt64(99))
 		case protoreflect.Uint32Kind:

@@ -81,6 +81,7 @@ var (
 	ErrLocksLost      = sentinel("locks were lost with the session", nil)
 	ErrBehindLost     = sentinel("pending write-back changes were lost", nil)
 	ErrUnsyncedLost   = sentinel("written bytes were lost before they were synced", nil)
+	ErrStateLost      = sentinel("the snapshot's data no longer exists", nil)
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )
 
@@ -181,6 +182,7 @@ var table = []row{
 	{ErrLocksLost, "LOCKS_LOST", codes.FailedPrecondition, syscall.EIO, GiveUp},
 	{ErrBehindLost, "BEHIND_LOST", codes.FailedPrecondition, syscall.EIO, GiveUp},
 	{ErrUnsyncedLost, "UNSYNCED_LOST", codes.DataLoss, syscall.EIO, GiveUp},
+	{ErrStateLost, "STATE_LOST", codes.DataLoss, syscall.EIO, OtherReplica},
 	{ErrClosed, "CLOSED", codes.FailedPrecondition, syscall.EBADF, GiveUp},
 	{context.Canceled, "CANCELED", codes.Canceled, syscall.EINTR, GiveUp},
 	{context.DeadlineExceeded, "DEADLINE_EXCEEDED", codes.DeadlineExceeded, syscall.ETIMEDOUT, GiveUp},

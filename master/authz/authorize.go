@@ -365,7 +365,12 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 	now := az.Now()
 	for _, c := range chunks {
 		for _, r := range c.GetReplicas() {
-			r.Permit = az.authority.Permits.ChunkKey(dfs.ServerID(r.GetServer()), now).ChunkPermit(v.Member, dfs.ChunkID(c.GetChunk()), write)
+			key := az.authority.Permits.ChunkKey(dfs.ServerID(r.GetServer()), now)
+			if asOf := dfs.Index(c.GetAsOf()); asOf != 0 {
+				r.Permit = key.SnapshotPermit(v.Member, dfs.ChunkID(c.GetChunk()), asOf)
+			} else {
+				r.Permit = key.ChunkPermit(v.Member, dfs.ChunkID(c.GetChunk()), write)
+			}
 		}
 	}
 }

@@ -756,12 +756,16 @@ func (x *ForwardAck) GetSyncedSeq() uint64 {
 }
 
 type ReadRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the lowest acceptable version
-	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
-	Permit        []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // the lowest acceptable version
+	Offset  int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length  int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
+	Permit  []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
+	// If not 0, the index of a snapshot: the server answers from the state that results from the mutations with a lower
+	// version, and chunk_length is that state's length. `version` must come from a configuration that the master
+	// returned after it took the snapshot. The call fails with STATE_LOST if the replica no longer has that state.
+	AsOf          uint64 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -829,6 +833,13 @@ func (x *ReadRequest) GetPermit() []byte {
 		return x.Permit
 	}
 	return nil
+}
+
+func (x *ReadRequest) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
+	}
+	return 0
 }
 
 type ReadHeader struct {
@@ -972,6 +983,7 @@ type ReadPlanRequest struct {
 	// For metrics: the bytes that the caller has read, or is about to read, from this server's logs and has not
 	// reported yet.
 	ReadBytes     *int64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"`
+	AsOf          uint64 `protobuf:"varint,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"` // as in ReadRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,6 +1070,13 @@ func (x *ReadPlanRequest) GetWithoutLog() bool {
 func (x *ReadPlanRequest) GetReadBytes() int64 {
 	if x != nil && x.ReadBytes != nil {
 		return *x.ReadBytes
+	}
+	return 0
+}
+
+func (x *ReadPlanRequest) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
 	}
 	return 0
 }
@@ -1404,8 +1423,16 @@ type ChunkStatRequest struct {
 	Verify bool `protobuf:"varint,5,opt,name=verify,proto3" json:"verify,omitempty"`
 	// With verify: repair the replica. The server fetches the corrupt blocks from the chunk's other replicas, if they
 	// have all of them, and rewrites the log.
-	Mend          bool   `protobuf:"varint,6,opt,name=mend,proto3" json:"mend,omitempty"`
-	Permit        []byte `protobuf:"bytes,7,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
+	Mend   bool   `protobuf:"varint,6,opt,name=mend,proto3" json:"mend,omitempty"`
+	Permit []byte `protobuf:"bytes,7,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
+	// As in ReadRequest: the returned length is that of the chunk in this snapshot. With exact the primary answers, and
+	// the length is final. Without it any replica answers from its log, which may not have caught up.
+	AsOf uint64 `protobuf:"varint,8,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	// With exact: a snapshot is about to be taken. The primary makes its lease read-only, and answers once all mutations
+	// that it has ordered are committed and on stable storage on every replica. It treats a lease that it requested
+	// before this call as read-only too. So it orders no mutation until a later AcquireLease grants a writable lease.
+	// The primary may need a lease to answer, so the master must not delay a request without for_write meanwhile.
+	HoldWrites    bool `protobuf:"varint,9,opt,name=hold_writes,json=holdWrites,proto3" json:"hold_writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1487,6 +1514,20 @@ func (x *ChunkStatRequest) GetPermit() []byte {
 		return x.Permit
 	}
 	return nil
+}
+
+func (x *ChunkStatRequest) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
+	}
+	return 0
+}
+
+func (x *ChunkStatRequest) GetHoldWrites() bool {
+	if x != nil {
+		return x.HoldWrites
+	}
+	return false
 }
 
 type ChunkStatReply struct {
@@ -2842,13 +2883,14 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x18\a \x01(\x04R\n" +
 	"activation\x12\x1d\n" +
 	"\n" +
-	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\"\x85\x01\n" +
+	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\"\x9a\x01\n" +
 	"\vReadRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x16\n" +
-	"\x06permit\x18\x05 \x01(\fR\x06permit\"\x91\x01\n" +
+	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
+	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\"\x91\x01\n" +
 	"\n" +
 	"ReadHeader\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -2858,7 +2900,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xf7\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x8c\x02\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -2869,7 +2911,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\vwithout_log\x18\a \x01(\bR\n" +
 	"withoutLog\x12\"\n" +
 	"\n" +
-	"read_bytes\x18\b \x01(\x03H\x00R\treadBytes\x88\x01\x01B\r\n" +
+	"read_bytes\x18\b \x01(\x03H\x00R\treadBytes\x88\x01\x01\x12\x13\n" +
+	"\x05as_of\x18\t \x01(\x04R\x04asOfB\r\n" +
 	"\v_read_bytes\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -2897,7 +2940,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\tSyncReply\x12#\n" +
 	"\rfailed_server\x18\x01 \x01(\x04R\ffailedServer\x12!\n" +
 	"\fchunk_length\x18\x02 \x01(\x03R\vchunkLength\x12\x12\n" +
-	"\x04tail\x18\x03 \x01(\bR\x04tail\"\xbf\x01\n" +
+	"\x04tail\x18\x03 \x01(\bR\x04tail\"\xf5\x01\n" +
 	"\x10ChunkStatRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -2905,7 +2948,10 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\fhold_appends\x18\x04 \x01(\bR\vholdAppends\x12\x16\n" +
 	"\x06verify\x18\x05 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04mend\x18\x06 \x01(\bR\x04mend\x12\x16\n" +
-	"\x06permit\x18\a \x01(\fR\x06permit\"@\n" +
+	"\x06permit\x18\a \x01(\fR\x06permit\x12\x13\n" +
+	"\x05as_of\x18\b \x01(\x04R\x04asOf\x12\x1f\n" +
+	"\vhold_writes\x18\t \x01(\bR\n" +
+	"holdWrites\"@\n" +
 	"\x0eChunkStatReply\x12.\n" +
 	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"-\n" +
 	"\x13StatReplicasRequest\x12\x16\n" +

@@ -253,10 +253,13 @@ type HeartbeatRequest struct {
 	Load              *Load    `protobuf:"bytes,20,opt,name=load,proto3" json:"load,omitempty"`
 	CertificateEndsNs int64    `protobuf:"varint,21,opt,name=certificate_ends_ns,json=certificateEndsNs,proto3" json:"certificate_ends_ns,omitempty"` // expiry of the server's certificate; 0 if it has none
 	// The server has accepted a reply on this stream, and has thereby given up its previous serving lease.
-	Switched      bool `protobuf:"varint,22,opt,name=switched,proto3" json:"switched,omitempty"`
-	TakesChanges  bool `protobuf:"varint,30,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // in the first request: the server understands member_changes and same_admissions
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Switched     bool `protobuf:"varint,22,opt,name=switched,proto3" json:"switched,omitempty"`
+	TakesChanges bool `protobuf:"varint,30,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // in the first request: the server understands member_changes and same_admissions
+	// In the first request: the server supports snapshots, that is pins, as_of, ownerless chunks, read-only leases and
+	// hold_writes.
+	KeepsSnapshots bool `protobuf:"varint,31,opt,name=keeps_snapshots,json=keepsSnapshots,proto3" json:"keeps_snapshots,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -446,6 +449,13 @@ func (x *HeartbeatRequest) GetSwitched() bool {
 func (x *HeartbeatRequest) GetTakesChanges() bool {
 	if x != nil {
 		return x.TakesChanges
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetKeepsSnapshots() bool {
+	if x != nil {
+		return x.KeepsSnapshots
 	}
 	return false
 }
@@ -906,7 +916,11 @@ type AcquireLeaseRequest struct {
 	Chunk  uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	// Instead of chunk: at most 256 chunks of which the server has no replica. The reply has only `granted`. A master of
 	// an earlier release answers that chunk 0 does not exist.
-	NewChunks     []uint64 `protobuf:"varint,3,rep,packed,name=new_chunks,json=newChunks,proto3" json:"new_chunks,omitempty"`
+	NewChunks []uint64 `protobuf:"varint,3,rep,packed,name=new_chunks,json=newChunks,proto3" json:"new_chunks,omitempty"`
+	// The server has a read-only lease and a mutation to order. If a snapshot holds the chunk, the master first gives the
+	// chunk a new version with a pin. If a snapshot is being taken, the master delays the reply. It may still answer
+	// with a read-only lease; the server then asks again, and after a few attempts the client retries.
+	ForWrite      bool `protobuf:"varint,4,opt,name=for_write,json=forWrite,proto3" json:"for_write,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -962,6 +976,13 @@ func (x *AcquireLeaseRequest) GetNewChunks() []uint64 {
 	return nil
 }
 
+func (x *AcquireLeaseRequest) GetForWrite() bool {
+	if x != nil {
+		return x.ForWrite
+	}
+	return false
+}
+
 type AcquireLeaseReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Config      *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
@@ -973,7 +994,10 @@ type AcquireLeaseReply struct {
 	AppendFrom int64 `protobuf:"varint,5,opt,name=append_from,json=appendFrom,proto3" json:"append_from,omitempty"`
 	First      bool  `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"` // this is the chunk's first lease, so all replicas are empty
 	// The leases on those of new_chunks that the master could grant at once. The server must ask for each other one alone.
-	Granted       []*AcquireLeaseReply `protobuf:"bytes,7,rep,name=granted,proto3" json:"granted,omitempty"`
+	Granted []*AcquireLeaseReply `protobuf:"bytes,7,rep,name=granted,proto3" json:"granted,omitempty"`
+	// The primary may activate the chunk, serve reads and apply the configuration's seed and truncation, but it orders no
+	// mutation of a client. A renewal by heartbeat does not change that; only the reply to another request does.
+	ReadOnly      bool `protobuf:"varint,8,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1055,6 +1079,13 @@ func (x *AcquireLeaseReply) GetGranted() []*AcquireLeaseReply {
 		return x.Granted
 	}
 	return nil
+}
+
+func (x *AcquireLeaseReply) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
 }
 
 type ReplicaCopiedRequest struct {
@@ -1199,7 +1230,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xe0\x05\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\x89\x06\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1225,7 +1256,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x04load\x18\x14 \x01(\v2\f.dfs.v1.LoadR\x04load\x12.\n" +
 	"\x13certificate_ends_ns\x18\x15 \x01(\x03R\x11certificateEndsNs\x12\x1a\n" +
 	"\bswitched\x18\x16 \x01(\bR\bswitched\x12#\n" +
-	"\rtakes_changes\x18\x1e \x01(\bR\ftakesChanges\"I\n" +
+	"\rtakes_changes\x18\x1e \x01(\bR\ftakesChanges\x12'\n" +
+	"\x0fkeeps_snapshots\x18\x1f \x01(\bR\x0ekeepsSnapshots\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1268,12 +1300,13 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x03old\x18\x04 \x03(\x04R\x03old\x12\x14\n" +
 	"\x05stuck\x18\x05 \x03(\x04R\x05stuck\x12#\n" +
 	"\rrunning_since\x18\x06 \x01(\x04R\frunningSince\"\x12\n" +
-	"\x10ChunkReportReply\"b\n" +
+	"\x10ChunkReportReply\"\x7f\n" +
 	"\x13AcquireLeaseRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x1d\n" +
 	"\n" +
-	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\"\x87\x02\n" +
+	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\x12\x1b\n" +
+	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xa4\x02\n" +
 	"\x11AcquireLeaseReply\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x03R\aleaseMs\x12!\n" +
@@ -1282,7 +1315,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\vappend_from\x18\x05 \x01(\x03R\n" +
 	"appendFrom\x12\x14\n" +
 	"\x05first\x18\x06 \x01(\bR\x05first\x123\n" +
-	"\agranted\x18\a \x03(\v2\x19.dfs.v1.AcquireLeaseReplyR\agranted\"\xa9\x01\n" +
+	"\agranted\x18\a \x03(\v2\x19.dfs.v1.AcquireLeaseReplyR\agranted\x12\x1b\n" +
+	"\tread_only\x18\b \x01(\bR\breadOnly\"\xa9\x01\n" +
 	"\x14ReplicaCopiedRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +

@@ -242,7 +242,8 @@ type Ref struct {
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	NoFollow      bool                   `protobuf:"varint,3,opt,name=no_follow,json=noFollow,proto3" json:"no_follow,omitempty"`
-	Permit        uint64                 `protobuf:"fixed64,4,opt,name=permit,proto3" json:"permit,omitempty"` // the permit for inode, as in Attr
+	Permit        uint64                 `protobuf:"fixed64,4,opt,name=permit,proto3" json:"permit,omitempty"`    // the permit for inode, as in Attr
+	Snapshot      uint64                 `protobuf:"varint,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // the index of the snapshot in which `inode` is meant, as in Attr; 0 for the live tree
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -305,6 +306,13 @@ func (x *Ref) GetPermit() uint64 {
 	return 0
 }
 
+func (x *Ref) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
 // Attr is everything stat(2) reports, and the layout of a file.
 type Attr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -331,10 +339,13 @@ type Attr struct {
 	Holes         int64                  `protobuf:"varint,21,opt,name=holes,proto3" json:"holes,omitempty"`                                        // unwritten bytes below length, as far as they have been counted (CommitLengthRequest.counts)
 	// Proves that the master disclosed this inode to the member. A member whose certificate names users needs it to
 	// start a request from the inode's number. It is 0 for other members.
-	Permit        uint64 `protobuf:"fixed64,22,opt,name=permit,proto3" json:"permit,omitempty"`
-	Acl           []byte `protobuf:"bytes,23,opt,name=acl,proto3" json:"acl,omitempty"` // as in Inode
-	DefaultAcl    []byte `protobuf:"bytes,24,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
-	Flags         uint32 `protobuf:"varint,25,opt,name=flags,proto3" json:"flags,omitempty"`
+	Permit     uint64 `protobuf:"fixed64,22,opt,name=permit,proto3" json:"permit,omitempty"`
+	Acl        []byte `protobuf:"bytes,23,opt,name=acl,proto3" json:"acl,omitempty"` // as in Inode
+	DefaultAcl []byte `protobuf:"bytes,24,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
+	Flags      uint32 `protobuf:"varint,25,opt,name=flags,proto3" json:"flags,omitempty"`
+	// The index of the snapshot that these attributes come from; 0 for the live tree. The pair (inode, snapshot)
+	// identifies the file, and `permit` covers both.
+	Snapshot      uint64 `protobuf:"varint,26,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -544,6 +555,13 @@ func (x *Attr) GetFlags() uint32 {
 	return 0
 }
 
+func (x *Attr) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
 // ServerAddr is the address of a chunkserver.
 type ServerAddr struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -626,18 +644,28 @@ func (x *ServerAddr) GetPermit() []byte {
 // ChunkConfig is a chunk's configuration: its version and its chain, primary first. The master commits it through
 // Raft before any server uses it.
 type ChunkConfig struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Replicas      []*ServerAddr          `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	ChunkSize     int64                  `protobuf:"varint,4,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	Replication   uint32                 `protobuf:"varint,5,opt,name=replication,proto3" json:"replication,omitempty"` // the target number of replicas
-	Index         int64                  `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`             // the chunk's position in its file
-	Inode         uint64                 `protobuf:"varint,7,opt,name=inode,proto3" json:"inode,omitempty"`
-	Born          bool                   `protobuf:"varint,8,opt,name=born,proto3" json:"born,omitempty"`                                // a length covering this chunk has been committed: replicas must exist
-	Seed          []byte                 `protobuf:"bytes,9,opt,name=seed,proto3" json:"seed,omitempty"`                                 // bytes the primary must store at offset 0 before any other mutation
-	CutLength     int64                  `protobuf:"varint,10,opt,name=cut_length,json=cutLength,proto3" json:"cut_length,omitempty"`    // with cut_version: length the chunk must be truncated to
-	CutVersion    uint64                 `protobuf:"varint,11,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"` // version of the pending truncation; 0 if none is pending
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Chunk       uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version     uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Replicas    []*ServerAddr          `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	ChunkSize   int64                  `protobuf:"varint,4,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	Replication uint32                 `protobuf:"varint,5,opt,name=replication,proto3" json:"replication,omitempty"` // the target number of replicas
+	Index       int64                  `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`             // the chunk's position in its file
+	Inode       uint64                 `protobuf:"varint,7,opt,name=inode,proto3" json:"inode,omitempty"`
+	Born        bool                   `protobuf:"varint,8,opt,name=born,proto3" json:"born,omitempty"`                                // a length covering this chunk has been committed: replicas must exist
+	Seed        []byte                 `protobuf:"bytes,9,opt,name=seed,proto3" json:"seed,omitempty"`                                 // bytes the primary must store at offset 0 before any other mutation
+	CutLength   int64                  `protobuf:"varint,10,opt,name=cut_length,json=cutLength,proto3" json:"cut_length,omitempty"`    // with cut_version: length the chunk must be truncated to
+	CutVersion  uint64                 `protobuf:"varint,11,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"` // version of the pending truncation; 0 if none is pending
+	// Snapshot indexes, in any order. For each, the replicas keep the state that results from the mutations with a lower
+	// version. That state also serves every other snapshot that was taken between the same two mutations. A pin must be
+	// in the first version under which a later mutation is ordered. Only a higher version can release it.
+	Pins []uint64 `protobuf:"varint,12,rep,packed,name=pins,proto3" json:"pins,omitempty"`
+	// No file owns the chunk, and only snapshots need it. Its replicas refuse mutations, and reads without as_of, with
+	// NOT_EXIST. This changes only with the version.
+	Ownerless bool `protobuf:"varint,13,opt,name=ownerless,proto3" json:"ownerless,omitempty"`
+	// Set only for a client, which reads the chunk in a snapshot: the snapshot's index. The client sends it as as_of in
+	// its requests, and the permits are valid only for that value.
+	AsOf          uint64 `protobuf:"varint,14,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -749,6 +777,27 @@ func (x *ChunkConfig) GetCutVersion() uint64 {
 	return 0
 }
 
+func (x *ChunkConfig) GetPins() []uint64 {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
+func (x *ChunkConfig) GetOwnerless() bool {
+	if x != nil {
+		return x.Ownerless
+	}
+	return false
+}
+
+func (x *ChunkConfig) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
+	}
+	return 0
+}
+
 // ReplicaState describes one replica as its chunkserver sees it.
 type ReplicaState struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -765,9 +814,10 @@ type ReplicaState struct {
 	CutVersion  uint64 `protobuf:"varint,10,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`   // version of the last applied truncation that the master ordered
 	Discarded   bool   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // garbage: the chunk was deleted, and the replica stays until its space is needed
 	// Stale: the replica's disk has missed writes, and the replica has not been compared with the others since.
-	Old           bool `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
-	Unusable      bool `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                       // the replica is so corrupt that the server cannot determine its contents
-	DiskFailed    bool `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"` // the replica is on a failed disk, so it does not count, whatever its state
+	Old           bool     `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
+	Unusable      bool     `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                       // the replica is so corrupt that the server cannot determine its contents
+	DiskFailed    bool     `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"` // the replica is on a failed disk, so it does not count, whatever its state
+	Pins          []uint64 `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                        // the pins in the replica's log, ascending
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -900,6 +950,13 @@ func (x *ReplicaState) GetDiskFailed() bool {
 	return false
 }
 
+func (x *ReplicaState) GetPins() []uint64 {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
 var File_dfs_v1_common_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_common_proto_rawDesc = "" +
@@ -919,12 +976,13 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x05given\x18\x04 \x03(\v2\x0f.dfs.v1.IDRangeR\x05given\"3\n" +
 	"\aIDRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\rR\x04last\"d\n" +
+	"\x04last\x18\x02 \x01(\rR\x04last\"\x80\x01\n" +
 	"\x03Ref\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x12\x16\n" +
-	"\x06permit\x18\x04 \x01(\x06R\x06permit\"\x88\x05\n" +
+	"\x06permit\x18\x04 \x01(\x06R\x06permit\x12\x1a\n" +
+	"\bsnapshot\x18\x05 \x01(\x04R\bsnapshot\"\xa4\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -953,14 +1011,15 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x03acl\x18\x17 \x01(\fR\x03acl\x12\x1f\n" +
 	"\vdefault_acl\x18\x18 \x01(\fR\n" +
 	"defaultAcl\x12\x14\n" +
-	"\x05flags\x18\x19 \x01(\rR\x05flags\"z\n" +
+	"\x05flags\x18\x19 \x01(\rR\x05flags\x12\x1a\n" +
+	"\bsnapshot\x18\x1a \x01(\x04R\bsnapshot\"z\n" +
 	"\n" +
 	"ServerAddr\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x03 \x01(\tR\x04rack\x12\x14\n" +
 	"\x05alive\x18\x04 \x01(\bR\x05alive\x12\x16\n" +
-	"\x06permit\x18\x05 \x01(\fR\x06permit\"\xc2\x02\n" +
+	"\x06permit\x18\x05 \x01(\fR\x06permit\"\x89\x03\n" +
 	"\vChunkConfig\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
@@ -976,7 +1035,10 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"cut_length\x18\n" +
 	" \x01(\x03R\tcutLength\x12\x1f\n" +
 	"\vcut_version\x18\v \x01(\x04R\n" +
-	"cutVersion\"\x8b\x03\n" +
+	"cutVersion\x12\x12\n" +
+	"\x04pins\x18\f \x03(\x04R\x04pins\x12\x1c\n" +
+	"\townerless\x18\r \x01(\bR\townerless\x12\x13\n" +
+	"\x05as_of\x18\x0e \x01(\x04R\x04asOf\"\x9f\x03\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -995,7 +1057,8 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x03old\x18\x14 \x01(\bR\x03old\x12\x1a\n" +
 	"\bunusable\x18\x15 \x01(\bR\bunusable\x12\x1f\n" +
 	"\vdisk_failed\x18\x16 \x01(\bR\n" +
-	"diskFailedB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"diskFailed\x12\x12\n" +
+	"\x04pins\x18\x17 \x03(\x04R\x04pinsB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_common_proto_rawDescOnce sync.Once
