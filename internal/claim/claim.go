@@ -120,9 +120,25 @@ func Attrs(reply any, fn func(*dfsv1.Attr)) {
 	if r, ok := reply.(*dfsv1.ReadDirReply); ok {
 		found(r.GetDir())
 	}
-	if r, ok := reply.(*dfsv1.GetChunksReply); ok {
+	switch r := reply.(type) {
+	case *dfsv1.GetChunksReply:
 		for _, other := range r.GetPrefetched() {
 			found(other.GetAttr())
+		}
+	case *dfsv1.CreateSnapshotReply:
+		found(r.GetSnapshot().GetAttr())
+	case *dfsv1.ListSnapshotsReply:
+		found(r.GetDir().GetAttr())
+		for _, s := range r.GetSnapshots() {
+			found(s.GetAttr())
+		}
+	case *dfsv1.ListSnapshotDirsReply:
+		for _, d := range r.GetDirs() {
+			found(d.GetAttr())
+		}
+	case *dfsv1.ClusterReportReply:
+		for _, d := range r.GetSnapshots().GetFailing() {
+			found(d.GetAttr())
 		}
 	}
 }

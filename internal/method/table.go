@@ -116,6 +116,20 @@ var table = sync.OnceValue(func() map[string]*row {
 			inodes: walks(func(r *dfsv1.GetLockRequest, fn InodeFunc) { fn(r.Inode, &r.Permit) }),
 		},
 
+		// Snapshots. The handlers decide who may take, delete and rename one.
+		dfsv1.Master_CreateSnapshot_FullMethodName: {roles: clients, mutates: always, grows: always, audit: logs(auditCreateSnapshot)},
+		dfsv1.Master_DeleteSnapshot_FullMethodName: {roles: clients, mutates: always, audit: logs(auditDeleteSnapshot)},
+		dfsv1.Master_RenameSnapshot_FullMethodName: {roles: clients, mutates: always, audit: logs(auditRenameSnapshot)},
+		dfsv1.Master_AdoptChunks_FullMethodName: {
+			roles: clients, mutates: always, grows: always, openFile: toWrite, audit: logs(auditAdoptChunks),
+			inodes: walks(func(r *dfsv1.AdoptChunksRequest, fn InodeFunc) { fn(r.Inode, &r.Permit); refs(fn, r.GetSource()) }),
+		},
+		dfsv1.Master_ListSnapshots_FullMethodName:     {roles: clients, needs: reads, audit: atRef("listsnapshots")},
+		dfsv1.Master_ListSnapshotDirs_FullMethodName:  {roles: clients, needs: reads},
+		dfsv1.Master_DiffSnapshots_FullMethodName:     {roles: clients, needs: reads, audit: logs(auditDiffSnapshots)},
+		dfsv1.Master_AllowSnapshots_FullMethodName:    {roles: admins, audit: logs(auditAllowSnapshots)},
+		dfsv1.Master_ScheduleSnapshots_FullMethodName: {roles: admins, audit: logs(auditScheduleSnapshots)},
+
 		// Keys. Those of a read-only client are read-only too.
 		dfsv1.Master_MakeKey_FullMethodName:   {roles: clients, needs: reads, audit: aboutKey("makekey")},
 		dfsv1.Master_ListKeys_FullMethodName:  {roles: clients, needs: reads},

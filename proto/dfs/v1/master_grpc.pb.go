@@ -22,61 +22,70 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Master_OpenSession_FullMethodName   = "/dfs.v1.Master/OpenSession"
-	Master_CloseSession_FullMethodName  = "/dfs.v1.Master/CloseSession"
-	Master_KeepAlive_FullMethodName     = "/dfs.v1.Master/KeepAlive"
-	Master_GetAttr_FullMethodName       = "/dfs.v1.Master/GetAttr"
-	Master_ReadDir_FullMethodName       = "/dfs.v1.Master/ReadDir"
-	Master_GetXattr_FullMethodName      = "/dfs.v1.Master/GetXattr"
-	Master_ListXattr_FullMethodName     = "/dfs.v1.Master/ListXattr"
-	Master_StatFs_FullMethodName        = "/dfs.v1.Master/StatFs"
-	Master_Summary_FullMethodName       = "/dfs.v1.Master/Summary"
-	Master_Watch_FullMethodName         = "/dfs.v1.Master/Watch"
-	Master_Create_FullMethodName        = "/dfs.v1.Master/Create"
-	Master_Remove_FullMethodName        = "/dfs.v1.Master/Remove"
-	Master_Rename_FullMethodName        = "/dfs.v1.Master/Rename"
-	Master_Link_FullMethodName          = "/dfs.v1.Master/Link"
-	Master_SetAttr_FullMethodName       = "/dfs.v1.Master/SetAttr"
-	Master_Truncate_FullMethodName      = "/dfs.v1.Master/Truncate"
-	Master_SetXattr_FullMethodName      = "/dfs.v1.Master/SetXattr"
-	Master_RemoveXattr_FullMethodName   = "/dfs.v1.Master/RemoveXattr"
-	Master_Batch_FullMethodName         = "/dfs.v1.Master/Batch"
-	Master_ChangeNames_FullMethodName   = "/dfs.v1.Master/ChangeNames"
-	Master_Accessed_FullMethodName      = "/dfs.v1.Master/Accessed"
-	Master_Open_FullMethodName          = "/dfs.v1.Master/Open"
-	Master_Close_FullMethodName         = "/dfs.v1.Master/Close"
-	Master_WriteInline_FullMethodName   = "/dfs.v1.Master/WriteInline"
-	Master_GetChunks_FullMethodName     = "/dfs.v1.Master/GetChunks"
-	Master_AddChunk_FullMethodName      = "/dfs.v1.Master/AddChunk"
-	Master_CommitLength_FullMethodName  = "/dfs.v1.Master/CommitLength"
-	Master_ReportFailure_FullMethodName = "/dfs.v1.Master/ReportFailure"
-	Master_Lock_FullMethodName          = "/dfs.v1.Master/Lock"
-	Master_AwaitLock_FullMethodName     = "/dfs.v1.Master/AwaitLock"
-	Master_GetLock_FullMethodName       = "/dfs.v1.Master/GetLock"
-	Master_ClusterReport_FullMethodName = "/dfs.v1.Master/ClusterReport"
-	Master_Fsck_FullMethodName          = "/dfs.v1.Master/Fsck"
-	Master_ForgetServer_FullMethodName  = "/dfs.v1.Master/ForgetServer"
-	Master_DrainServer_FullMethodName   = "/dfs.v1.Master/DrainServer"
-	Master_Revert_FullMethodName        = "/dfs.v1.Master/Revert"
-	Master_Rebalance_FullMethodName     = "/dfs.v1.Master/Rebalance"
-	Master_ListSettings_FullMethodName  = "/dfs.v1.Master/ListSettings"
-	Master_SetSettings_FullMethodName   = "/dfs.v1.Master/SetSettings"
-	Master_SetQuota_FullMethodName      = "/dfs.v1.Master/SetQuota"
-	Master_ListQuotas_FullMethodName    = "/dfs.v1.Master/ListQuotas"
-	Master_ListMasters_FullMethodName   = "/dfs.v1.Master/ListMasters"
-	Master_RemoveMaster_FullMethodName  = "/dfs.v1.Master/RemoveMaster"
-	Master_HandOver_FullMethodName      = "/dfs.v1.Master/HandOver"
-	Master_Backup_FullMethodName        = "/dfs.v1.Master/Backup"
-	Master_MakeToken_FullMethodName     = "/dfs.v1.Master/MakeToken"
-	Master_ListTokens_FullMethodName    = "/dfs.v1.Master/ListTokens"
-	Master_RevokeToken_FullMethodName   = "/dfs.v1.Master/RevokeToken"
-	Master_ListMembers_FullMethodName   = "/dfs.v1.Master/ListMembers"
-	Master_Expel_FullMethodName         = "/dfs.v1.Master/Expel"
-	Master_MakeKey_FullMethodName       = "/dfs.v1.Master/MakeKey"
-	Master_ListKeys_FullMethodName      = "/dfs.v1.Master/ListKeys"
-	Master_RemoveKey_FullMethodName     = "/dfs.v1.Master/RemoveKey"
-	Master_CheckKey_FullMethodName      = "/dfs.v1.Master/CheckKey"
-	Master_KeepKeys_FullMethodName      = "/dfs.v1.Master/KeepKeys"
+	Master_OpenSession_FullMethodName       = "/dfs.v1.Master/OpenSession"
+	Master_CloseSession_FullMethodName      = "/dfs.v1.Master/CloseSession"
+	Master_KeepAlive_FullMethodName         = "/dfs.v1.Master/KeepAlive"
+	Master_GetAttr_FullMethodName           = "/dfs.v1.Master/GetAttr"
+	Master_ReadDir_FullMethodName           = "/dfs.v1.Master/ReadDir"
+	Master_GetXattr_FullMethodName          = "/dfs.v1.Master/GetXattr"
+	Master_ListXattr_FullMethodName         = "/dfs.v1.Master/ListXattr"
+	Master_StatFs_FullMethodName            = "/dfs.v1.Master/StatFs"
+	Master_Summary_FullMethodName           = "/dfs.v1.Master/Summary"
+	Master_Watch_FullMethodName             = "/dfs.v1.Master/Watch"
+	Master_Create_FullMethodName            = "/dfs.v1.Master/Create"
+	Master_Remove_FullMethodName            = "/dfs.v1.Master/Remove"
+	Master_Rename_FullMethodName            = "/dfs.v1.Master/Rename"
+	Master_Link_FullMethodName              = "/dfs.v1.Master/Link"
+	Master_SetAttr_FullMethodName           = "/dfs.v1.Master/SetAttr"
+	Master_Truncate_FullMethodName          = "/dfs.v1.Master/Truncate"
+	Master_SetXattr_FullMethodName          = "/dfs.v1.Master/SetXattr"
+	Master_RemoveXattr_FullMethodName       = "/dfs.v1.Master/RemoveXattr"
+	Master_Batch_FullMethodName             = "/dfs.v1.Master/Batch"
+	Master_ChangeNames_FullMethodName       = "/dfs.v1.Master/ChangeNames"
+	Master_Accessed_FullMethodName          = "/dfs.v1.Master/Accessed"
+	Master_Open_FullMethodName              = "/dfs.v1.Master/Open"
+	Master_Close_FullMethodName             = "/dfs.v1.Master/Close"
+	Master_WriteInline_FullMethodName       = "/dfs.v1.Master/WriteInline"
+	Master_GetChunks_FullMethodName         = "/dfs.v1.Master/GetChunks"
+	Master_AddChunk_FullMethodName          = "/dfs.v1.Master/AddChunk"
+	Master_CommitLength_FullMethodName      = "/dfs.v1.Master/CommitLength"
+	Master_ReportFailure_FullMethodName     = "/dfs.v1.Master/ReportFailure"
+	Master_Lock_FullMethodName              = "/dfs.v1.Master/Lock"
+	Master_AwaitLock_FullMethodName         = "/dfs.v1.Master/AwaitLock"
+	Master_GetLock_FullMethodName           = "/dfs.v1.Master/GetLock"
+	Master_CreateSnapshot_FullMethodName    = "/dfs.v1.Master/CreateSnapshot"
+	Master_DeleteSnapshot_FullMethodName    = "/dfs.v1.Master/DeleteSnapshot"
+	Master_RenameSnapshot_FullMethodName    = "/dfs.v1.Master/RenameSnapshot"
+	Master_ListSnapshots_FullMethodName     = "/dfs.v1.Master/ListSnapshots"
+	Master_ListSnapshotDirs_FullMethodName  = "/dfs.v1.Master/ListSnapshotDirs"
+	Master_DiffSnapshots_FullMethodName     = "/dfs.v1.Master/DiffSnapshots"
+	Master_AdoptChunks_FullMethodName       = "/dfs.v1.Master/AdoptChunks"
+	Master_AllowSnapshots_FullMethodName    = "/dfs.v1.Master/AllowSnapshots"
+	Master_ScheduleSnapshots_FullMethodName = "/dfs.v1.Master/ScheduleSnapshots"
+	Master_ClusterReport_FullMethodName     = "/dfs.v1.Master/ClusterReport"
+	Master_Fsck_FullMethodName              = "/dfs.v1.Master/Fsck"
+	Master_ForgetServer_FullMethodName      = "/dfs.v1.Master/ForgetServer"
+	Master_DrainServer_FullMethodName       = "/dfs.v1.Master/DrainServer"
+	Master_Revert_FullMethodName            = "/dfs.v1.Master/Revert"
+	Master_Rebalance_FullMethodName         = "/dfs.v1.Master/Rebalance"
+	Master_ListSettings_FullMethodName      = "/dfs.v1.Master/ListSettings"
+	Master_SetSettings_FullMethodName       = "/dfs.v1.Master/SetSettings"
+	Master_SetQuota_FullMethodName          = "/dfs.v1.Master/SetQuota"
+	Master_ListQuotas_FullMethodName        = "/dfs.v1.Master/ListQuotas"
+	Master_ListMasters_FullMethodName       = "/dfs.v1.Master/ListMasters"
+	Master_RemoveMaster_FullMethodName      = "/dfs.v1.Master/RemoveMaster"
+	Master_HandOver_FullMethodName          = "/dfs.v1.Master/HandOver"
+	Master_Backup_FullMethodName            = "/dfs.v1.Master/Backup"
+	Master_MakeToken_FullMethodName         = "/dfs.v1.Master/MakeToken"
+	Master_ListTokens_FullMethodName        = "/dfs.v1.Master/ListTokens"
+	Master_RevokeToken_FullMethodName       = "/dfs.v1.Master/RevokeToken"
+	Master_ListMembers_FullMethodName       = "/dfs.v1.Master/ListMembers"
+	Master_Expel_FullMethodName             = "/dfs.v1.Master/Expel"
+	Master_MakeKey_FullMethodName           = "/dfs.v1.Master/MakeKey"
+	Master_ListKeys_FullMethodName          = "/dfs.v1.Master/ListKeys"
+	Master_RemoveKey_FullMethodName         = "/dfs.v1.Master/RemoveKey"
+	Master_CheckKey_FullMethodName          = "/dfs.v1.Master/CheckKey"
+	Master_KeepKeys_FullMethodName          = "/dfs.v1.Master/KeepKeys"
 )
 
 // MasterClient is the client API for Master service.
@@ -128,6 +137,19 @@ type MasterClient interface {
 	Lock(ctx context.Context, in *LockRequest, opts ...grpc.CallOption) (*LockReply, error)
 	AwaitLock(ctx context.Context, in *AwaitLockRequest, opts ...grpc.CallOption) (*AwaitLockReply, error)
 	GetLock(ctx context.Context, in *GetLockRequest, opts ...grpc.CallOption) (*GetLockReply, error)
+	// Snapshots (snapshot.proto). An administrator may take one of any directory, and may allow its owner to do so.
+	CreateSnapshot(ctx context.Context, in *CreateSnapshotRequest, opts ...grpc.CallOption) (*CreateSnapshotReply, error)
+	// DeleteSnapshot removes a snapshot at once. The leader frees its space in the background.
+	DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotReply, error)
+	RenameSnapshot(ctx context.Context, in *RenameSnapshotRequest, opts ...grpc.CallOption) (*RenameSnapshotReply, error)
+	ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (*ListSnapshotsReply, error)
+	ListSnapshotDirs(ctx context.Context, in *ListSnapshotDirsRequest, opts ...grpc.CallOption) (*ListSnapshotDirsReply, error)
+	DiffSnapshots(ctx context.Context, in *DiffSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DiffSnapshotsReply], error)
+	// AdoptChunks gives a file chunks of a deleted file that only snapshots still hold, so that they need no copying.
+	AdoptChunks(ctx context.Context, in *AdoptChunksRequest, opts ...grpc.CallOption) (*AdoptChunksReply, error)
+	// AllowSnapshots and ScheduleSnapshots are for administrators, and are idempotent.
+	AllowSnapshots(ctx context.Context, in *AllowSnapshotsRequest, opts ...grpc.CallOption) (*AllowSnapshotsReply, error)
+	ScheduleSnapshots(ctx context.Context, in *ScheduleSnapshotsRequest, opts ...grpc.CallOption) (*ScheduleSnapshotsReply, error)
 	// Administration.
 	ClusterReport(ctx context.Context, in *ClusterReportRequest, opts ...grpc.CallOption) (*ClusterReportReply, error)
 	Fsck(ctx context.Context, in *FsckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FsckReply], error)
@@ -497,6 +519,105 @@ func (c *masterClient) GetLock(ctx context.Context, in *GetLockRequest, opts ...
 	return out, nil
 }
 
+func (c *masterClient) CreateSnapshot(ctx context.Context, in *CreateSnapshotRequest, opts ...grpc.CallOption) (*CreateSnapshotReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateSnapshotReply)
+	err := c.cc.Invoke(ctx, Master_CreateSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteSnapshotReply)
+	err := c.cc.Invoke(ctx, Master_DeleteSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) RenameSnapshot(ctx context.Context, in *RenameSnapshotRequest, opts ...grpc.CallOption) (*RenameSnapshotReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenameSnapshotReply)
+	err := c.cc.Invoke(ctx, Master_RenameSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (*ListSnapshotsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSnapshotsReply)
+	err := c.cc.Invoke(ctx, Master_ListSnapshots_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ListSnapshotDirs(ctx context.Context, in *ListSnapshotDirsRequest, opts ...grpc.CallOption) (*ListSnapshotDirsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSnapshotDirsReply)
+	err := c.cc.Invoke(ctx, Master_ListSnapshotDirs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) DiffSnapshots(ctx context.Context, in *DiffSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DiffSnapshotsReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Master_ServiceDesc.Streams[1], Master_DiffSnapshots_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DiffSnapshotsRequest, DiffSnapshotsReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Master_DiffSnapshotsClient = grpc.ServerStreamingClient[DiffSnapshotsReply]
+
+func (c *masterClient) AdoptChunks(ctx context.Context, in *AdoptChunksRequest, opts ...grpc.CallOption) (*AdoptChunksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AdoptChunksReply)
+	err := c.cc.Invoke(ctx, Master_AdoptChunks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) AllowSnapshots(ctx context.Context, in *AllowSnapshotsRequest, opts ...grpc.CallOption) (*AllowSnapshotsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AllowSnapshotsReply)
+	err := c.cc.Invoke(ctx, Master_AllowSnapshots_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ScheduleSnapshots(ctx context.Context, in *ScheduleSnapshotsRequest, opts ...grpc.CallOption) (*ScheduleSnapshotsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScheduleSnapshotsReply)
+	err := c.cc.Invoke(ctx, Master_ScheduleSnapshots_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) ClusterReport(ctx context.Context, in *ClusterReportRequest, opts ...grpc.CallOption) (*ClusterReportReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterReportReply)
@@ -509,7 +630,7 @@ func (c *masterClient) ClusterReport(ctx context.Context, in *ClusterReportReque
 
 func (c *masterClient) Fsck(ctx context.Context, in *FsckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FsckReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Master_ServiceDesc.Streams[1], Master_Fsck_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Master_ServiceDesc.Streams[2], Master_Fsck_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -638,7 +759,7 @@ func (c *masterClient) HandOver(ctx context.Context, in *HandOverRequest, opts .
 
 func (c *masterClient) Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Master_ServiceDesc.Streams[2], Master_Backup_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Master_ServiceDesc.Streams[3], Master_Backup_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -804,6 +925,19 @@ type MasterServer interface {
 	Lock(context.Context, *LockRequest) (*LockReply, error)
 	AwaitLock(context.Context, *AwaitLockRequest) (*AwaitLockReply, error)
 	GetLock(context.Context, *GetLockRequest) (*GetLockReply, error)
+	// Snapshots (snapshot.proto). An administrator may take one of any directory, and may allow its owner to do so.
+	CreateSnapshot(context.Context, *CreateSnapshotRequest) (*CreateSnapshotReply, error)
+	// DeleteSnapshot removes a snapshot at once. The leader frees its space in the background.
+	DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotReply, error)
+	RenameSnapshot(context.Context, *RenameSnapshotRequest) (*RenameSnapshotReply, error)
+	ListSnapshots(context.Context, *ListSnapshotsRequest) (*ListSnapshotsReply, error)
+	ListSnapshotDirs(context.Context, *ListSnapshotDirsRequest) (*ListSnapshotDirsReply, error)
+	DiffSnapshots(*DiffSnapshotsRequest, grpc.ServerStreamingServer[DiffSnapshotsReply]) error
+	// AdoptChunks gives a file chunks of a deleted file that only snapshots still hold, so that they need no copying.
+	AdoptChunks(context.Context, *AdoptChunksRequest) (*AdoptChunksReply, error)
+	// AllowSnapshots and ScheduleSnapshots are for administrators, and are idempotent.
+	AllowSnapshots(context.Context, *AllowSnapshotsRequest) (*AllowSnapshotsReply, error)
+	ScheduleSnapshots(context.Context, *ScheduleSnapshotsRequest) (*ScheduleSnapshotsReply, error)
 	// Administration.
 	ClusterReport(context.Context, *ClusterReportRequest) (*ClusterReportReply, error)
 	Fsck(*FsckRequest, grpc.ServerStreamingServer[FsckReply]) error
@@ -952,6 +1086,33 @@ func (UnimplementedMasterServer) AwaitLock(context.Context, *AwaitLockRequest) (
 }
 func (UnimplementedMasterServer) GetLock(context.Context, *GetLockRequest) (*GetLockReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetLock not implemented")
+}
+func (UnimplementedMasterServer) CreateSnapshot(context.Context, *CreateSnapshotRequest) (*CreateSnapshotReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateSnapshot not implemented")
+}
+func (UnimplementedMasterServer) DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteSnapshot not implemented")
+}
+func (UnimplementedMasterServer) RenameSnapshot(context.Context, *RenameSnapshotRequest) (*RenameSnapshotReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenameSnapshot not implemented")
+}
+func (UnimplementedMasterServer) ListSnapshots(context.Context, *ListSnapshotsRequest) (*ListSnapshotsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSnapshots not implemented")
+}
+func (UnimplementedMasterServer) ListSnapshotDirs(context.Context, *ListSnapshotDirsRequest) (*ListSnapshotDirsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSnapshotDirs not implemented")
+}
+func (UnimplementedMasterServer) DiffSnapshots(*DiffSnapshotsRequest, grpc.ServerStreamingServer[DiffSnapshotsReply]) error {
+	return status.Error(codes.Unimplemented, "method DiffSnapshots not implemented")
+}
+func (UnimplementedMasterServer) AdoptChunks(context.Context, *AdoptChunksRequest) (*AdoptChunksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AdoptChunks not implemented")
+}
+func (UnimplementedMasterServer) AllowSnapshots(context.Context, *AllowSnapshotsRequest) (*AllowSnapshotsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AllowSnapshots not implemented")
+}
+func (UnimplementedMasterServer) ScheduleSnapshots(context.Context, *ScheduleSnapshotsRequest) (*ScheduleSnapshotsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ScheduleSnapshots not implemented")
 }
 func (UnimplementedMasterServer) ClusterReport(context.Context, *ClusterReportRequest) (*ClusterReportReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterReport not implemented")
@@ -1593,6 +1754,161 @@ func _Master_GetLock_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_CreateSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).CreateSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_CreateSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).CreateSnapshot(ctx, req.(*CreateSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_DeleteSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).DeleteSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_DeleteSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).DeleteSnapshot(ctx, req.(*DeleteSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_RenameSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenameSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).RenameSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_RenameSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).RenameSnapshot(ctx, req.(*RenameSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ListSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSnapshotsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListSnapshots(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListSnapshots_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListSnapshots(ctx, req.(*ListSnapshotsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ListSnapshotDirs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSnapshotDirsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListSnapshotDirs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListSnapshotDirs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListSnapshotDirs(ctx, req.(*ListSnapshotDirsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_DiffSnapshots_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DiffSnapshotsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(MasterServer).DiffSnapshots(m, &grpc.GenericServerStream[DiffSnapshotsRequest, DiffSnapshotsReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Master_DiffSnapshotsServer = grpc.ServerStreamingServer[DiffSnapshotsReply]
+
+func _Master_AdoptChunks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AdoptChunksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).AdoptChunks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_AdoptChunks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).AdoptChunks(ctx, req.(*AdoptChunksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_AllowSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AllowSnapshotsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).AllowSnapshots(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_AllowSnapshots_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).AllowSnapshots(ctx, req.(*AllowSnapshotsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ScheduleSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ScheduleSnapshotsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ScheduleSnapshots(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ScheduleSnapshots_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ScheduleSnapshots(ctx, req.(*ScheduleSnapshotsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_ClusterReport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterReportRequest)
 	if err := dec(in); err != nil {
@@ -2139,6 +2455,38 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Master_GetLock_Handler,
 		},
 		{
+			MethodName: "CreateSnapshot",
+			Handler:    _Master_CreateSnapshot_Handler,
+		},
+		{
+			MethodName: "DeleteSnapshot",
+			Handler:    _Master_DeleteSnapshot_Handler,
+		},
+		{
+			MethodName: "RenameSnapshot",
+			Handler:    _Master_RenameSnapshot_Handler,
+		},
+		{
+			MethodName: "ListSnapshots",
+			Handler:    _Master_ListSnapshots_Handler,
+		},
+		{
+			MethodName: "ListSnapshotDirs",
+			Handler:    _Master_ListSnapshotDirs_Handler,
+		},
+		{
+			MethodName: "AdoptChunks",
+			Handler:    _Master_AdoptChunks_Handler,
+		},
+		{
+			MethodName: "AllowSnapshots",
+			Handler:    _Master_AllowSnapshots_Handler,
+		},
+		{
+			MethodName: "ScheduleSnapshots",
+			Handler:    _Master_ScheduleSnapshots_Handler,
+		},
+		{
 			MethodName: "ClusterReport",
 			Handler:    _Master_ClusterReport_Handler,
 		},
@@ -2233,6 +2581,11 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Master_KeepAlive_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "DiffSnapshots",
+			Handler:       _Master_DiffSnapshots_Handler,
+			ServerStreams: true,
 		},
 		{
 			StreamName:    "Fsck",

@@ -1,0 +1,64 @@
+package method
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/event"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The functions in the table's column audit for the calls about snapshots.
+
+// snapshotPath returns the path of a directory's snapshot.
+func snapshotPath(dir *dfsv1.Ref, name []byte) event.Path {
+	return PathOf(dir, slices.Concat([]byte(dfs.SnapshotDir+"/"), name))
+}
+
+func auditCreateSnapshot(e *event.Event, r *dfsv1.CreateSnapshotRequest, reply any) {
+	name := r.GetName()
+	if made, _ := reply.(*dfsv1.CreateSnapshotReply); len(name) == 0 {
+		name = made.GetSnapshot().GetName()
+	}
+	e.Op, e.Src = "createsnapshot", snapshotPath(r.GetRef(), name)
+}
+
+func auditDeleteSnapshot(e *event.Event, r *dfsv1.DeleteSnapshotRequest, _ any) {
+	if !r.GetPlan() {
+		e.Op, e.Src = "deletesnapshot", snapshotPath(r.GetRef(), r.GetName())
+	}
+}
+
+func auditRenameSnapshot(e *event.Event, r *dfsv1.RenameSnapshotRequest, _ any) {
+	e.Op, e.Src, e.Dst = "renamesnapshot", snapshotPath(r.GetRef(), r.GetName()), snapshotPath(r.GetRef(), r.GetNewName())
+}
+
+func auditDiffSnapshots(e *event.Event, r *dfsv1.DiffSnapshotsRequest, _ any) {
+	side := func(name []byte) event.Path {
+		if len(name) == 0 {
+			return PathOf(r.GetRef(), nil)
+		}
+		return snapshotPath(r.GetRef(), name)
+	}
+	e.Op, e.Src, e.Dst = "diffsnapshots", side(r.GetFrom()), side(r.GetTo())
+}
+
+func auditAdoptChunks(e *event.Event, r *dfsv1.AdoptChunksRequest, _ any) {
+	if r.GetFirst() == 0 { // one line for all calls about a file
+		e.Op, e.Src, e.Dst = "adopt", PathOf(r.GetSource(), nil), event.Path{Inode: dfs.InodeID(r.GetInode())}
+	}
+}
+
+func auditAllowSnapshots(e *event.Event, r *dfsv1.AllowSnapshotsRequest, _ any) {
+	e.Op, e.Src = "disallowsnapshot", PathOf(r.GetRef(), nil)
+	if r.GetAllow() {
+		e.Op = "allowsnapshot"
+	}
+}
+
+func auditScheduleSnapshots(e *event.Event, r *dfsv1.ScheduleSnapshotsRequest, _ any) {
+	e.Op, e.Src = "schedule", PathOf(r.GetRef(), nil)
+	e.Dst = event.Text(fmt.Sprintf("every=%v keep=%d", time.Duration(r.GetEveryNs()), r.GetKeep()))
+}
