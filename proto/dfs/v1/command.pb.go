@@ -75,6 +75,14 @@ type Command struct {
 	//	*Command_Revoke
 	//	*Command_Key
 	//	*Command_RemoveKey
+	//	*Command_TakeSnapshot
+	//	*Command_DeleteSnapshot
+	//	*Command_RenameSnapshot
+	//	*Command_Purge
+	//	*Command_AllowSnapshots
+	//	*Command_Schedule
+	//	*Command_Keep
+	//	*Command_Adopt
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// The replicas, primary first, that the proposer chose for a command that may allocate a chunk.
 	Placement []uint64 `protobuf:"varint,3,rep,packed,name=placement,proto3" json:"placement,omitempty"`
@@ -551,6 +559,78 @@ func (x *Command) GetRemoveKey() *RemoveKeyCommand {
 	return nil
 }
 
+func (x *Command) GetTakeSnapshot() *TakeSnapshotCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_TakeSnapshot); ok {
+			return x.TakeSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteSnapshot() *DeleteSnapshotCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DeleteSnapshot); ok {
+			return x.DeleteSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRenameSnapshot() *RenameSnapshotCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RenameSnapshot); ok {
+			return x.RenameSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPurge() *PurgeCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Purge); ok {
+			return x.Purge
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAllowSnapshots() *AllowSnapshotsCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AllowSnapshots); ok {
+			return x.AllowSnapshots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSchedule() *ScheduleCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Schedule); ok {
+			return x.Schedule
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetKeep() *KeepCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Keep); ok {
+			return x.Keep
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAdopt() *AdoptCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Adopt); ok {
+			return x.Adopt
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPlacement() []uint64 {
 	if x != nil {
 		return x.Placement
@@ -777,6 +857,39 @@ type Command_RemoveKey struct {
 	RemoveKey *RemoveKeyCommand `protobuf:"bytes,81,opt,name=remove_key,json=removeKey,proto3,oneof"`
 }
 
+type Command_TakeSnapshot struct {
+	// From apply level 14. The proposer checks who may give these commands, except for adopt.
+	TakeSnapshot *TakeSnapshotCommand `protobuf:"bytes,90,opt,name=take_snapshot,json=takeSnapshot,proto3,oneof"`
+}
+
+type Command_DeleteSnapshot struct {
+	DeleteSnapshot *DeleteSnapshotCommand `protobuf:"bytes,91,opt,name=delete_snapshot,json=deleteSnapshot,proto3,oneof"`
+}
+
+type Command_RenameSnapshot struct {
+	RenameSnapshot *RenameSnapshotCommand `protobuf:"bytes,92,opt,name=rename_snapshot,json=renameSnapshot,proto3,oneof"`
+}
+
+type Command_Purge struct {
+	Purge *PurgeCommand `protobuf:"bytes,93,opt,name=purge,proto3,oneof"`
+}
+
+type Command_AllowSnapshots struct {
+	AllowSnapshots *AllowSnapshotsCommand `protobuf:"bytes,94,opt,name=allow_snapshots,json=allowSnapshots,proto3,oneof"`
+}
+
+type Command_Schedule struct {
+	Schedule *ScheduleCommand `protobuf:"bytes,95,opt,name=schedule,proto3,oneof"`
+}
+
+type Command_Keep struct {
+	Keep *KeepCommand `protobuf:"bytes,96,opt,name=keep,proto3,oneof"`
+}
+
+type Command_Adopt struct {
+	Adopt *AdoptCommand `protobuf:"bytes,97,opt,name=adopt,proto3,oneof"`
+}
+
 func (*Command_Create) isCommand_Op() {}
 
 func (*Command_Remove) isCommand_Op() {}
@@ -866,6 +979,22 @@ func (*Command_Revoke) isCommand_Op() {}
 func (*Command_Key) isCommand_Op() {}
 
 func (*Command_RemoveKey) isCommand_Op() {}
+
+func (*Command_TakeSnapshot) isCommand_Op() {}
+
+func (*Command_DeleteSnapshot) isCommand_Op() {}
+
+func (*Command_RenameSnapshot) isCommand_Op() {}
+
+func (*Command_Purge) isCommand_Op() {}
+
+func (*Command_AllowSnapshots) isCommand_Op() {}
+
+func (*Command_Schedule) isCommand_Op() {}
+
+func (*Command_Keep) isCommand_Op() {}
+
+func (*Command_Adopt) isCommand_Op() {}
 
 type Directories struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1434,6 +1563,9 @@ type ReconfigureCommand struct {
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	ExpectVersion uint64                 `protobuf:"varint,2,opt,name=expect_version,json=expectVersion,proto3" json:"expect_version,omitempty"` // the state machine refuses the command if the chunk's version has changed
 	Replicas      []uint64               `protobuf:"varint,3,rep,packed,name=replicas,proto3" json:"replicas,omitempty"`
+	// From apply level 14, for a revert: the version of the last mutation that the new replicas have, or 0 if that is
+	// unknown. The existing snapshots with a higher index lose their state of the chunk.
+	RevertedTo    *uint64 `protobuf:"varint,4,opt,name=reverted_to,json=revertedTo,proto3,oneof" json:"reverted_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1487,6 +1619,13 @@ func (x *ReconfigureCommand) GetReplicas() []uint64 {
 		return x.Replicas
 	}
 	return nil
+}
+
+func (x *ReconfigureCommand) GetRevertedTo() uint64 {
+	if x != nil && x.RevertedTo != nil {
+		return *x.RevertedTo
+	}
+	return 0
 }
 
 // CutDoneCommand records that a chunk's primary has applied a pending truncation (a "cut") or stored the seed.
@@ -2217,6 +2356,464 @@ func (x *QuotaCommand) GetPath() []byte {
 	return nil
 }
 
+// TakeSnapshotCommand takes a snapshot of a directory. Result.index is the snapshot's index. The state machine refuses
+// the command with NAMES_HELD and Result.held while any session holds a delegation on that very directory, with EXIST
+// if the name is taken, and with UNAVAILABLE until the first count of names is complete.
+type TakeSnapshotCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Creator       uint32                 `protobuf:"varint,3,opt,name=creator,proto3" json:"creator,omitempty"` // this and the following fields are as in SnapshotRecord
+	EveryNs       int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
+	Protected     bool                   `protobuf:"varint,5,opt,name=protected,proto3" json:"protected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeSnapshotCommand) Reset() {
+	*x = TakeSnapshotCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeSnapshotCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeSnapshotCommand) ProtoMessage() {}
+
+func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeSnapshotCommand.ProtoReflect.Descriptor instead.
+func (*TakeSnapshotCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *TakeSnapshotCommand) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *TakeSnapshotCommand) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *TakeSnapshotCommand) GetCreator() uint32 {
+	if x != nil {
+		return x.Creator
+	}
+	return 0
+}
+
+func (x *TakeSnapshotCommand) GetEveryNs() int64 {
+	if x != nil {
+		return x.EveryNs
+	}
+	return 0
+}
+
+func (x *TakeSnapshotCommand) GetProtected() bool {
+	if x != nil {
+		return x.Protected
+	}
+	return false
+}
+
+// DeleteSnapshotCommand deletes a snapshot at once. PurgeCommands then free what only it needed.
+type DeleteSnapshotCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"varint,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSnapshotCommand) Reset() {
+	*x = DeleteSnapshotCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSnapshotCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSnapshotCommand) ProtoMessage() {}
+
+func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSnapshotCommand.ProtoReflect.Descriptor instead.
+func (*DeleteSnapshotCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *DeleteSnapshotCommand) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+type RenameSnapshotCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"varint,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameSnapshotCommand) Reset() {
+	*x = RenameSnapshotCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameSnapshotCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameSnapshotCommand) ProtoMessage() {}
+
+func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameSnapshotCommand.ProtoReflect.Descriptor instead.
+func (*RenameSnapshotCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *RenameSnapshotCommand) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *RenameSnapshotCommand) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+// PurgeCommand releases the next old values of deleted snapshots. Result.more says that some are left. Result.chunks
+// lists the chunks that have lost a pin and still exist: each has a new version, which must be activated. The others
+// have garbage records.
+type PurgeCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limit         uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"` // bounds the keys that the command changes, as in ReclaimCommand
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeCommand) Reset() {
+	*x = PurgeCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeCommand) ProtoMessage() {}
+
+func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeCommand.ProtoReflect.Descriptor instead.
+func (*PurgeCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *PurgeCommand) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// AllowSnapshotsCommand says whether a directory's owner may take snapshots of it.
+type AllowSnapshotsCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Allow         bool                   `protobuf:"varint,2,opt,name=allow,proto3" json:"allow,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowSnapshotsCommand) Reset() {
+	*x = AllowSnapshotsCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowSnapshotsCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowSnapshotsCommand) ProtoMessage() {}
+
+func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowSnapshotsCommand.ProtoReflect.Descriptor instead.
+func (*AllowSnapshotsCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *AllowSnapshotsCommand) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *AllowSnapshotsCommand) GetAllow() bool {
+	if x != nil {
+		return x.Allow
+	}
+	return false
+}
+
+// ScheduleCommand adds or replaces the directory's schedule with the same interval. If keep is 0, it removes that
+// schedule and leaves its snapshots.
+type ScheduleCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Schedule      *Schedule              `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleCommand) Reset() {
+	*x = ScheduleCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleCommand) ProtoMessage() {}
+
+func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleCommand.ProtoReflect.Descriptor instead.
+func (*ScheduleCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *ScheduleCommand) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *ScheduleCommand) GetSchedule() *Schedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+// KeepCommand prepares a chunk for a write. If fsm.View.Held holds for it, the chunk gets a new version, and a pin if a
+// snapshot needs its state. Otherwise nothing changes. Result.chunks has the configuration in both cases. The state
+// machine refuses the command with NOT_EXIST if the chunk is gone or ownerless.
+type KeepCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepCommand) Reset() {
+	*x = KeepCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepCommand) ProtoMessage() {}
+
+func (x *KeepCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepCommand.ProtoReflect.Descriptor instead.
+func (*KeepCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *KeepCommand) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+// AdoptCommand gives a file those of the chunks [first, first+count) of a file in a snapshot that are ownerless and
+// were not written after the snapshot. They keep their indexes and get new versions. Result.chunks lists them, and
+// Result.attr is the file, whose length now covers them. The command adopts nothing unless the caller is root or owns
+// both files, the chunk sizes are equal, and the file has no inline data, no open tail and no chunk from first on.
+// If the source's tail was open, its last chunk is adopted only if Command.tail_length is its length in the snapshot.
+type AdoptCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Snapshot      uint64                 `protobuf:"varint,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Source        uint64                 `protobuf:"varint,3,opt,name=source,proto3" json:"source,omitempty"` // the inode in the snapshot
+	First         int64                  `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
+	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"` // at most 256
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdoptCommand) Reset() {
+	*x = AdoptCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdoptCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdoptCommand) ProtoMessage() {}
+
+func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdoptCommand.ProtoReflect.Descriptor instead.
+func (*AdoptCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *AdoptCommand) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *AdoptCommand) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *AdoptCommand) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *AdoptCommand) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *AdoptCommand) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // TokenCommand records a join token, with which new machines become members.
 type TokenCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2228,7 +2825,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2837,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2850,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -2284,7 +2881,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2893,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2906,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -2352,7 +2949,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2364,7 +2961,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2377,7 +2974,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -2404,7 +3001,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +3013,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +3026,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -2452,7 +3049,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +3061,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +3074,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -2530,7 +3127,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +3139,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +3152,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -2736,7 +3333,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +3345,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +3385,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2800,7 +3397,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +3437,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +3449,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2886,7 +3483,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xa0\x15\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x80\x19\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2942,7 +3539,15 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06revoke\x18I \x01(\v2\x15.dfs.v1.RevokeCommandH\x00R\x06revoke\x12&\n" +
 	"\x03key\x18P \x01(\v2\x12.dfs.v1.KeyCommandH\x00R\x03key\x129\n" +
 	"\n" +
-	"remove_key\x18Q \x01(\v2\x18.dfs.v1.RemoveKeyCommandH\x00R\tremoveKey\x12\x1c\n" +
+	"remove_key\x18Q \x01(\v2\x18.dfs.v1.RemoveKeyCommandH\x00R\tremoveKey\x12B\n" +
+	"\rtake_snapshot\x18Z \x01(\v2\x1b.dfs.v1.TakeSnapshotCommandH\x00R\ftakeSnapshot\x12H\n" +
+	"\x0fdelete_snapshot\x18[ \x01(\v2\x1d.dfs.v1.DeleteSnapshotCommandH\x00R\x0edeleteSnapshot\x12H\n" +
+	"\x0frename_snapshot\x18\\ \x01(\v2\x1d.dfs.v1.RenameSnapshotCommandH\x00R\x0erenameSnapshot\x12,\n" +
+	"\x05purge\x18] \x01(\v2\x14.dfs.v1.PurgeCommandH\x00R\x05purge\x12H\n" +
+	"\x0fallow_snapshots\x18^ \x01(\v2\x1d.dfs.v1.AllowSnapshotsCommandH\x00R\x0eallowSnapshots\x125\n" +
+	"\bschedule\x18_ \x01(\v2\x17.dfs.v1.ScheduleCommandH\x00R\bschedule\x12)\n" +
+	"\x04keep\x18` \x01(\v2\x13.dfs.v1.KeepCommandH\x00R\x04keep\x12,\n" +
+	"\x05adopt\x18a \x01(\v2\x14.dfs.v1.AdoptCommandH\x00R\x05adopt\x12\x1c\n" +
 	"\tplacement\x18\x03 \x03(\x04R\tplacement\x12\x1f\n" +
 	"\vtail_length\x18\x04 \x01(\x03R\n" +
 	"tailLength\x12!\n" +
@@ -2985,11 +3590,14 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x10DropEmptyCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"m\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xa3\x01\n" +
 	"\x12ReconfigureCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\x12\x1a\n" +
-	"\breplicas\x18\x03 \x03(\x04R\breplicas\"\xa4\x01\n" +
+	"\breplicas\x18\x03 \x03(\x04R\breplicas\x12$\n" +
+	"\vreverted_to\x18\x04 \x01(\x04H\x00R\n" +
+	"revertedTo\x88\x01\x01B\x0e\n" +
+	"\f_reverted_to\"\xa4\x01\n" +
 	"\x0eCutDoneCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x1f\n" +
 	"\vcut_version\x18\x02 \x01(\x04R\n" +
@@ -3042,7 +3650,34 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\fQuotaCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
 	"\x06limits\x18\x02 \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\fR\x04path\"Z\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"\x9a\x01\n" +
+	"\x13TakeSnapshotCommand\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x18\n" +
+	"\acreator\x18\x03 \x01(\rR\acreator\x12\x19\n" +
+	"\bevery_ns\x18\x04 \x01(\x03R\aeveryNs\x12\x1c\n" +
+	"\tprotected\x18\x05 \x01(\bR\tprotected\"3\n" +
+	"\x15DeleteSnapshotCommand\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x04R\bsnapshot\"G\n" +
+	"\x15RenameSnapshotCommand\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x04R\bsnapshot\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"$\n" +
+	"\fPurgeCommand\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"K\n" +
+	"\x15AllowSnapshotsCommand\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x14\n" +
+	"\x05allow\x18\x02 \x01(\bR\x05allow\"]\n" +
+	"\x0fScheduleCommand\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12,\n" +
+	"\bschedule\x18\x02 \x01(\v2\x10.dfs.v1.ScheduleR\bschedule\"#\n" +
+	"\vKeepCommand\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\x84\x01\n" +
+	"\fAdoptCommand\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
+	"\bsnapshot\x18\x02 \x01(\x04R\bsnapshot\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\x04R\x06source\x12\x14\n" +
+	"\x05first\x18\x04 \x01(\x03R\x05first\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\rR\x05count\"Z\n" +
 	"\fTokenCommand\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12)\n" +
@@ -3105,7 +3740,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*Directories)(nil),             // 1: dfs.v1.Directories
@@ -3133,58 +3768,67 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*IndexChunksCommand)(nil),      // 23: dfs.v1.IndexChunksCommand
 	(*CountNamesCommand)(nil),       // 24: dfs.v1.CountNamesCommand
 	(*QuotaCommand)(nil),            // 25: dfs.v1.QuotaCommand
-	(*TokenCommand)(nil),            // 26: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 27: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 28: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 29: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 30: dfs.v1.LockCommand
-	(*Result)(nil),                  // 31: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 32: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 33: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 34: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 35: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 36: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 37: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 38: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 39: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 40: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 41: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 42: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 43: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 44: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 45: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 46: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 47: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 48: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 49: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 50: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 51: dfs.v1.RemoveKeyCommand
-	(*BehindRight)(nil),             // 52: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 53: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 54: dfs.v1.QuotaLimits
-	(*TokenRecord)(nil),             // 55: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 56: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 57: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 58: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 59: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 60: dfs.v1.SettingRecord
+	(*TakeSnapshotCommand)(nil),     // 26: dfs.v1.TakeSnapshotCommand
+	(*DeleteSnapshotCommand)(nil),   // 27: dfs.v1.DeleteSnapshotCommand
+	(*RenameSnapshotCommand)(nil),   // 28: dfs.v1.RenameSnapshotCommand
+	(*PurgeCommand)(nil),            // 29: dfs.v1.PurgeCommand
+	(*AllowSnapshotsCommand)(nil),   // 30: dfs.v1.AllowSnapshotsCommand
+	(*ScheduleCommand)(nil),         // 31: dfs.v1.ScheduleCommand
+	(*KeepCommand)(nil),             // 32: dfs.v1.KeepCommand
+	(*AdoptCommand)(nil),            // 33: dfs.v1.AdoptCommand
+	(*TokenCommand)(nil),            // 34: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 35: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 36: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 37: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 38: dfs.v1.LockCommand
+	(*Result)(nil),                  // 39: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 40: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 41: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 42: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 43: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 44: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 45: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 46: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 47: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 48: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 49: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 50: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 51: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 52: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 53: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 54: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 55: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 56: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 57: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 58: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 59: dfs.v1.RemoveKeyCommand
+	(*BehindRight)(nil),             // 60: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 61: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 62: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 63: dfs.v1.Schedule
+	(*TokenRecord)(nil),             // 64: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 65: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 66: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 67: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 68: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 69: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	35, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	36, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	37, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	38, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	39, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	40, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	41, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	42, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	43, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	44, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	45, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	46, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	47, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	48, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	49, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	43, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	44, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	45, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	46, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	47, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	48, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	49, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	50, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	51, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	52, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	53, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	54, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	55, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	56, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	57, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
@@ -3205,37 +3849,46 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
 	18, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
 	19, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	30, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	38, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
 	17, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
 	23, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
 	24, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
 	25, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
-	26, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	27, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	28, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	29, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	50, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	51, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	1,  // 46: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	52, // 47: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	32, // 48: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	33, // 49: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	53, // 50: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	34, // 51: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	54, // 52: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	55, // 53: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	56, // 54: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	57, // 55: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	58, // 56: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	57, // 57: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	52, // 58: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	59, // 59: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	60, // 60: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	61, // [61:61] is the sub-list for method output_type
-	61, // [61:61] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	34, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	35, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	36, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	37, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	58, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	59, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	26, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
+	27, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
+	28, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
+	29, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
+	30, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
+	31, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
+	32, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
+	33, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
+	1,  // 54: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	60, // 55: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	40, // 56: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	41, // 57: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	61, // 58: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	42, // 59: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	62, // 60: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	63, // 61: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	64, // 62: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	65, // 63: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	66, // 64: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	67, // 65: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	66, // 66: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	60, // 67: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	68, // 68: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	69, // 69: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -3294,14 +3947,23 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Revoke)(nil),
 		(*Command_Key)(nil),
 		(*Command_RemoveKey)(nil),
+		(*Command_TakeSnapshot)(nil),
+		(*Command_DeleteSnapshot)(nil),
+		(*Command_RenameSnapshot)(nil),
+		(*Command_Purge)(nil),
+		(*Command_AllowSnapshots)(nil),
+		(*Command_Schedule)(nil),
+		(*Command_Keep)(nil),
+		(*Command_Adopt)(nil),
 	}
+	file_dfs_v1_command_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   35,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

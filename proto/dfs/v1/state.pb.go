@@ -70,7 +70,7 @@ func (x DirectorySums_Link) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DirectorySums_Link.Descriptor instead.
 func (DirectorySums_Link) EnumDescriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // Inode is the value under i/<inode>.
@@ -115,7 +115,11 @@ type Inode struct {
 	Guarded    bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // the file may have a guarded lock
 	// For all but directories, from apply level 13: the directory to which the file is charged. If nlink is 0, it is
 	// charged to none, and this is the directory whose quotas limit its growth.
-	Home          uint64 `protobuf:"varint,32,opt,name=home,proto3" json:"home,omitempty"`
+	Home uint64 `protobuf:"varint,32,opt,name=home,proto3" json:"home,omitempty"`
+	// From apply level 14: the index of the last command that gave the inode a name or took one away while the cluster
+	// had snapshots. Older snapshots contain the inode only as far as left says so.
+	PlacedAt      uint64           `protobuf:"varint,33,opt,name=placed_at,json=placedAt,proto3" json:"placed_at,omitempty"`
+	Left          []*SnapshotRange `protobuf:"bytes,34,rep,name=left,proto3" json:"left,omitempty"` // the snapshots that contained the inode under the names that it had before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,18 +378,94 @@ func (x *Inode) GetHome() uint64 {
 	return 0
 }
 
+func (x *Inode) GetPlacedAt() uint64 {
+	if x != nil {
+		return x.PlacedAt
+	}
+	return 0
+}
+
+func (x *Inode) GetLeft() []*SnapshotRange {
+	if x != nil {
+		return x.Left
+	}
+	return nil
+}
+
+// SnapshotRange is the snapshots of one directory whose indexes are from first to last.
+type SnapshotRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotRange) Reset() {
+	*x = SnapshotRange{}
+	mi := &file_dfs_v1_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotRange) ProtoMessage() {}
+
+func (x *SnapshotRange) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotRange.ProtoReflect.Descriptor instead.
+func (*SnapshotRange) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SnapshotRange) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *SnapshotRange) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *SnapshotRange) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
 // Dentry is the value under d/<parent>/<name>.
 type Dentry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // S_IFMT bits
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`   // S_IFMT bits
+	Since         uint64                 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"` // the index of the command that wrote the value; 0 if the cluster had no snapshots then
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Dentry) Reset() {
 	*x = Dentry{}
-	mi := &file_dfs_v1_state_proto_msgTypes[1]
+	mi := &file_dfs_v1_state_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +477,7 @@ func (x *Dentry) String() string {
 func (*Dentry) ProtoMessage() {}
 
 func (x *Dentry) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[1]
+	mi := &file_dfs_v1_state_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +490,7 @@ func (x *Dentry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dentry.ProtoReflect.Descriptor instead.
 func (*Dentry) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{1}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Dentry) GetInode() uint64 {
@@ -427,17 +507,25 @@ func (x *Dentry) GetType() uint32 {
 	return 0
 }
 
+func (x *Dentry) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 // Xattr is the value under x/<inode>/<name>.
 type Xattr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Value         []byte                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"` // as in Dentry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_dfs_v1_state_proto_msgTypes[2]
+	mi := &file_dfs_v1_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +537,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[2]
+	mi := &file_dfs_v1_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +550,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{2}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Xattr) GetValue() []byte {
@@ -472,17 +560,25 @@ func (x *Xattr) GetValue() []byte {
 	return nil
 }
 
+func (x *Xattr) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 // ChunkRef is the value under c/<inode>/<n>: the chunk that holds the file's n-th piece.
 type ChunkRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"` // as in Dentry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChunkRef) Reset() {
 	*x = ChunkRef{}
-	mi := &file_dfs_v1_state_proto_msgTypes[3]
+	mi := &file_dfs_v1_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +590,7 @@ func (x *ChunkRef) String() string {
 func (*ChunkRef) ProtoMessage() {}
 
 func (x *ChunkRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[3]
+	mi := &file_dfs_v1_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +603,7 @@ func (x *ChunkRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRef.ProtoReflect.Descriptor instead.
 func (*ChunkRef) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ChunkRef) GetChunk() uint64 {
@@ -517,10 +613,17 @@ func (x *ChunkRef) GetChunk() uint64 {
 	return 0
 }
 
+func (x *ChunkRef) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 // ChunkRecord is the value under k/<chunk>.
 type ChunkRecord struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	Inode          uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Inode          uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"` // 0 for an ownerless chunk, which only snapshots need
 	Index          int64                  `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	Version        uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Replicas       []uint64               `protobuf:"varint,4,rep,packed,name=replicas,proto3" json:"replicas,omitempty"` // server ids, primary first
@@ -536,13 +639,18 @@ type ChunkRecord struct {
 	CountedVersion uint64                 `protobuf:"varint,14,opt,name=counted_version,json=countedVersion,proto3" json:"counted_version,omitempty"` // with counted_seq: the mutation as of which holes was counted
 	CountedSeq     uint64                 `protobuf:"varint,15,opt,name=counted_seq,json=countedSeq,proto3" json:"counted_seq,omitempty"`
 	Unsettled      bool                   `protobuf:"varint,16,opt,name=unsettled,proto3" json:"unsettled,omitempty"` // the replicas of this version are not known to have been made equal
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Pins           []uint64               `protobuf:"varint,17,rep,packed,name=pins,proto3" json:"pins,omitempty"`    // ascending: the pin of each OldValue that names the chunk
+	Adoptable      uint64                 `protobuf:"varint,18,opt,name=adoptable,proto3" json:"adoptable,omitempty"` // for an ownerless chunk: the pin whose state is also the chunk's last; 0 if none is known to be
+	// The snapshots with an index above lost_after and below lost_before have lost their state of the chunk.
+	LostAfter     uint64 `protobuf:"varint,19,opt,name=lost_after,json=lostAfter,proto3" json:"lost_after,omitempty"`
+	LostBefore    uint64 `protobuf:"varint,20,opt,name=lost_before,json=lostBefore,proto3" json:"lost_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[4]
+	mi := &file_dfs_v1_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +662,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[4]
+	mi := &file_dfs_v1_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +675,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ChunkRecord) GetInode() uint64 {
@@ -682,6 +790,34 @@ func (x *ChunkRecord) GetUnsettled() bool {
 	return false
 }
 
+func (x *ChunkRecord) GetPins() []uint64 {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
+func (x *ChunkRecord) GetAdoptable() uint64 {
+	if x != nil {
+		return x.Adoptable
+	}
+	return 0
+}
+
+func (x *ChunkRecord) GetLostAfter() uint64 {
+	if x != nil {
+		return x.LostAfter
+	}
+	return 0
+}
+
+func (x *ChunkRecord) GetLostBefore() uint64 {
+	if x != nil {
+		return x.LostBefore
+	}
+	return 0
+}
+
 // Garbage is the value under g/<index>/<chunk>: a deleted chunk whose replicas are to be removed.
 type Garbage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -694,7 +830,7 @@ type Garbage struct {
 
 func (x *Garbage) Reset() {
 	*x = Garbage{}
-	mi := &file_dfs_v1_state_proto_msgTypes[5]
+	mi := &file_dfs_v1_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +842,7 @@ func (x *Garbage) String() string {
 func (*Garbage) ProtoMessage() {}
 
 func (x *Garbage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[5]
+	mi := &file_dfs_v1_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +855,7 @@ func (x *Garbage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Garbage.ProtoReflect.Descriptor instead.
 func (*Garbage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Garbage) GetReplicas() []uint64 {
@@ -748,13 +884,14 @@ func (x *Garbage) GetDeletedAtNs() int64 {
 type Truncation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Ownerless     []uint64               `protobuf:"varint,2,rep,packed,name=ownerless,proto3" json:"ownerless,omitempty"` // the removed chunks that snapshots need, which have no garbage records
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Truncation) Reset() {
 	*x = Truncation{}
-	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	mi := &file_dfs_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +903,7 @@ func (x *Truncation) String() string {
 func (*Truncation) ProtoMessage() {}
 
 func (x *Truncation) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	mi := &file_dfs_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,12 +916,452 @@ func (x *Truncation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Truncation.ProtoReflect.Descriptor instead.
 func (*Truncation) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Truncation) GetInode() uint64 {
 	if x != nil {
 		return x.Inode
+	}
+	return 0
+}
+
+func (x *Truncation) GetOwnerless() []uint64 {
+	if x != nil {
+		return x.Ownerless
+	}
+	return nil
+}
+
+// SnapshotRecord is the value under y/<index>, from apply level 14: the snapshot that was taken at that index. When the
+// snapshot is deleted, the record moves to j/<index> until its w/ keys are gone.
+type SnapshotRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	TimeNs        int64                  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	Creator       uint32                 `protobuf:"varint,4,opt,name=creator,proto3" json:"creator,omitempty"`                                  // the user who took it
+	EveryNs       int64                  `protobuf:"varint,5,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`                   // the interval of the schedule that took it; 0 if it was taken on request
+	Protected     bool                   `protobuf:"varint,6,opt,name=protected,proto3" json:"protected,omitempty"`                              // only an administrator may delete or rename it
+	RetainedBytes int64                  `protobuf:"varint,7,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"` // the sum of OldValue.bytes over its w/ keys
+	Purged        []byte                 `protobuf:"bytes,8,opt,name=purged,proto3" json:"purged,omitempty"`                                     // under j/: its w/ keys are gone up to the one for this v/ key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotRecord) Reset() {
+	*x = SnapshotRecord{}
+	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotRecord) ProtoMessage() {}
+
+func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
+func (*SnapshotRecord) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SnapshotRecord) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *SnapshotRecord) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *SnapshotRecord) GetCreator() uint32 {
+	if x != nil {
+		return x.Creator
+	}
+	return 0
+}
+
+func (x *SnapshotRecord) GetEveryNs() int64 {
+	if x != nil {
+		return x.EveryNs
+	}
+	return 0
+}
+
+func (x *SnapshotRecord) GetProtected() bool {
+	if x != nil {
+		return x.Protected
+	}
+	return false
+}
+
+func (x *SnapshotRecord) GetRetainedBytes() int64 {
+	if x != nil {
+		return x.RetainedBytes
+	}
+	return 0
+}
+
+func (x *SnapshotRecord) GetPurged() []byte {
+	if x != nil {
+		return x.Purged
+	}
+	return nil
+}
+
+// DirectorySnapshots is the value under u/<directory>, from apply level 14. It is absent if all fields are empty.
+type DirectorySnapshots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots     []uint64               `protobuf:"varint,1,rep,packed,name=snapshots,proto3" json:"snapshots,omitempty"` // the indexes of the directory's snapshots, ascending
+	Below         int64                  `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"`                // the number of directories below it that have snapshots
+	Allowed       bool                   `protobuf:"varint,3,opt,name=allowed,proto3" json:"allowed,omitempty"`            // its owner may take snapshots
+	Schedules     []*Schedule            `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`         // by interval, shortest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectorySnapshots) Reset() {
+	*x = DirectorySnapshots{}
+	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectorySnapshots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectorySnapshots) ProtoMessage() {}
+
+func (x *DirectorySnapshots) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectorySnapshots.ProtoReflect.Descriptor instead.
+func (*DirectorySnapshots) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DirectorySnapshots) GetSnapshots() []uint64 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *DirectorySnapshots) GetBelow() int64 {
+	if x != nil {
+		return x.Below
+	}
+	return 0
+}
+
+func (x *DirectorySnapshots) GetAllowed() bool {
+	if x != nil {
+		return x.Allowed
+	}
+	return false
+}
+
+func (x *DirectorySnapshots) GetSchedules() []*Schedule {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+// Schedule is a rule by which the leader takes snapshots of a directory.
+type Schedule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EveryNs       int64                  `protobuf:"varint,1,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
+	Keep          uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"` // how many of its own snapshots the rule keeps
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Schedule) Reset() {
+	*x = Schedule{}
+	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Schedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Schedule) ProtoMessage() {}
+
+func (x *Schedule) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
+func (*Schedule) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Schedule) GetEveryNs() int64 {
+	if x != nil {
+		return x.EveryNs
+	}
+	return 0
+}
+
+func (x *Schedule) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// SnapshotTotals is the value under z/snapshots, from apply level 14. It is absent until the first u/ key is written.
+type SnapshotTotals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots     int64                  `protobuf:"varint,1,opt,name=snapshots,proto3" json:"snapshots,omitempty"`                              // values under y/
+	Directories   int64                  `protobuf:"varint,2,opt,name=directories,proto3" json:"directories,omitempty"`                          // directories that have snapshots
+	Deleting      int64                  `protobuf:"varint,3,opt,name=deleting,proto3" json:"deleting,omitempty"`                                // values under j/
+	Newest        uint64                 `protobuf:"varint,4,opt,name=newest,proto3" json:"newest,omitempty"`                                    // the highest index at which a snapshot was ever taken
+	NewestDeleted uint64                 `protobuf:"varint,5,opt,name=newest_deleted,json=newestDeleted,proto3" json:"newest_deleted,omitempty"` // the highest index at which a snapshot was taken that has been deleted
+	Schedules     int64                  `protobuf:"varint,6,opt,name=schedules,proto3" json:"schedules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotTotals) Reset() {
+	*x = SnapshotTotals{}
+	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotTotals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotTotals) ProtoMessage() {}
+
+func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
+func (*SnapshotTotals) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SnapshotTotals) GetSnapshots() int64 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetDirectories() int64 {
+	if x != nil {
+		return x.Directories
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetDeleting() int64 {
+	if x != nil {
+		return x.Deleting
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetNewest() uint64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetNewestDeleted() uint64 {
+	if x != nil {
+		return x.NewestDeleted
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetSchedules() int64 {
+	if x != nil {
+		return x.Schedules
+	}
+	return 0
+}
+
+// OldValue is the value under v/<key> 0 <until>, from apply level 14: what an i/, d/, x/ or c/ key held until the
+// command with the index `until` changed or deleted it.
+type OldValue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Value         []byte                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`           // the index from which the key had this value
+	References    uint32                 `protobuf:"varint,3,opt,name=references,proto3" json:"references,omitempty"` // the number of w/ keys for it
+	Pin           uint64                 `protobuf:"varint,4,opt,name=pin,proto3" json:"pin,omitempty"`               // for a c/ key: the newest snapshot that held the value when it was replaced
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`           // the file data that it keeps: inline data, or the file's length within the chunk
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OldValue) Reset() {
+	*x = OldValue{}
+	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OldValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OldValue) ProtoMessage() {}
+
+func (x *OldValue) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OldValue.ProtoReflect.Descriptor instead.
+func (*OldValue) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *OldValue) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *OldValue) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *OldValue) GetReferences() uint32 {
+	if x != nil {
+		return x.References
+	}
+	return 0
+}
+
+func (x *OldValue) GetPin() uint64 {
+	if x != nil {
+		return x.Pin
+	}
+	return 0
+}
+
+func (x *OldValue) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// OldValueReference is the value under w/<index><v/ key>, from apply level 14: among the snapshots of its directory,
+// the one with that index is the newest that needs the old value.
+type OldValueReference struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"` // snapshots with a lower index do not need the value
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OldValueReference) Reset() {
+	*x = OldValueReference{}
+	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OldValueReference) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OldValueReference) ProtoMessage() {}
+
+func (x *OldValueReference) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OldValueReference.ProtoReflect.Descriptor instead.
+func (*OldValueReference) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *OldValueReference) GetFirst() uint64 {
+	if x != nil {
+		return x.First
 	}
 	return 0
 }
@@ -809,7 +1386,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +1398,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +1411,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SessionRecord) GetClient() string {
@@ -917,7 +1494,7 @@ type NonceRecord struct {
 
 func (x *NonceRecord) Reset() {
 	*x = NonceRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1506,7 @@ func (x *NonceRecord) String() string {
 func (*NonceRecord) ProtoMessage() {}
 
 func (x *NonceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1519,7 @@ func (x *NonceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NonceRecord.ProtoReflect.Descriptor instead.
 func (*NonceRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NonceRecord) GetSession() uint64 {
@@ -963,7 +1540,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1552,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1565,7 @@ func (x *CachedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedReply.ProtoReflect.Descriptor instead.
 func (*CachedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CachedReply) GetSeq() uint64 {
@@ -1016,7 +1593,7 @@ type FileLocks struct {
 
 func (x *FileLocks) Reset() {
 	*x = FileLocks{}
-	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1605,7 @@ func (x *FileLocks) String() string {
 func (*FileLocks) ProtoMessage() {}
 
 func (x *FileLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1618,7 @@ func (x *FileLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLocks.ProtoReflect.Descriptor instead.
 func (*FileLocks) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FileLocks) GetFlock() []*HeldLock {
@@ -1074,7 +1651,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1663,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1676,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HeldLock) GetSession() uint64 {
@@ -1167,7 +1744,7 @@ type LockMark struct {
 
 func (x *LockMark) Reset() {
 	*x = LockMark{}
-	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1756,7 @@ func (x *LockMark) String() string {
 func (*LockMark) ProtoMessage() {}
 
 func (x *LockMark) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1769,7 @@ func (x *LockMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockMark.ProtoReflect.Descriptor instead.
 func (*LockMark) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 // ClockRecord is the value under z/clock, from apply level 1: the timestamp of a command. No later command has a
@@ -1206,7 +1783,7 @@ type ClockRecord struct {
 
 func (x *ClockRecord) Reset() {
 	*x = ClockRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1218,7 +1795,7 @@ func (x *ClockRecord) String() string {
 func (*ClockRecord) ProtoMessage() {}
 
 func (x *ClockRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1231,7 +1808,7 @@ func (x *ClockRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRecord.ProtoReflect.Descriptor instead.
 func (*ClockRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ClockRecord) GetTimeNs() int64 {
@@ -1252,7 +1829,7 @@ type ServerIndexRecord struct {
 
 func (x *ServerIndexRecord) Reset() {
 	*x = ServerIndexRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1841,7 @@ func (x *ServerIndexRecord) String() string {
 func (*ServerIndexRecord) ProtoMessage() {}
 
 func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1854,7 @@ func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerIndexRecord.ProtoReflect.Descriptor instead.
 func (*ServerIndexRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ServerIndexRecord) GetComplete() bool {
@@ -1313,7 +1890,7 @@ type DirectorySums struct {
 
 func (x *DirectorySums) Reset() {
 	*x = DirectorySums{}
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1902,7 @@ func (x *DirectorySums) String() string {
 func (*DirectorySums) ProtoMessage() {}
 
 func (x *DirectorySums) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1915,7 @@ func (x *DirectorySums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectorySums.ProtoReflect.Descriptor instead.
 func (*DirectorySums) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DirectorySums) GetParent() uint64 {
@@ -1421,7 +1998,7 @@ type DirectoryName struct {
 
 func (x *DirectoryName) Reset() {
 	*x = DirectoryName{}
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +2010,7 @@ func (x *DirectoryName) String() string {
 func (*DirectoryName) ProtoMessage() {}
 
 func (x *DirectoryName) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +2023,7 @@ func (x *DirectoryName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryName.ProtoReflect.Descriptor instead.
 func (*DirectoryName) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DirectoryName) GetName() []byte {
@@ -1466,7 +2043,7 @@ type FurtherNames struct {
 
 func (x *FurtherNames) Reset() {
 	*x = FurtherNames{}
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +2055,7 @@ func (x *FurtherNames) String() string {
 func (*FurtherNames) ProtoMessage() {}
 
 func (x *FurtherNames) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +2068,7 @@ func (x *FurtherNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FurtherNames.ProtoReflect.Descriptor instead.
 func (*FurtherNames) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FurtherNames) GetCount() int64 {
@@ -1511,7 +2088,7 @@ type QuotaMark struct {
 
 func (x *QuotaMark) Reset() {
 	*x = QuotaMark{}
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1523,7 +2100,7 @@ func (x *QuotaMark) String() string {
 func (*QuotaMark) ProtoMessage() {}
 
 func (x *QuotaMark) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +2113,7 @@ func (x *QuotaMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaMark.ProtoReflect.Descriptor instead.
 func (*QuotaMark) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *QuotaMark) GetPath() []byte {
@@ -1557,7 +2134,7 @@ type CountRecord struct {
 
 func (x *CountRecord) Reset() {
 	*x = CountRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +2146,7 @@ func (x *CountRecord) String() string {
 func (*CountRecord) ProtoMessage() {}
 
 func (x *CountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +2159,7 @@ func (x *CountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecord.ProtoReflect.Descriptor instead.
 func (*CountRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CountRecord) GetComplete() bool {
@@ -1609,7 +2186,7 @@ type UsedRecord struct {
 
 func (x *UsedRecord) Reset() {
 	*x = UsedRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +2198,7 @@ func (x *UsedRecord) String() string {
 func (*UsedRecord) ProtoMessage() {}
 
 func (x *UsedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +2211,7 @@ func (x *UsedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
 func (*UsedRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UsedRecord) GetDays() []*DayUsed {
@@ -1658,7 +2235,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +2247,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +2260,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -1737,7 +2314,7 @@ type ServerRecord struct {
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +2326,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +2339,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -1825,7 +2402,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +2414,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +2427,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -1971,7 +2548,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1983,7 +2560,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1996,7 +2573,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -2088,7 +2665,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2677,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2690,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -2158,7 +2735,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2747,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2760,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -2256,7 +2833,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2268,7 +2845,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2281,7 +2858,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -2336,7 +2913,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2925,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2938,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -2410,7 +2987,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2999,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +3012,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -2463,7 +3040,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/quota.proto\"\xe1\x06\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/quota.proto\"\xa9\a\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -2500,14 +3077,23 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"defaultAcl\x12\x14\n" +
 	"\x05flags\x18\x1e \x01(\rR\x05flags\x12\x18\n" +
 	"\aguarded\x18\x1f \x01(\bR\aguarded\x12\x12\n" +
-	"\x04home\x18  \x01(\x04R\x04home\"2\n" +
+	"\x04home\x18  \x01(\x04R\x04home\x12\x1b\n" +
+	"\tplaced_at\x18! \x01(\x04R\bplacedAt\x12)\n" +
+	"\x04left\x18\" \x03(\v2\x15.dfs.v1.SnapshotRangeR\x04left\"W\n" +
+	"\rSnapshotRange\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\"H\n" +
 	"\x06Dentry\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\rR\x04type\"\x1d\n" +
+	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x04R\x05since\"3\n" +
 	"\x05Xattr\x12\x14\n" +
-	"\x05value\x18\x01 \x01(\fR\x05value\" \n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\"6\n" +
 	"\bChunkRef\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\xda\x03\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\"\xcc\x04\n" +
 	"\vChunkRecord\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x03R\x05index\x12\x18\n" +
@@ -2529,14 +3115,55 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x0fcounted_version\x18\x0e \x01(\x04R\x0ecountedVersion\x12\x1f\n" +
 	"\vcounted_seq\x18\x0f \x01(\x04R\n" +
 	"countedSeq\x12\x1c\n" +
-	"\tunsettled\x18\x10 \x01(\bR\tunsettled\"c\n" +
+	"\tunsettled\x18\x10 \x01(\bR\tunsettled\x12\x12\n" +
+	"\x04pins\x18\x11 \x03(\x04R\x04pins\x12\x1c\n" +
+	"\tadoptable\x18\x12 \x01(\x04R\tadoptable\x12\x1d\n" +
+	"\n" +
+	"lost_after\x18\x13 \x01(\x04R\tlostAfter\x12\x1f\n" +
+	"\vlost_before\x18\x14 \x01(\x04R\n" +
+	"lostBefore\"c\n" +
 	"\aGarbage\x12\x1a\n" +
 	"\breplicas\x18\x01 \x03(\x04R\breplicas\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\"\n" +
-	"\rdeleted_at_ns\x18\x03 \x01(\x03R\vdeletedAtNs\"\"\n" +
+	"\rdeleted_at_ns\x18\x03 \x01(\x03R\vdeletedAtNs\"@\n" +
 	"\n" +
 	"Truncation\x12\x14\n" +
-	"\x05inode\x18\x01 \x01(\x04R\x05inode\"\x93\x02\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1c\n" +
+	"\townerless\x18\x02 \x03(\x04R\townerless\"\xed\x01\n" +
+	"\x0eSnapshotRecord\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x18\n" +
+	"\acreator\x18\x04 \x01(\rR\acreator\x12\x19\n" +
+	"\bevery_ns\x18\x05 \x01(\x03R\aeveryNs\x12\x1c\n" +
+	"\tprotected\x18\x06 \x01(\bR\tprotected\x12%\n" +
+	"\x0eretained_bytes\x18\a \x01(\x03R\rretainedBytes\x12\x16\n" +
+	"\x06purged\x18\b \x01(\fR\x06purged\"\x92\x01\n" +
+	"\x12DirectorySnapshots\x12\x1c\n" +
+	"\tsnapshots\x18\x01 \x03(\x04R\tsnapshots\x12\x14\n" +
+	"\x05below\x18\x02 \x01(\x03R\x05below\x12\x18\n" +
+	"\aallowed\x18\x03 \x01(\bR\aallowed\x12.\n" +
+	"\tschedules\x18\x04 \x03(\v2\x10.dfs.v1.ScheduleR\tschedules\"9\n" +
+	"\bSchedule\x12\x19\n" +
+	"\bevery_ns\x18\x01 \x01(\x03R\aeveryNs\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\rR\x04keep\"\xc9\x01\n" +
+	"\x0eSnapshotTotals\x12\x1c\n" +
+	"\tsnapshots\x18\x01 \x01(\x03R\tsnapshots\x12 \n" +
+	"\vdirectories\x18\x02 \x01(\x03R\vdirectories\x12\x1a\n" +
+	"\bdeleting\x18\x03 \x01(\x03R\bdeleting\x12\x16\n" +
+	"\x06newest\x18\x04 \x01(\x04R\x06newest\x12%\n" +
+	"\x0enewest_deleted\x18\x05 \x01(\x04R\rnewestDeleted\x12\x1c\n" +
+	"\tschedules\x18\x06 \x01(\x03R\tschedules\"~\n" +
+	"\bOldValue\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1e\n" +
+	"\n" +
+	"references\x18\x03 \x01(\rR\n" +
+	"references\x12\x10\n" +
+	"\x03pin\x18\x04 \x01(\x04R\x03pin\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\")\n" +
+	"\x11OldValueReference\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"\x93\x02\n" +
 	"\rSessionRecord\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\"\n" +
 	"\rcreated_at_ns\x18\x02 \x01(\x03R\vcreatedAtNs\x12\x15\n" +
@@ -2695,54 +3322,63 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_dfs_v1_state_proto_goTypes = []any{
 	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
 	(*Inode)(nil),              // 1: dfs.v1.Inode
-	(*Dentry)(nil),             // 2: dfs.v1.Dentry
-	(*Xattr)(nil),              // 3: dfs.v1.Xattr
-	(*ChunkRef)(nil),           // 4: dfs.v1.ChunkRef
-	(*ChunkRecord)(nil),        // 5: dfs.v1.ChunkRecord
-	(*Garbage)(nil),            // 6: dfs.v1.Garbage
-	(*Truncation)(nil),         // 7: dfs.v1.Truncation
-	(*SessionRecord)(nil),      // 8: dfs.v1.SessionRecord
-	(*NonceRecord)(nil),        // 9: dfs.v1.NonceRecord
-	(*CachedReply)(nil),        // 10: dfs.v1.CachedReply
-	(*FileLocks)(nil),          // 11: dfs.v1.FileLocks
-	(*HeldLock)(nil),           // 12: dfs.v1.HeldLock
-	(*LockMark)(nil),           // 13: dfs.v1.LockMark
-	(*ClockRecord)(nil),        // 14: dfs.v1.ClockRecord
-	(*ServerIndexRecord)(nil),  // 15: dfs.v1.ServerIndexRecord
-	(*DirectorySums)(nil),      // 16: dfs.v1.DirectorySums
-	(*DirectoryName)(nil),      // 17: dfs.v1.DirectoryName
-	(*FurtherNames)(nil),       // 18: dfs.v1.FurtherNames
-	(*QuotaMark)(nil),          // 19: dfs.v1.QuotaMark
-	(*CountRecord)(nil),        // 20: dfs.v1.CountRecord
-	(*UsedRecord)(nil),         // 21: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 22: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 23: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 24: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 25: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 26: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 27: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 28: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 29: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 30: dfs.v1.TokenRecord.Joined
-	(*QuotaLimits)(nil),        // 31: dfs.v1.QuotaLimits
-	(*DayUsed)(nil),            // 32: dfs.v1.DayUsed
+	(*SnapshotRange)(nil),      // 2: dfs.v1.SnapshotRange
+	(*Dentry)(nil),             // 3: dfs.v1.Dentry
+	(*Xattr)(nil),              // 4: dfs.v1.Xattr
+	(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
+	(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
+	(*Garbage)(nil),            // 7: dfs.v1.Garbage
+	(*Truncation)(nil),         // 8: dfs.v1.Truncation
+	(*SnapshotRecord)(nil),     // 9: dfs.v1.SnapshotRecord
+	(*DirectorySnapshots)(nil), // 10: dfs.v1.DirectorySnapshots
+	(*Schedule)(nil),           // 11: dfs.v1.Schedule
+	(*SnapshotTotals)(nil),     // 12: dfs.v1.SnapshotTotals
+	(*OldValue)(nil),           // 13: dfs.v1.OldValue
+	(*OldValueReference)(nil),  // 14: dfs.v1.OldValueReference
+	(*SessionRecord)(nil),      // 15: dfs.v1.SessionRecord
+	(*NonceRecord)(nil),        // 16: dfs.v1.NonceRecord
+	(*CachedReply)(nil),        // 17: dfs.v1.CachedReply
+	(*FileLocks)(nil),          // 18: dfs.v1.FileLocks
+	(*HeldLock)(nil),           // 19: dfs.v1.HeldLock
+	(*LockMark)(nil),           // 20: dfs.v1.LockMark
+	(*ClockRecord)(nil),        // 21: dfs.v1.ClockRecord
+	(*ServerIndexRecord)(nil),  // 22: dfs.v1.ServerIndexRecord
+	(*DirectorySums)(nil),      // 23: dfs.v1.DirectorySums
+	(*DirectoryName)(nil),      // 24: dfs.v1.DirectoryName
+	(*FurtherNames)(nil),       // 25: dfs.v1.FurtherNames
+	(*QuotaMark)(nil),          // 26: dfs.v1.QuotaMark
+	(*CountRecord)(nil),        // 27: dfs.v1.CountRecord
+	(*UsedRecord)(nil),         // 28: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 29: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 30: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 31: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 32: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 33: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 34: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 35: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 36: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 37: dfs.v1.TokenRecord.Joined
+	(*QuotaLimits)(nil),        // 38: dfs.v1.QuotaLimits
+	(*DayUsed)(nil),            // 39: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
-	12, // 0: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
-	12, // 1: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	0,  // 2: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
-	31, // 3: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
-	32, // 4: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	30, // 5: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	6,  // [6:6] is the sub-list for method output_type
-	6,  // [6:6] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
+	11, // 1: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
+	19, // 2: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
+	19, // 3: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
+	0,  // 4: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
+	38, // 5: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	39, // 6: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	37, // 7: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
@@ -2758,7 +3394,7 @@ func file_dfs_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
