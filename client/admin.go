@@ -49,7 +49,8 @@ type ChunkInfo struct {
 	Length      int64 // bytes stored in the most advanced valid replica
 	Replication int   // wanted number of replicas
 	Replicas    []ReplicaInfo
-	born        bool // the leader knows that replicas have existed
+	born        bool   // the leader knows that replicas have existed
+	asOf        uint64 // the snapshot that the file is in, or 0
 }
 
 // States of a replica.
@@ -135,7 +136,7 @@ func (c *Client) locate(ctx context.Context, path string, inode dfs.InodeID, fir
 		for _, k := range reply.GetChunks() {
 			info := ChunkInfo{
 				Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()),
-				Replication: int(k.GetReplication()), born: k.GetBorn(),
+				Replication: int(k.GetReplication()), born: k.GetBorn(), asOf: k.GetAsOf(),
 			}
 			for _, s := range k.GetReplicas() {
 				state := ReplicaUnreachable
@@ -195,9 +196,9 @@ func (c *Client) inspectReplica(ctx context.Context, k *ChunkInfo, r *ReplicaInf
 	}
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()
-	reply, err := dfsv1.NewChunkClient(cc).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(k.Chunk), Permit: []byte(r.permit)})
+	reply, err := dfsv1.NewChunkClient(cc).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(k.Chunk), Permit: []byte(r.permit), AsOf: k.asOf})
 	switch {
-	case errors.Is(err, dfserr.ErrNotExist):
+	case errors.Is(err, dfserr.ErrNotExist), errors.Is(err, dfserr.ErrStateLost):
 		r.State = ReplicaMissing
 	case errors.Is(err, dfserr.ErrCorrupt):
 		r.State = ReplicaCorrupt
@@ -278,6 +279,8 @@ type ClusterReport struct {
 	// has the fullest of them, in that order, if the client is an administrator or a monitor.
 	QuotasNearlyFull int64
 	FullestQuotas    []Quota
+
+	Snapshots *SnapshotReport // nil if the cluster has no snapshots and no schedules
 }
 
 // BackupReport describes the state of the metadata backups.
@@ -306,6 +309,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	}
 	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
 	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
+	out.Snapshots = snapshotReportOf(r.GetSnapshots())
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
 	for _, d := range r.GetUsedByDay() {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})

@@ -182,6 +182,9 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 		if err != nil {
 			return pathErr("if", want.path, err)
 		}
+		if InSnapshot(want.inode) {
+			return pathErr("if", want.path, dfserr.Errorf(dfserr.ErrInvalid, "a condition cannot be about a file in a snapshot"))
+		}
 		r.Conditions[i] = &dfsv1.Condition{Kind: want.kind, Ref: at, Inode: uint64(want.inode), Version: uint64(want.version), ErrorReason: want.reason}
 	}
 	for i, change := range b.changes {

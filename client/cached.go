@@ -27,7 +27,7 @@ func (c *Client) cachedLookup(who Caller, parent dfs.InodeID, name []byte) (_ At
 	if dfs.CheckName(name) != nil || !c.may(who, parent, namespace.Exec) {
 		return Attr{}, false, nil
 	}
-	a, absent, ok := c.tree.Lookup(metacache.Name{Dir: parent, Name: string(name)})
+	a, absent, ok := c.cachedName(metacache.Name{Dir: parent, Name: string(name)})
 	if absent {
 		return Attr{}, true, errAbsent(parent, name)
 	}
@@ -58,7 +58,7 @@ func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
 	if c.CountsAs(who).UID == 0 {
 		return true
 	}
-	a, ok := c.tree.Attr(dir)
+	a, ok := c.cachedAttr(dir)
 	return ok && c.permits(who, &a, want)
 }
 
@@ -72,7 +72,7 @@ func (c *Client) permits(who Caller, a *metacache.Attr, want namespace.Access) b
 // allSearch reports whether cached attributes show that all users may search a directory.
 func (c *Client) allSearch(dir dfs.InodeID) bool {
 	const search = 0o111
-	a, ok := c.tree.Attr(dir)
+	a, ok := c.cachedAttr(dir)
 	return ok && a.Mode&search == search && a.ACL == ""
 }
 
@@ -104,6 +104,9 @@ const NameValid = dfs.NameValid
 // MayKeepName reports whether name in parent refers to directory dir, and the NameHolder may cache
 // that. It never blocks.
 func (t Inodes) MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bool {
+	if InSnapshot(dir) { // the leader recalls no names there
+		return false
+	}
 	if !t.c.masters.AsksNames() || !t.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
 		return false
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 
 	"google.golang.org/grpc"
@@ -86,4 +87,14 @@ func parentRef(ctx context.Context, path string) (*dfsv1.Ref, []byte, error) {
 		r = &dfsv1.Ref{Path: []byte(dir)}
 	}
 	return r, []byte(base), nil
+}
+
+// cancelWith calls cancel if an attempt is canceled, but not if it times out. It is for streams,
+// which may take longer than other calls, but must end when another master is found to lead.
+func cancelWith(attempt context.Context, cancel context.CancelFunc) (stop func() bool) {
+	return context.AfterFunc(attempt, func() {
+		if errors.Is(attempt.Err(), context.Canceled) {
+			cancel()
+		}
+	})
 }

@@ -58,6 +58,13 @@
 // unnamed files, guarded locks, ACLs and flags return ErrUnsupported until all masters support
 // them.
 //
+// # Snapshots
+//
+// [Client.CreateSnapshot] takes a snapshot of a directory, and [Client.ScheduleSnapshots] has the
+// leader take them. All calls that read work on the paths DIR/.snapshot/NAME/…, and all changes
+// there fail with ErrReadOnly. [Client.DiffSnapshots] compares two snapshots. [Client.Restore] and
+// [Client.Undelete] bring files and trees back.
+//
 // # Sessions
 //
 // The first operation that changes or opens something opens a session, which a keep-alive stream

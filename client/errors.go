@@ -28,9 +28,9 @@ var (
 	ErrFileTooLarge = dfserr.ErrFileTooLarge
 	ErrNoSpace      = dfserr.ErrNoSpace
 	ErrTooManyOpen  = dfserr.ErrTooManyOpen // the client has reached its limit of open files
-	ErrReadOnly     = dfserr.ErrReadOnly    // the machine or the key is read-only, or manual safe mode is on
+	ErrReadOnly     = dfserr.ErrReadOnly    // the file is in a snapshot, the machine or the key is read-only, or manual safe mode is on
 	ErrBadHandle    = dfserr.ErrBadHandle   // the file is not open for this kind of access
-	ErrStaleInode   = dfserr.ErrStaleInode  // the file has been removed
+	ErrStaleInode   = dfserr.ErrStaleInode  // the file, or its snapshot, has been removed
 
 	ErrQuota      = dfserr.ErrQuota      // a quota refuses the change; also matches ErrNoSpace
 	ErrNameQuota  = dfserr.ErrNameQuota  // the ErrQuota of a limit on names
@@ -51,6 +51,7 @@ var (
 	ErrNoReplica      = dfserr.ErrNoReplica      // none of a chunk's replicas could be read
 	ErrTooFewReplicas = dfserr.ErrTooFewReplicas // a chunk has too few replicas to be written
 	ErrCorrupt        = dfserr.ErrCorrupt        // the data fails its checksums
+	ErrSnapshotLost   = dfserr.ErrStateLost      // no replica has the bytes as they were in the snapshot
 	ErrNoAccess       = dfserr.ErrNoAccess       // the cluster does not know this member, or does not allow this; the text says what to do
 	ErrUnknownSession = dfserr.ErrUnknownSession // the session has ended; an operation in flight may have taken effect
 	ErrBehindLost     = dfserr.ErrBehindLost     // write-back was lost: unsynced work that had returned did not take effect

@@ -15,7 +15,7 @@ type fetcher struct{ c *Client }
 func (f fetcher) Go(do func()) { f.c.tasks.Go(do) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {
-	return !f.c.tree.Listed(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)
+	return !f.c.tree.Listed(dir) && !f.c.masters.Snapshots.IsList(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)
 }
 
 func (f fetcher) List(who Caller, dir dfs.InodeID) (below []dfs.InodeID, ok bool) {

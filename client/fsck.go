@@ -25,6 +25,9 @@ type FsckOptions struct {
 	// ListOpen adds a Finding with the problem OpenForWrite, and without a chunk, for each file
 	// that is open for writing. A leader of an earlier release ignores it.
 	ListOpen bool
+	// IncludeSnapshots also checks the files in the snapshots of the directory and of those below
+	// it. Each chunk counts once, and such a Finding has a path through .snapshot.
+	IncludeSnapshots bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.
 	Progress func(sofar *FsckTotals, cursor string)
@@ -45,7 +48,7 @@ func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each 
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
-	req := &dfsv1.FsckRequest{Caller: c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen}
+	req := &dfsv1.FsckRequest{Caller: c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen, IncludeSnapshots: o.IncludeSnapshots}
 	if o.PageSize > 0 {
 		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))
 	}
@@ -83,11 +86,7 @@ func (c *Client) fsckPage(ctx context.Context, req *dfsv1.FsckRequest, each func
 		// attempt's deadline. It does end when another master is found to be the leader.
 		sctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		keep := context.AfterFunc(attempt, func() {
-			if errors.Is(attempt.Err(), context.Canceled) {
-				cancel()
-			}
-		})
+		keep := cancelWith(attempt, cancel)
 		defer keep()
 		stream, err := m.Fsck(sctx, req)
 		if err != nil {

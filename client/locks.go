@@ -126,6 +126,12 @@ func (f *File) setLock(ctx context.Context, s *dfsv1.LockSpec, wait bool) (dfs.I
 	if access := f.flag & accessMask; s.GetPosix() && (!s.GetExclusive() && access == os.O_WRONLY || s.GetExclusive() && access == os.O_RDONLY) {
 		return 0, dfserr.ErrBadHandle
 	}
+	if InSnapshot(f.Inode()) { // nothing can write it, so a shared lock never has a conflict
+		if s.GetExclusive() {
+			return 0, dfserr.Errorf(dfserr.ErrReadOnly, "a file in a snapshot takes only shared locks")
+		}
+		return 0, nil
+	}
 	token, err := f.open.Locks.Set(ctx, s, wait)
 	if err == nil {
 		f.open.Changed()
@@ -136,7 +142,7 @@ func (f *File) setLock(ctx context.Context, s *dfsv1.LockSpec, wait bool) (dfs.I
 
 // ClearLock releases an owner's locks within a range, or on the whole file.
 func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
-	if err := f.use("unlock"); err != nil {
+	if err := f.use("unlock"); err != nil || InSnapshot(f.Inode()) {
 		return err
 	}
 	writeErr := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
@@ -178,7 +184,7 @@ type LockConflict struct {
 
 // TestLock returns the first lock of another owner that conflicts with s, or nil.
 func (f *File) TestLock(ctx context.Context, s LockSpec) (*LockConflict, error) {
-	if err := f.use("lock"); err != nil {
+	if err := f.use("lock"); err != nil || InSnapshot(f.Inode()) {
 		return nil, err
 	}
 	reply, err := f.open.Locks.Test(ctx, s.message())

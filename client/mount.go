@@ -24,11 +24,15 @@ func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, o
 		return Attr{}, false, err
 	}
 	session, mark := t.c.lease()
+	asked := t.c.boot.Now()
 	req := &dfsv1.GetAttrRequest{Caller: t.c.caller, Ref: inodeRef(inode), MinIndex: t.c.masters.Seen(), Lease: session != 0, Session: t.c.masters.SessionID()}
 	reply, err := masters.Ask(ctx, t.c.masters, masters.Committed, dfsv1.MasterClient.GetAttr, req, inode)
 	attr := metacache.AttrOf(reply.GetAttr())
 	if reply.GetLeased() {
 		t.c.tree.PutAttr(mark, inode, attr)
+	}
+	if err == nil {
+		t.c.keepEntrance(asked, metacache.Name{}, &attr)
 	}
 	a, err = attrResult(attr, err)
 	return a, reply.GetOtherWriters(), err
@@ -86,7 +90,11 @@ func (t Inodes) Now(changed time.Time) time.Time {
 // Accessed records that an inode's content was read at the given time. The client reports it about
 // a second later, and the leader ignores it unless it is newer than the stored time. Unreported
 // times are lost if the client dies.
-func (t Inodes) Accessed(inode dfs.InodeID, at time.Time) { t.c.masters.Accesses.Add(inode, at) }
+func (t Inodes) Accessed(inode dfs.InodeID, at time.Time) {
+	if !InSnapshot(inode) {
+		t.c.masters.Accesses.Add(inode, at)
+	}
+}
 
 // AccessedAt returns the inode's unreported access time, or the zero time if there is none.
 func (t Inodes) AccessedAt(inode dfs.InodeID) time.Time { return t.c.masters.Accesses.At(inode) }

@@ -70,6 +70,7 @@ type Location struct {
 	Index     int64 // which chunk of the file
 	ChunkSize int64 // bytes
 	Replicas  []Replica
+	AsOf      dfs.Index // the snapshot as of which the chunk is read; 0 for its present bytes
 }
 
 // primary returns the replica that orders mutations.

@@ -33,10 +33,11 @@ type stretchKey struct {
 	chunk   dfs.ChunkID
 	version dfs.Version // as located; a new version needs a new plan
 	index   int64
+	asOf    dfs.Index
 }
 
 func stretchOf(l *Location, r Replica, off int64) stretchKey {
-	return stretchKey{r.Server, l.Chunk, l.Version, off / stretchBytes}
+	return stretchKey{r.Server, l.Chunk, l.Version, off / stretchBytes, l.AsOf}
 }
 
 // stretch is the cache entry of one stretch. planCache.mu guards it.

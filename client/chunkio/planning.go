@@ -17,6 +17,7 @@ type planKey struct {
 	replica Replica
 	chunk   dfs.ChunkID
 	version dfs.Version
+	asOf    dfs.Index
 }
 
 // planning is the state of a replica with a plan request in flight.
@@ -44,7 +45,7 @@ type planner struct {
 // get returns a plan that covers off and, unless the chunk ends or the plan would be too long, n
 // bytes from there.
 func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, off, n int64) (*plan, error) {
-	key, n := planKey{r, l.Chunk, l.Version}, min(n, dfs.MaxPlan)
+	key, n := planKey{r, l.Chunk, l.Version, l.AsOf}, min(n, dfs.MaxPlan)
 	t.mu.Lock()
 	g := t.m[key]
 	if g == nil {

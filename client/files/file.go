@@ -68,6 +68,9 @@ func (t *Table) askOpen(ctx context.Context, req *dfsv1.OpenRequest, about ...df
 // Opened creates a handle from the leader's reply.
 func (t *Table) Opened(o Opening, reply *dfsv1.OpenReply) *File {
 	a := metacache.AttrOf(reply.GetAttr())
+	if masters.InSnapshot(a.ID) {
+		o.Handle = 0
+	}
 	f := t.open(o, &a)
 	f.takeReply(o, reply)
 	return f
@@ -98,8 +101,11 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 		// The leader does not keep an orphan just because it is being read.
 		return a, ok && a.IsRegular() && a.Nlink > 0 && (!a.TailOpen || t.Pending.Private(id)) && !a.LengthIsBound && may(&a)
 	}
-	if a, ok := leased(); !ok || t.Masters.Handles.Full() {
+	switch a, ok := leased(); {
+	case !ok || t.Masters.Handles.Full():
 		return nil, a
+	case masters.InSnapshot(id): // the leader counts no handles there
+		return t.open(Opening{}, &a), a
 	}
 	o := Opening{Handle: task.ID()}
 	t.Masters.Handles.OpenedUnreported(id, o.Handle)

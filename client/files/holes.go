@@ -118,6 +118,7 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 		limited, cancel := context.WithTimeout(ctx, planTimeout)
 		reply, err := dfsv1.NewChunkClient(cc).ReadPlan(limited, &dfsv1.ReadPlanRequest{
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Offset: off, Length: min(n, dfs.MaxPlan), Permit: []byte(r.Permit), WithoutLog: true,
+			AsOf: uint64(l.AsOf),
 		})
 		cancel()
 		if err == nil && chunkio.ValidPlan(reply, off, min(n, dfs.MaxPlan)) {

@@ -332,7 +332,7 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 
 // sawVersion drops a cached location if a read has seen a newer version of the chunk.
 func (f *File) sawVersion(index int64, l chunkio.Location, v dfs.Version) {
-	if v > l.Version {
+	if v > l.Version && l.AsOf == 0 {
 		f.t.located.Drop(f.id, index)
 	}
 }
@@ -344,6 +344,8 @@ func (f *File) readFrame(ctx context.Context, q *part, l chunkio.Location) {
 	to := min((q.off+int64(len(q.dst))+dfs.BlockSize-1)/dfs.BlockSize*dfs.BlockSize, f.chunkSize)
 	piece, err := f.t.Chunks.Read(ctx, l, from, to-from)
 	switch {
+	case errors.Is(err, dfserr.ErrNotExist) && l.AsOf != 0: // a snapshot's chunk must not turn into a hole
+		q.failed = dfserr.Errorf(dfserr.ErrStateLost, "chunk %s", l.Chunk)
 	case errors.Is(err, dfserr.ErrNotExist): // the chunk was removed by a truncation, or replaced
 		f.t.located.Drop(f.id, q.index)
 	case err != nil:

@@ -149,7 +149,7 @@ func (t *Table) keepLocations(asked boottime.Instant, id dfs.InodeID, reply *dfs
 func locationOf(k *dfsv1.ChunkConfig) chunkio.Location {
 	l := chunkio.Location{
 		Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()),
-		Inode: dfs.InodeID(k.GetInode()), Index: k.GetIndex(), ChunkSize: k.GetChunkSize(),
+		Inode: dfs.InodeID(k.GetInode()), Index: k.GetIndex(), ChunkSize: k.GetChunkSize(), AsOf: dfs.Index(k.GetAsOf()),
 		Replicas: make([]chunkio.Replica, 0, len(k.GetReplicas())),
 	}
 	for _, r := range k.GetReplicas() {

@@ -141,7 +141,8 @@ func (m *Conn) ownCluster() dfs.ServerID {
 	return dfs.ServerID(m.cluster.Load())
 }
 
-// callConn wraps a connection. It attaches permits to requests, and records the index, cluster id,
+// callConn wraps a connection. It attaches permits to requests, translates the numbers of
+// inodes in snapshots, and records the index, cluster id,
 // master list and permits of replies.
 type callConn struct {
 	grpc.ClientConnInterface
@@ -154,9 +155,15 @@ func (l callConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	if limited {
 		l.m.Permits.attach(req)
 	}
-	if err := l.ClientConnInterface.Invoke(ctx, method, req, reply, opts...); err != nil {
+	t, err := l.m.Snapshots.translate(ctx, req)
+	if err != nil {
 		return err
 	}
+	if err := l.ClientConnInterface.Invoke(ctx, method, t.req, reply, opts...); err != nil {
+		t.failed(err)
+		return err
+	}
+	t.answered(reply)
 	if r, ok := reply.(interface{ GetIndex() uint64 }); ok {
 		l.m.observe(r.GetIndex())
 	}

@@ -19,11 +19,11 @@
 //
 // All types are safe for concurrent use. Some Holder and Cache methods are called with Conn.mu
 // held, as their comments say. They must not call the methods that take it: OpenSession, Lose, End,
-// DropCache and Session.Confirmed. Handles, Permits, Accesses and Clock have their own mutexes.
-// These are leaves, except that the Cache may be locked under that of Permits.
+// DropCache and Session.Confirmed. Handles, Permits, Accesses, Snapshots and Clock have their own
+// mutexes. These are leaves, except that the Cache may be locked under that of Permits.
 //
 // Each session has a keep-alive goroutine. Each stream adds one that receives and one that
-// processes recalls, and one per request about locks or names. Handles and Accesses start
+// processes recalls, and one per request about locks, names or a flush. Handles and Accesses start
 // goroutines while they have something to report. Close joins them all.
 package masters
 
@@ -119,10 +119,11 @@ type Cache interface {
 
 // Conn is a client's connection to the masters.
 type Conn struct {
-	Handles  *Handles
-	Accesses *Accesses
-	Permits  *Permits
-	Clock    *Clock
+	Handles   *Handles
+	Accesses  *Accesses
+	Permits   *Permits
+	Clock     *Clock
+	Snapshots *Snapshots
 
 	cfg     Config
 	holder  Holder
@@ -156,7 +157,7 @@ type Conn struct {
 
 // New returns a Conn without making any RPC. The caller must call Attach before using it.
 func New(cfg Config) *Conn {
-	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
+	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock(), Snapshots: newSnapshots(cfg.Boot)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.login.m = m
 	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.ownCluster})

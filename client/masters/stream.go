@@ -190,6 +190,7 @@ type stream struct {
 	unlocked  []uint64                    // guarded by mu: lock questions that are ready to be answered
 	ended     []*dfsv1.BehindRight        // guarded by mu: delegations to return
 	names     names                       // guarded by mu: not reported yet
+	flushed   uint64                      // guarded by mu: the latest finished flush, if it is not reported yet
 	recalled  uint64                      // guarded by mu: the last recall processed
 	confirmed uint64                      // guarded by mu: the last recall confirmed to the leader
 }
@@ -228,7 +229,7 @@ func (k *stream) giveBack(r *dfsv1.BehindRight) {
 // send sends keep-alive messages until one fails or is unanswered for a third of the TTL.
 func (k *stream) send(ctx context.Context) error {
 	every := k.s.TTL / 3
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.inUse, SettlesLocks: true, KnowsAcls: true}
+	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.inUse, SettlesLocks: true, KnowsAcls: true, Flushes: k.id != 0}
 	for {
 		sentAt := k.m.cfg.Boot.Now()
 		k.mu.Lock()
@@ -291,13 +292,13 @@ func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 }
 
 // sendUpdates confirms processed recalls, returns delegations, and answers the leader's questions
-// about names and locks.
+// about names, locks and flushes.
 func (k *stream) sendUpdates() error {
 	k.mu.Lock()
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked}
+	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked, Flushed: k.flushed}
 	k.names.moveTo(req)
-	changed := k.recalled > k.confirmed || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
-	k.confirmed, k.ended, k.unlocked = k.recalled, nil, nil
+	changed := k.recalled > k.confirmed || k.flushed > 0 || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
+	k.confirmed, k.ended, k.unlocked, k.flushed = k.recalled, nil, nil, 0
 	next := k.number + 1
 	k.mu.Unlock()
 	if !changed {
@@ -357,6 +358,9 @@ func (k *stream) receive(ctx context.Context) error {
 			cache.RecallDelegations(r.GetEndBehind())
 		case len(r.GetAccesses()) > 0 && cache != nil:
 			cache.Accessed(r.GetAccesses())
+		case r.GetFlush() != 0:
+			k.m.Snapshots.Doubt() // the new snapshot may get the name that another one had
+			k.m.wg.Go(func() { k.flush(ctx, r.GetFlush()) })
 		case len(r.GetLockQuestions()) > 0:
 			for _, q := range r.GetLockQuestions() {
 				k.m.wg.Go(func() { k.answerLocks(ctx, q) })
@@ -426,6 +430,18 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	}
 	k.mu.Lock()
 	k.unlocked = append(k.unlocked, q.GetNumber())
+	k.mu.Unlock()
+	async.Wake(k.wake)
+}
+
+// flush answers the leader, which is about to take a snapshot, once the cluster has all earlier
+// write-back.
+func (k *stream) flush(ctx context.Context, number uint64) {
+	if k.m.holder.Await(ctx, Flushed) != nil {
+		return // the leader goes on without an answer
+	}
+	k.mu.Lock()
+	k.flushed = max(k.flushed, number)
 	k.mu.Unlock()
 	async.Wake(k.wake)
 }

@@ -25,6 +25,8 @@ type Tree[A any] struct {
 	trust time.Duration
 	kind  Kind[A]
 
+	expired func(dfs.InodeID) bool // see ExpireBy
+
 	mu      sync.Mutex
 	until   boottime.Instant               // guarded by mu: when trust ends
 	usedAt  boottime.Instant               // guarded by mu: time of the latest lookup
@@ -91,11 +93,16 @@ const changedMax = 1 << 16
 // an answered keep-alive message was sent.
 func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind Kind[A]) *Tree[A] {
 	return &Tree[A]{
-		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot),
+		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot), expired: func(dfs.InodeID) bool { return false },
 		nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
 		attrs: map[dfs.InodeID]*ownChanges[A]{}, names: map[Name]*ownChanges[A]{},
 	}
 }
+
+// ExpireBy makes the Tree withhold the attributes and names of the inodes for which expired returns
+// true, without forgetting them. It is for inodes that the leader does not recall. Call it before
+// any other method. expired runs with the Tree locked.
+func (t *Tree[A]) ExpireBy(expired func(dfs.InodeID) bool) { t.expired = expired }
 
 // Answered extends trust, because the leader has answered a keep-alive message sent at sentAt. If
 // trust had lapsed, Answered first clears the Tree: the leader may have considered the leases
@@ -177,7 +184,7 @@ func (t *Tree[A]) attrLocked(inode dfs.InodeID) (attr A, ok bool) {
 // knownLocked is attrLocked without the check of trust.
 func (t *Tree[A]) knownLocked(inode dfs.InodeID) (attr A, ok bool) {
 	n := t.nodes[inode]
-	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) {
+	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) || t.expired(inode) {
 		return attr, false
 	}
 	t.recent.MoveToFront(n.at)
@@ -199,7 +206,7 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	case !known && !n.complete:
 		return attr, false, false
 	case inode == 0:
-		if !t.trustedLocked() {
+		if !t.trustedLocked() || t.expired(name.Dir) {
 			return attr, false, false
 		}
 		t.recent.MoveToFront(n.at)
@@ -353,7 +360,7 @@ func (t *Tree[A]) List(dir dfs.InodeID, after string, limit int) (page Page[A], 
 	defer t.mu.Unlock()
 	t.usedAt = t.boot.Now()
 	n := t.nodes[dir]
-	if n == nil || !n.complete || n.parent == 0 || len(n.names) > maxListed || !t.trustedLocked() {
+	if n == nil || !n.complete || n.parent == 0 || len(n.names) > maxListed || !t.trustedLocked() || t.expired(dir) {
 		return page, false
 	}
 	for name := range t.names {

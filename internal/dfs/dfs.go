@@ -241,3 +241,6 @@ const LevelReads = 11
 
 // LevelQuotas is the apply level that added directory sums and quotas.
 const LevelQuotas = 13
+
+// LevelSnapshots is the apply level that added snapshots.
+const LevelSnapshots = 14

@@ -1,0 +1,70 @@
+package client
+
+import (
+	"sync"
+
+	"dfs/client/metacache"
+	"dfs/internal/boottime"
+	"dfs/internal/dfs"
+)
+
+// entrances caches the way into snapshots: the .snapshot directories, and the names in them. Unlike
+// what is inside a snapshot, these change, and the leader gives no lease on them. Each entry is
+// therefore used only briefly, which still saves a mount three calls for every path that it walks.
+// Absent names are not cached, so a new snapshot is visible at once.
+type entrances struct {
+	mu sync.Mutex
+	m  map[metacache.Name]entrance // guarded by mu; a .snapshot directory is also under its own empty name
+}
+
+type entrance struct {
+	attr  metacache.Attr
+	asked boottime.Instant
+}
+
+// entrancesMax bounds the cached entries.
+const entrancesMax = 4096
+
+// keepEntrance stores the attributes from a request that was sent at asked, if they are those of an
+// entrance. name is the name that was looked up, or zero.
+func (c *Client) keepEntrance(asked boottime.Instant, name metacache.Name, a *metacache.Attr) {
+	isList := c.masters.Snapshots.IsList(a.ID)
+	if !c.cfg.CacheNames || !isList && !c.masters.Snapshots.IsList(name.Dir) {
+		return
+	}
+	e := &c.entrances
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.m == nil || len(e.m) >= entrancesMax {
+		e.m = map[metacache.Name]entrance{}
+	}
+	if e.m[name] = (entrance{*a, asked}); isList {
+		e.m[metacache.Name{Dir: a.ID}] = entrance{*a, asked}
+	}
+}
+
+func (c *Client) entrance(name metacache.Name) (metacache.Attr, bool) {
+	c.entrances.mu.Lock()
+	found, ok := c.entrances.m[name]
+	c.entrances.mu.Unlock()
+	return found.attr, ok && c.masters.Snapshots.Recent(found.asked)
+}
+
+// cachedAttr returns an inode's attributes from either cache.
+func (c *Client) cachedAttr(inode dfs.InodeID) (a metacache.Attr, ok bool) {
+	if a, ok = c.tree.Attr(inode); ok || !InSnapshot(inode) {
+		return a, ok
+	}
+	return c.entrance(metacache.Name{Dir: inode})
+}
+
+// cachedName looks a name up in both caches. It never reports .snapshot as absent, because listings
+// omit that name.
+func (c *Client) cachedName(name metacache.Name) (a metacache.Attr, absent, ok bool) {
+	a, absent, ok = c.tree.Lookup(name)
+	if name.Name == dfs.SnapshotDir && (absent || !ok) || !ok && InSnapshot(name.Dir) {
+		a, ok = c.entrance(name)
+		return a, false, ok
+	}
+	return a, absent, ok
+}

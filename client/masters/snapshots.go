@@ -1,0 +1,190 @@
+package masters
+
+import (
+	"context"
+	"maps"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dfs/internal/boottime"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// Snapshots gives the inodes in snapshots numbers of their own. The leader names such an inode by a
+// pair of numbers, but caches, open files and kernels need a single one. Every call is translated
+// on its way (translate.go), so the rest of the client sees only the client's numbers.
+//
+// Such a number consists of snapshotBit, a slot and the low 32 bits of the live number. The slot
+// stands for everything else. Slots are never reused, so an old number can only become stale.
+type Snapshots struct {
+	boot *boottime.Clock
+	used atomic.Bool // a number has been given out
+
+	mu        sync.Mutex
+	slots     map[uint32]*slot  // guarded by mu
+	byView    map[view]*slot    // guarded by mu
+	made      uint32            // guarded by mu: the number of the latest slot
+	doubtedAt *boottime.Instant // guarded by mu: the latest call of Doubt, or nil
+}
+
+// view is what the inodes of one slot have in common.
+type view struct {
+	snapshot uint64 // as on the wire
+	// entry is the live directory through whose .snapshot a kernel has come, or 0. A directory in a
+	// snapshot has several paths, such as a/.snapshot/s/b and a/b/.snapshot/s. A kernel allows a
+	// directory only one, so each path must lead to another number.
+	entry dfs.InodeID
+	high  uint32 // the upper half of the live number
+}
+
+type slot struct {
+	view
+	number    uint32
+	usedAt    uint32            // the value of made at its latest use
+	confirmed *boottime.Instant // the snapshot existed after this time; nil if that is unknown
+}
+
+const (
+	snapshotBit = 1 << 62
+	lastSlot    = 1<<30 - 1
+	// slotsKept is how many newer slots must be made before an unused one is forgotten.
+	slotsKept = 1 << 16
+	// snapshotTrust is how long the client assumes that a snapshot still exists, under the same
+	// name, without asking the leader.
+	snapshotTrust = time.Second
+)
+
+// InSnapshot reports whether a number is that of a .snapshot directory or of an inode in one.
+func InSnapshot(inode dfs.InodeID) bool { return inode>>62 == snapshotBit>>62 }
+
+func newSnapshots(boot *boottime.Clock) *Snapshots {
+	return &Snapshots{boot: boot, slots: map[uint32]*slot{}, byView: map[view]*slot{}}
+}
+
+// number returns the client's number for an inode that the leader has named.
+func (s *Snapshots) number(inode, snapshot uint64, entry dfs.InodeID) uint64 {
+	if snapshot == 0 {
+		return inode
+	}
+	if snapshot == dfs.SnapshotList {
+		entry = 0
+	}
+	v := view{snapshot, entry, uint32(inode >> 32)}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found := s.byView[v]
+	if found == nil {
+		found = s.addLocked(v)
+	}
+	found.usedAt = s.made
+	return snapshotBit | uint64(found.number)<<32 | inode&math.MaxUint32
+}
+
+// addLocked makes a slot. When the numbers have run out, it returns slot 0, which is always stale.
+func (s *Snapshots) addLocked(v view) *slot {
+	s.used.Store(true)
+	if s.made == lastSlot {
+		return &slot{}
+	}
+	if s.made++; s.made%slotsKept == 0 {
+		old := func(k *slot) bool { return s.made-k.usedAt > slotsKept }
+		maps.DeleteFunc(s.slots, func(_ uint32, k *slot) bool { return old(k) })
+		maps.DeleteFunc(s.byView, func(_ view, k *slot) bool { return old(k) })
+	}
+	k := &slot{view: v, number: s.made}
+	s.slots[k.number], s.byView[v] = k, k
+	return k
+}
+
+// slotLocked returns the slot of an inode in a snapshot, or nil if it has been forgotten.
+func (s *Snapshots) slotLocked(inode dfs.InodeID) *slot {
+	k := s.slots[uint32(inode>>32)&lastSlot]
+	if k != nil {
+		k.usedAt = s.made
+	}
+	return k
+}
+
+// origin undoes number. For a live inode, the view is zero.
+func (s *Snapshots) origin(inode dfs.InodeID) (live uint64, v view, err error) {
+	if !InSnapshot(inode) {
+		return uint64(inode), view{}, nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k := s.slotLocked(inode)
+	if k == nil {
+		return uint64(inode), view{}, dfserr.Errorf(dfserr.ErrStaleInode, "inode %d is in no snapshot that this client remembers", inode)
+	}
+	return uint64(k.high)<<32 | uint64(inode)&math.MaxUint32, k.view, nil
+}
+
+// Live returns the number that an inode has in the live tree, or its own if that is unknown.
+func (s *Snapshots) Live(inode dfs.InodeID) dfs.InodeID {
+	live, _, _ := s.origin(inode)
+	return dfs.InodeID(live)
+}
+
+// IsList reports whether an inode is a .snapshot directory.
+func (s *Snapshots) IsList(inode dfs.InodeID) bool {
+	_, v, _ := s.origin(inode)
+	return v.snapshot == dfs.SnapshotList
+}
+
+type entryKey struct{}
+
+// Enter returns the context for a kernel's lookup or listing in dir. If that is a .snapshot
+// directory, the inodes below it get numbers that no other path leads to.
+func (s *Snapshots) Enter(ctx context.Context, dir dfs.InodeID) context.Context {
+	if !s.IsList(dir) {
+		return ctx
+	}
+	return context.WithValue(ctx, entryKey{}, s.Live(dir))
+}
+
+// confirm records that an inode's snapshot existed after asked, or with nil that it may be gone.
+func (s *Snapshots) confirm(inode dfs.InodeID, asked *boottime.Instant) {
+	if !InSnapshot(inode) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if k := s.slotLocked(inode); k != nil {
+		k.confirmed = asked
+	}
+}
+
+// Unconfirmed reports whether an inode is in a snapshot that may have been deleted. A snapshot
+// never changes, so the next reply about any of its inodes makes all cached ones valid again.
+func (s *Snapshots) Unconfirmed(inode dfs.InodeID) bool {
+	if !InSnapshot(inode) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k := s.slotLocked(inode)
+	return k == nil || k.confirmed == nil || !s.recentLocked(*k.confirmed)
+}
+
+// Recent reports whether the client may still rely on what the leader has said about snapshots, in
+// reply to a request that was sent at asked.
+func (s *Snapshots) Recent(asked boottime.Instant) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.recentLocked(asked)
+}
+
+func (s *Snapshots) recentLocked(asked boottime.Instant) bool {
+	return s.boot.Since(asked) < snapshotTrust && (s.doubtedAt == nil || s.doubtedAt.Before(asked))
+}
+
+// Doubt ends the trust in all earlier replies, because snapshots are being taken, renamed or
+// deleted.
+func (s *Snapshots) Doubt() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.doubtedAt = new(s.boot.Now())
+}

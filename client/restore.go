@@ -1,0 +1,361 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"path"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file walks a tree in a snapshot and rebuilds its names. It addresses both trees by inode, so
+// that no symbolic link or rename can redirect it. restoreinode.go rebuilds a single inode.
+
+// RestoreOptions configures Restore and Undelete. The client calls its functions one at a time.
+type RestoreOptions struct {
+	// Replace replaces the files that exist and differ, and resets the attributes of the
+	// directories that exist. It never replaces a directory, or removes what the snapshot lacks.
+	Replace bool
+	// Kept, if not nil, gets the path of each existing file that stays because Replace is not set.
+	Kept func(path string)
+	// Failed, if not nil, gets the error for each entry below the top that cannot be restored. If
+	// it returns nil, the restore continues with the other entries. Without Failed, the first error
+	// ends the restore.
+	Failed func(err error) error
+	// Progress, if not nil, gets the totals whenever they have grown.
+	Progress func(RestoreTotals)
+}
+
+// RestoreTotals counts what a restore has done.
+type RestoreTotals struct {
+	Directories int64 // created
+	Files       int64 // names of all other types that were created or replaced
+	Kept        int64 // existing files that stayed because Replace was not set
+	Unchanged   int64 // existing files that stayed because they are as in the snapshot
+	Adopted     int64 // bytes that files got back without copying
+	Copied      int64 // bytes that were copied
+	// Incomplete counts the inodes that lack their owner, group, flags or an extended attribute,
+	// because only root may set those.
+	Incomplete int64
+}
+
+// Restore rebuilds a file or tree from a snapshot, with owners, modes, times, ACLs, extended
+// attributes, flags, holes and hard links. src is a path through .snapshot, and dst is the path
+// that it gets. If dst is empty, src returns to where it was, along with any missing directories
+// above it. Final symbolic links are not followed.
+//
+// Restore fills directories that exist, so a second call completes an interrupted one. A regular
+// file appears complete and on stable storage, or not at all. If it was deleted, and the caller is
+// its owner or root, it gets its unchanged chunks back without copying. Without Replace, the error
+// is ErrExist if dst exists and either path is not a directory. The totals are valid even after an
+// error.
+func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
+	r := &restore{c: c, o: o, slots: make(chan struct{}, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
+	err := r.run(ctx, src, dst)
+	return r.totals, err
+}
+
+// Undelete restores a path from the newest snapshot that has it, and returns that version. If at is
+// not zero, it ignores the snapshots that were taken later. The error is ErrNotExist if no snapshot
+// has the path.
+func (c *Client) Undelete(ctx context.Context, name string, at time.Time, o RestoreOptions) (FileVersion, RestoreTotals, error) {
+	for v, err := range c.Versions(ctx, name, at) {
+		if err != nil {
+			return v, RestoreTotals{}, err
+		}
+		totals, err := c.Restore(ctx, v.Path, "", o)
+		return v, totals, err
+	}
+	return FileVersion{}, RestoreTotals{}, pathErr("undelete", name, dfserr.Errorf(dfserr.ErrNotExist, "no snapshot has it"))
+}
+
+// restoresAtOnce bounds the entries that are restored concurrently.
+const restoresAtOnce = 16
+
+// restore is one call of Restore. slots is the semaphore for its concurrent workers.
+type restore struct {
+	c     *Client
+	o     RestoreOptions
+	slots chan struct{}
+
+	mu      sync.Mutex // guards the fields below, and serialises the functions of o
+	totals  RestoreTotals
+	linked  map[dfs.InodeID]*linkedFile // by inode in the snapshot
+	flagged []flagged
+}
+
+// linkedFile is a file with several names in the snapshot.
+type linkedFile struct {
+	busy chan struct{} // held while one of its names is restored
+	ref  *dfsv1.Ref    // guarded by busy: the restored file; nil until it has a name
+}
+
+// flagged is a restored inode whose flags are set at the end, because they may forbid links to it.
+type flagged struct {
+	path  string
+	ref   *dfsv1.Ref
+	flags Flags
+}
+
+// place is a name in a live directory.
+type place struct {
+	dir  *dfsv1.Ref
+	name []byte
+	path string // for messages
+}
+
+func (a *Attr) ref() *dfsv1.Ref {
+	return &dfsv1.Ref{Inode: uint64(a.Inode), Permit: a.permit, NoFollow: true}
+}
+
+// count updates the totals.
+func (r *restore) count(update func(*RestoreTotals)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if update(&r.totals); r.o.Progress != nil {
+		r.o.Progress(r.totals)
+	}
+}
+
+func (r *restore) run(ctx context.Context, src, dst string) error {
+	from, err := r.c.Lstat(ctx, src)
+	if err != nil {
+		return pathErr("restore", src, stripPath(err))
+	}
+	dir, snapshot, rest, ok := SplitSnapshotPath(src)
+	if !InSnapshot(from.Attr.Inode) || r.c.masters.Snapshots.IsList(from.Attr.Inode) || !ok && dst == "" {
+		return pathErr("restore", src, dfserr.Errorf(dfserr.ErrInvalid, "the path is not in a snapshot: expected DIR/.snapshot/NAME/PATH"))
+	}
+	if dst == "" {
+		dst = path.Join(dir, rest)
+		if err := r.parents(ctx, path.Join(dir, SnapshotDirName, snapshot), dir, path.Dir(rest)); err != nil {
+			return err
+		}
+	}
+	at, err := r.placeOf(ctx, dst)
+	if err != nil {
+		return pathErr("restore", dst, stripPath(err))
+	}
+	err = r.entry(ctx, &from.Attr, at, true)
+	for _, f := range r.flagged {
+		err = cmp.Or(err, pathErr("restore", f.path, r.setFlags(ctx, f)))
+	}
+	return err
+}
+
+// placeOf resolves the directory of a path. A directory that exists is its own entry ".".
+func (r *restore) placeOf(ctx context.Context, name string) (place, error) {
+	if err := checkPath(name); err != nil {
+		return place{}, err
+	}
+	name = path.Clean(name)
+	if info, err := r.c.Lstat(ctx, name); err == nil && info.IsDir() { // a confined client cannot reach the parent of its top
+		return place{info.Attr.ref(), []byte("."), name}, nil
+	}
+	dir, err := r.c.Stat(ctx, path.Dir(name))
+	if err != nil {
+		return place{}, err
+	}
+	return place{dir.Attr.ref(), []byte(path.Base(name)), name}, nil
+}
+
+// parents creates the missing directories of a relative path below live, as they are below old.
+func (r *restore) parents(ctx context.Context, old, live, rel string) error {
+	name := path.Join(live, rel)
+	if _, err := r.c.Stat(ctx, name); rel == "." || !errors.Is(err, ErrNotExist) {
+		return nil // the next step reports any other error
+	}
+	if err := r.parents(ctx, old, live, path.Dir(rel)); err != nil {
+		return err
+	}
+	from, err := r.c.Stat(ctx, path.Join(old, rel))
+	if err != nil {
+		return err
+	}
+	at, err := r.placeOf(ctx, name)
+	if err == nil {
+		_, err = r.mkdir(ctx, &from.Attr, at)
+	}
+	return pathErr("restore", name, stripPath(err))
+}
+
+// entry restores one name, and everything below it. top says that it is the destination itself.
+func (r *restore) entry(ctx context.Context, from *Attr, at place, top bool) error {
+	live, err := r.existing(ctx, at)
+	switch {
+	case err != nil:
+	case live != nil && InSnapshot(live.Inode):
+		err = dfserr.Errorf(dfserr.ErrReadOnly, "the destination is in a snapshot")
+	case live != nil && live.Mode.IsDir() && from.Mode.IsDir() && r.o.Replace:
+		return r.fill(ctx, from, live, at.path, r.attributes)
+	case live != nil && live.Mode.IsDir() && from.Mode.IsDir():
+		return r.entries(ctx, from, live.ref(), at.path)
+	case live != nil && !r.o.Replace && top:
+		err = dfserr.ErrExist
+	case live != nil && !r.o.Replace:
+		r.keep(at.path)
+	case live != nil && live.Mode.IsDir():
+		err = dfserr.ErrIsDir
+	case from.Mode.IsDir():
+		if live != nil {
+			err = r.c.removeName(ctx, at.dir, at.name, dfsv1.RemoveRequest_FILE)
+		}
+		if err == nil {
+			live, err = r.mkdir(ctx, from, at)
+		}
+		if err == nil {
+			return r.fill(ctx, from, live, at.path, r.modeAndTimes)
+		}
+	default:
+		err = r.nonDir(ctx, from, live, at)
+	}
+	return pathErr("restore", at.path, stripPath(err))
+}
+
+// existing returns what is at a place, or nil.
+func (r *restore) existing(ctx context.Context, at place) (*Attr, error) {
+	a, err := r.c.getAttr(ctx, &dfsv1.Ref{Inode: at.dir.GetInode(), Permit: at.dir.GetPermit(), Path: at.name, NoFollow: true})
+	if errors.Is(err, ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &infoOf(at.path, a).Attr, nil
+}
+
+func (r *restore) keep(name string) {
+	r.count(func(t *RestoreTotals) {
+		if t.Kept++; r.o.Kept != nil {
+			r.o.Kept(name)
+		}
+	})
+}
+
+// mkdir creates a directory with all attributes at once, so that it has them even if the restore is
+// interrupted. Only the owner's permissions are wider, so that the owner can fill it.
+func (r *restore) mkdir(ctx context.Context, from *Attr, at place) (*Attr, error) {
+	made, err := r.create(ctx, at, &dfsv1.CreateRequest{Mode: namespace.TypeDir | 0o700})
+	if err != nil {
+		return nil, err
+	}
+	r.count(func(t *RestoreTotals) { t.Directories++ })
+	open := *from
+	open.Mode |= 0o700
+	return r.attributes(ctx, &open, made)
+}
+
+// fill restores the entries of a directory, and then those of its attributes that finish sets.
+func (r *restore) fill(ctx context.Context, from, live *Attr, name string, finish func(ctx context.Context, from, live *Attr) (*Attr, error)) error {
+	if err := r.entries(ctx, from, live.ref(), name); err != nil {
+		return err
+	}
+	r.flagLater(from, live, name)
+	_, err := finish(ctx, from, live)
+	return pathErr("restore", name, err)
+}
+
+// entries restores what is in a directory, concurrently as far as there are free slots.
+func (r *restore) entries(ctx context.Context, from *Attr, dir *dfsv1.Ref, name string) error {
+	g, ctx := errgroup.WithContext(ctx)
+	var failed error
+	listed := r.c.ReadDirFunc(Below(ctx, "/", Dir{from.Inode, from.permit}), "/", "", func(e *FileInfo) error {
+		if e.Attr.Nlink == 0 { // without search permission, a listing has only names
+			return ErrPermission
+		}
+		one := func() error {
+			return r.tolerate(ctx, r.entry(ctx, &e.Attr, place{dir, []byte(e.name), path.Join(name, e.name)}, false))
+		}
+		select {
+		case r.slots <- struct{}{}:
+			g.Go(func() error {
+				defer func() { <-r.slots }()
+				return one()
+			})
+		default:
+			if failed = one(); failed != nil {
+				return fs.SkipAll
+			}
+		}
+		return nil
+	})
+	return cmp.Or(g.Wait(), failed, pathErr("restore", name, stripPath(listed)))
+}
+
+// stopped wraps an error by which RestoreOptions.Failed has ended the restore, so that the
+// directories above do not report it again.
+type stopped struct{ error }
+
+func (s stopped) Unwrap() error { return s.error }
+
+// tolerate lets RestoreOptions.Failed decide whether the restore continues after an entry's error.
+func (r *restore) tolerate(ctx context.Context, err error) error {
+	if _, decided := errors.AsType[stopped](err); err == nil || decided || r.o.Failed == nil || ctx.Err() != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err = r.o.Failed(err); err != nil {
+		return stopped{err}
+	}
+	return nil
+}
+
+// nonDir restores one name of anything but a directory. live is what it replaces, or nil.
+func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err error) {
+	file := &linkedFile{}
+	if from.Nlink > 1 {
+		file = r.linkedFile(from.Inode)
+		file.busy <- struct{}{}
+		defer func() { <-file.busy }()
+	}
+	if live != nil && r.unchanged(ctx, from, live) {
+		r.count(func(t *RestoreTotals) { t.Unchanged++ })
+		file.ref = cmp.Or(file.ref, live.ref())
+		return nil
+	}
+	var made *Attr
+	switch {
+	case file.ref != nil:
+		err = r.link(ctx, file.ref, at, live != nil)
+	case from.Mode.IsRegular():
+		made, err = r.regular(ctx, from, at, live != nil)
+	default:
+		made, err = r.special(ctx, from, at, live != nil)
+	}
+	if err != nil {
+		return err
+	}
+	if made != nil {
+		file.ref = made.ref()
+		r.flagLater(from, made, at.path)
+	}
+	r.count(func(t *RestoreTotals) { t.Files++ })
+	return nil
+}
+
+func (r *restore) linkedFile(inode dfs.InodeID) *linkedFile {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.linked[inode] == nil {
+		r.linked[inode] = &linkedFile{busy: make(chan struct{}, 1)}
+	}
+	return r.linked[inode]
+}
+
+func (r *restore) flagLater(from, live *Attr, name string) {
+	if from.Flags != live.Flags {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.flagged = append(r.flagged, flagged{name, live.ref(), from.Flags})
+	}
+}

@@ -1,0 +1,310 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file rebuilds single inodes for Restore. In all of it, from describes an inode in a
+// snapshot, and live or made one in the live tree.
+
+// unchanged reports whether a live file is the snapshot's file, and has not changed since. A write
+// to a file that is still open changes no attribute, so it compares the checksums too.
+func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
+	if r.c.LiveInode(from.Inode) != live.Inode || from.Version != live.Version || from.Size != live.Size {
+		return false
+	}
+	if from.Chunks == 0 {
+		return true
+	}
+	then, err := r.checksum(ctx, from)
+	if err != nil {
+		return false
+	}
+	now, err := r.checksum(ctx, live)
+	return err == nil && now == then
+}
+
+func (r *restore) checksum(ctx context.Context, a *Attr) (uint32, error) {
+	f, _, err := r.open(ctx, a)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.Close() }() // reads only
+	return f.Checksum(ctx)
+}
+
+// open opens a file for reading.
+func (r *restore) open(ctx context.Context, a *Attr) (*File, *dfsv1.OpenReply, error) {
+	f, reply, err := r.c.files.Open(ctx, &dfsv1.OpenRequest{Caller: r.c.caller, Ref: a.ref(), Read: true}, a.Inode)
+	if err != nil {
+		return nil, nil, err
+	}
+	return r.c.opened("", os.O_RDONLY, f, reply).WithContext(ctx), reply, nil
+}
+
+// regular builds a file without a name, and links it when it is complete.
+func (r *restore) regular(ctx context.Context, from *Attr, at place, replace bool) (_ *Attr, err error) {
+	src, opened, err := r.open(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = src.Close() }() // reads only
+	req := &dfsv1.CreateRequest{Parent: at.dir, Mode: namespace.TypeRegular | 0o600, Data: opened.GetInlineData()}
+	r.c.layOut(req, CreateOptions{ChunkSize: from.ChunkSize, Replication: from.Replication, ReplicationSet: true})
+	dst, created, err := r.c.createUnnamed(ctx, r.c.caller, at.path, req)
+	if err != nil {
+		return nil, err
+	}
+	dst = dst.WithContext(ctx)
+	defer func() { _ = dst.Close() }() // a linked file is already synced
+	r.count(func(t *RestoreTotals) { t.Copied += int64(len(req.GetData())) })
+	if a := opened.GetAttr(); !a.GetInline() || a.GetLength() != created.Size {
+		if err := r.content(ctx, src, dst, a); err != nil {
+			return nil, err
+		}
+	}
+	made, err := r.attributes(ctx, from, &created)
+	if err != nil {
+		return nil, err
+	}
+	return made, r.link(ctx, made.ref(), at, replace)
+}
+
+// content gives dst the chunks and the length of src, whose attributes are a, and syncs it.
+func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) error {
+	if a.GetLengthIsBound() {
+		return dfserr.Errorf(dfserr.ErrNoReplica, "no chunkserver that knows the file's length is available")
+	}
+	adopted, err := r.adopt(ctx, src, dst, a)
+	if err != nil {
+		return err
+	}
+	w, written, next := dst.Buffered(), int64(0), int64(0) // next is the first index that is not done
+	copyRange := func(from, to int64) error {
+		if err := w.Skip(from - written); err != nil {
+			return err
+		}
+		if _, err := src.Seek(from, io.SeekStart); err != nil {
+			return err
+		}
+		n, err := io.CopyN(w, src, to-from)
+		written = to
+		r.count(func(t *RestoreTotals) { t.Copied += n })
+		return err
+	}
+	for _, index := range append(adopted, a.GetChunks()) {
+		if from, to := next*a.GetChunkSize(), min(index*a.GetChunkSize(), a.GetLength()); from < to {
+			if err := src.EachData(ctx, from, to, copyRange); err != nil {
+				return err
+			}
+		}
+		next = index + 1
+	}
+	if err := dst.Sync(ctx); err != nil {
+		return err
+	}
+	if err := dst.Record(ctx, func() time.Time { return time.Time{} }); err != nil {
+		return err
+	}
+	if now, err := dst.Info(ctx); err != nil || now.Size() == a.GetLength() {
+		return err
+	}
+	return dst.Truncate(ctx, a.GetLength()) // the file ends in a hole
+}
+
+// adopt gives dst those chunks of src that need no copying, and returns their indexes in order.
+func (r *restore) adopt(ctx context.Context, src, dst *File, a *dfsv1.Attr) (adopted []int64, err error) {
+	for first := int64(0); first < a.GetChunks(); first += dfs.AdoptMax {
+		some, err := dst.open.Adopt(ctx, src.ref(), first, uint32(min(dfs.AdoptMax, a.GetChunks()-first)))
+		if err != nil {
+			return nil, err
+		}
+		adopted = append(adopted, some...)
+		r.count(func(t *RestoreTotals) {
+			for _, index := range some {
+				t.Adopted += max(0, min(a.GetChunkSize(), a.GetLength()-index*a.GetChunkSize()))
+			}
+		})
+	}
+	return adopted, nil
+}
+
+// special creates a symbolic link, a fifo, a socket or a device.
+func (r *restore) special(ctx context.Context, from *Attr, at place, replace bool) (*Attr, error) {
+	if replace {
+		if err := r.c.removeName(ctx, at.dir, at.name, dfsv1.RemoveRequest_FILE); err != nil {
+			return nil, err
+		}
+	}
+	made, err := r.create(ctx, at, &dfsv1.CreateRequest{
+		Mode: namespace.StatMode(from.Mode.Type() | from.Mode.Perm()), Rdev: from.Rdev, SymlinkTarget: []byte(from.Target),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r.attributes(ctx, from, made)
+}
+
+// create completes and sends a request that creates an inode under a free name.
+func (r *restore) create(ctx context.Context, at place, req *dfsv1.CreateRequest) (*Attr, error) {
+	req.Parent, req.Name, req.Exclusive = at.dir, at.name, true
+	return changeInode(ctx, r.c, dfsv1.MasterClient.Create, req, &req.Header)
+}
+
+func (r *restore) link(ctx context.Context, file *dfsv1.Ref, at place, replace bool) error {
+	link := &dfsv1.BatchChange_Link{Link: &dfsv1.LinkRequest{Target: file, Parent: at.dir, Name: at.name}}
+	req := &dfsv1.BatchRequest{Changes: []*dfsv1.BatchChange{{Replace: replace, Change: link}}}
+	return mutate(ctx, r.c, dfsv1.MasterClient.Batch, req, &req.Header)
+}
+
+// changeInode is mutate for a request whose reply describes an inode.
+func changeInode[Q any, R pending.Reply](
+	ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error),
+	req Q, header **dfsv1.MutationHeader,
+) (*Attr, error) {
+	var reply R
+	err := c.pending.ByPath(ctx, c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		*header = h
+		reply, err = method(m, ctx, req)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return new(attrOf(metacache.AttrOf(reply.GetAttr()))), nil
+}
+
+// attributes gives an inode all attributes but the flags, as far as the caller may set them, and
+// returns the result.
+func (r *restore) attributes(ctx context.Context, from, live *Attr) (*Attr, error) {
+	live, err := r.owner(ctx, from, live) // first, because a change of owner drops privileges
+	if err != nil {
+		return nil, err
+	}
+	complete, err := r.xattrs(ctx, from, live)
+	if err != nil {
+		return nil, err
+	}
+	if !complete || live.UID != from.UID || live.GID != from.GID {
+		r.count(func(t *RestoreTotals) { t.Incomplete++ })
+	}
+	return r.modeAndTimes(ctx, from, live)
+}
+
+// owner sets the owner and the group, or else only the group, or else neither.
+func (r *restore) owner(ctx context.Context, from, live *Attr) (*Attr, error) {
+	for _, uid := range []uint32{from.UID, live.UID} {
+		if uid == live.UID && from.GID == live.GID {
+			break
+		}
+		req := &dfsv1.SetAttrRequest{Ref: live.ref(), Uid: &uid, Gid: new(from.GID)}
+		if a, err := changeInode(ctx, r.c, dfsv1.MasterClient.SetAttr, req, &req.Header); !errors.Is(err, ErrPermission) {
+			return a, err
+		}
+	}
+	return live, nil
+}
+
+// modeAndTimes sets the permission bits and the times. As cp does, it omits setuid and setgid
+// unless the inode has got the owner or group to which they refer.
+func (r *restore) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, error) {
+	mode := from.Mode
+	if live.UID != from.UID {
+		mode &^= fs.ModeSetuid
+	}
+	if live.GID != from.GID {
+		mode &^= fs.ModeSetgid
+	}
+	req := &dfsv1.SetAttrRequest{Ref: live.ref(), AtimeNs: nanos(&from.Atime), MtimeNs: nanos(&from.Mtime)}
+	if mode&fs.ModeSymlink == 0 {
+		req.Mode = new(namespace.PermBits(mode))
+	}
+	return changeInode(ctx, r.c, dfsv1.MasterClient.SetAttr, req, &req.Header)
+}
+
+// xattrs makes an inode's extended attributes and ACLs equal to those in the snapshot. complete is
+// false if the caller may not change some extended attribute.
+func (r *restore) xattrs(ctx context.Context, from, live *Attr) (complete bool, err error) {
+	wanted, err := r.xattrNames(ctx, from)
+	if err != nil {
+		return false, err
+	}
+	present, err := r.xattrNames(ctx, live)
+	if err != nil {
+		return false, err
+	}
+	complete = len(wanted) == from.Xattrs // only root sees all
+	for _, name := range slices.Concat(slices.DeleteFunc(present, func(name string) bool { return slices.Contains(wanted, name) }), wanted) {
+		if err := r.copyXattr(ctx, from, live, name); errors.Is(err, ErrPermission) {
+			complete = false
+		} else if err != nil {
+			return false, err
+		}
+	}
+	// The ACLs come last, because they can take away the permission to set the others. An empty
+	// value removes an ACL that the inode has inherited.
+	for name, acl := range map[string][2]ACL{
+		namespace.AccessACLName: {from.ACL, live.ACL}, namespace.DefaultACLName: {from.DefaultACL, live.DefaultACL},
+	} {
+		if acl[0] != acl[1] {
+			req := &dfsv1.SetXattrRequest{Ref: live.ref(), Name: []byte(name), Value: []byte(acl[0])}
+			err = cmp.Or(err, mutate(ctx, r.c, dfsv1.MasterClient.SetXattr, req, &req.Header))
+		}
+	}
+	return complete, err
+}
+
+// xattrNames lists the extended attributes other than ACLs.
+func (r *restore) xattrNames(ctx context.Context, a *Attr) (names []string, err error) {
+	if a.Xattrs == 0 {
+		return nil, nil
+	}
+	reply, err := ask(ctx, r.c, dfsv1.MasterClient.ListXattr, &dfsv1.ListXattrRequest{Caller: r.c.caller, Ref: a.ref(), MinIndex: r.c.masters.Seen()})
+	for _, name := range reply.GetNames() {
+		if !namespace.IsACLName(string(name)) {
+			names = append(names, string(name))
+		}
+	}
+	return names, err
+}
+
+// copyXattr sets one extended attribute as in the snapshot, or removes it if the snapshot lacks it.
+func (r *restore) copyXattr(ctx context.Context, from, live *Attr, name string) error {
+	reply, err := ask(ctx, r.c, dfsv1.MasterClient.GetXattr, &dfsv1.GetXattrRequest{Caller: r.c.caller, Ref: from.ref(), Name: []byte(name)})
+	if errors.Is(err, ErrNoAttr) {
+		req := &dfsv1.RemoveXattrRequest{Ref: live.ref(), Name: []byte(name)}
+		return mutate(ctx, r.c, dfsv1.MasterClient.RemoveXattr, req, &req.Header)
+	}
+	if err != nil {
+		return err
+	}
+	req := &dfsv1.SetXattrRequest{Ref: live.ref(), Name: []byte(name), Value: reply.GetValue()}
+	return mutate(ctx, r.c, dfsv1.MasterClient.SetXattr, req, &req.Header)
+}
+
+func (r *restore) setFlags(ctx context.Context, f flagged) error {
+	req := &dfsv1.SetAttrRequest{Ref: f.ref, Flags: new(uint32(f.flags))}
+	err := mutate(ctx, r.c, dfsv1.MasterClient.SetAttr, req, &req.Header)
+	if errors.Is(err, ErrPermission) {
+		r.count(func(t *RestoreTotals) { t.Incomplete++ })
+		return nil
+	}
+	return err
+}

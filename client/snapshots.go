@@ -1,0 +1,241 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file takes, lists, deletes and schedules snapshots. The ordinary calls read them.
+
+// SnapshotDirName is the name of the hidden directory that holds the snapshots of its parent.
+const SnapshotDirName = dfs.SnapshotDir
+
+// InSnapshot reports whether an inode is a .snapshot directory or is inside one. The client chooses
+// the number of such an inode, so the number means nothing to other clients.
+func InSnapshot(inode InodeID) bool { return masters.InSnapshot(inode) }
+
+// LiveInode returns the number that an inode of a snapshot has, or had, in the live tree. It
+// returns any other number unchanged.
+func (c *Client) LiveInode(inode InodeID) InodeID { return c.masters.Snapshots.Live(inode) }
+
+// Snapshot describes one entry of a directory's .snapshot.
+type Snapshot struct {
+	ID   Index  // the Raft index at which it was taken
+	Name string // in that .snapshot
+	// Dir is the present path of the directory of which it was taken, or "" if the caller cannot
+	// reach that. If Inherited is set, it is another directory, which contained this one.
+	Dir       string
+	Inherited bool
+	Time      time.Time
+	Creator   uint32        // the user who took it
+	Every     time.Duration // the interval of the schedule that took it; 0 if it was taken on request
+	Protected bool          // only an administrator may delete or rename it
+	Retained  int64         // an upper bound on the bytes that it keeps and the live tree no longer has
+	Info      *FileInfo     // the directory as it is in the snapshot
+}
+
+// SnapshotDir describes what is set up for the snapshots of one directory.
+type SnapshotDir struct {
+	Path      string
+	Info      *FileInfo
+	Snapshots int            // the number of those taken of this very directory
+	Allowed   bool           // its owner may take snapshots
+	Rules     []SnapshotRule // shortest interval first
+	Shadowed  bool           // a real entry called .snapshot hides the snapshots
+}
+
+// SnapshotRule is one schedule of a directory.
+type SnapshotRule struct {
+	Every        time.Duration
+	Keep         int       // how many of its own snapshots the rule keeps
+	Failure      string    // why the last attempt failed; empty if it succeeded
+	FailingSince time.Time // zero without a Failure
+}
+
+// SnapshotReport is the status of a cluster's snapshots.
+type SnapshotReport struct {
+	Snapshots    int64
+	Retained     int64         // the sum of Snapshot.Retained
+	Deleting     int64         // deleted snapshots whose space has not all been freed yet
+	FailingRules int64         // schedules that have failed several times in a row
+	Failing      []SnapshotDir // some of them, if the client is an administrator or a monitor
+}
+
+func snapshotOf(m *dfsv1.SnapshotInfo) Snapshot {
+	return Snapshot{
+		ID: Index(m.GetId()), Name: string(m.GetName()), Dir: string(m.GetDir()), Inherited: m.GetInherited(), Time: time.Unix(0, m.GetTimeNs()),
+		Creator: m.GetCreator(), Every: time.Duration(m.GetEveryNs()), Protected: m.GetProtected(), Retained: m.GetRetainedBytes(),
+		Info: &FileInfo{name: string(m.GetName()), Attr: attrOf(metacache.AttrOf(m.GetAttr()))},
+	}
+}
+
+func snapshotDirOf(m *dfsv1.SnapshotDir) SnapshotDir {
+	d := SnapshotDir{
+		Path: string(m.GetPath()), Info: infoOf(string(m.GetPath()), m.GetAttr()),
+		Snapshots: int(m.GetSnapshots()), Allowed: m.GetAllowed(), Shadowed: m.GetShadowed(),
+	}
+	for _, r := range m.GetRules() {
+		rule := SnapshotRule{Every: time.Duration(r.GetEveryNs()), Keep: int(r.GetKeep()), Failure: r.GetFailure()}
+		if ns := r.GetFailingSinceNs(); ns != 0 {
+			rule.FailingSince = time.Unix(0, ns)
+		}
+		d.Rules = append(d.Rules, rule)
+	}
+	return d
+}
+
+func snapshotReportOf(m *dfsv1.SnapshotReport) *SnapshotReport {
+	if m == nil {
+		return nil
+	}
+	r := &SnapshotReport{Snapshots: m.GetSnapshots(), Retained: m.GetRetainedBytes(), Deleting: m.GetDeleting(), FailingRules: m.GetFailingRules()}
+	for _, d := range m.GetFailing() {
+		r.Failing = append(r.Failing, snapshotDirOf(d))
+	}
+	return r
+}
+
+// aboutSnapshots makes a call about the snapshots of dir, and wraps its error.
+func (c *Client) aboutSnapshots(ctx context.Context, op, dir string, call func(*dfsv1.Ref) error) error {
+	r, err := ref(ctx, dir, false)
+	if err == nil {
+		err = c.explainUnsupported(ctx, call(r))
+	}
+	return pathErr(op, dir, err)
+}
+
+// explainUnsupported replaces the error of a leader that does not know a call about snapshots.
+func (c *Client) explainUnsupported(ctx context.Context, err error) error {
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		if ok, failed := c.hasLevel(ctx, dfs.LevelSnapshots); failed == nil && !ok {
+			return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support snapshots: upgrade them")
+		}
+	}
+	return err
+}
+
+// CreateSnapshot takes a snapshot of a directory's tree, which then appears as dir/.snapshot/name.
+// If name is empty, the leader names it by the time. The snapshot is a state that a power failure
+// could have left. It contains every change that had returned on this client, and everything that
+// other clients had synced or closed.
+//
+// An administrator may take snapshots anywhere, and a directory's owner after AllowSnapshots. The
+// error is ErrExist if the name is taken.
+func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
+	var reply *dfsv1.CreateSnapshotReply
+	err := c.aboutSnapshots(ctx, "create snapshot", dir, func(r *dfsv1.Ref) error {
+		defer c.masters.Snapshots.Doubt()
+		return c.pending.ByPath(ctx, c.caller, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+			reply, err = m.CreateSnapshot(ctx, &dfsv1.CreateSnapshotRequest{Header: h, Ref: r, Name: []byte(name)})
+			return err
+		})
+	})
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return snapshotOf(reply.GetSnapshot()), nil
+}
+
+// DeleteSnapshot deletes a snapshot that was taken of dir. Its space returns in the background, and
+// its open files fail with ErrStaleInode within a few seconds.
+func (c *Client) DeleteSnapshot(ctx context.Context, dir, name string) error {
+	defer c.masters.Snapshots.Doubt()
+	_, err := c.deleteSnapshot(ctx, dir, name, false)
+	return err
+}
+
+// PlanDeleteSnapshot is a dry run of DeleteSnapshot. It returns an upper bound on the bytes that
+// the deletion would free.
+func (c *Client) PlanDeleteSnapshot(ctx context.Context, dir, name string) (freed int64, err error) {
+	return c.deleteSnapshot(ctx, dir, name, true)
+}
+
+func (c *Client) deleteSnapshot(ctx context.Context, dir, name string, plan bool) (freed int64, err error) {
+	var reply *dfsv1.DeleteSnapshotReply
+	err = c.aboutSnapshots(ctx, "delete snapshot", dir, func(r *dfsv1.Ref) error {
+		return c.pending.ByPath(ctx, c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+			reply, err = m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, Name: []byte(name), Plan: plan})
+			return err
+		})
+	})
+	return reply.GetFreedBytes(), err
+}
+
+// RenameSnapshot renames a snapshot that was taken of dir. The new name must be free.
+func (c *Client) RenameSnapshot(ctx context.Context, dir, oldName, newName string) error {
+	defer c.masters.Snapshots.Doubt()
+	return c.aboutSnapshots(ctx, "rename snapshot", dir, func(r *dfsv1.Ref) error {
+		req := &dfsv1.RenameSnapshotRequest{Ref: r, Name: []byte(oldName), NewName: []byte(newName)}
+		return mutate(ctx, c, dfsv1.MasterClient.RenameSnapshot, req, &req.Header)
+	})
+}
+
+// Snapshots returns the snapshots that contain a directory, oldest first, and what is set up for
+// that directory itself.
+func (c *Client) Snapshots(ctx context.Context, dir string) (all []Snapshot, about SnapshotDir, err error) {
+	err = c.aboutSnapshots(ctx, "list snapshots", dir, func(r *dfsv1.Ref) error {
+		for after := uint64(0); ; {
+			reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: c.caller, Ref: r, After: after})
+			if err != nil {
+				return err
+			}
+			for _, m := range reply.GetSnapshots() {
+				all = append(all, snapshotOf(m))
+			}
+			if about, after = snapshotDirOf(reply.GetDir()), reply.GetNext(); after == 0 {
+				return nil
+			}
+		}
+	})
+	if err != nil {
+		return nil, SnapshotDir{}, err
+	}
+	return all, about, nil
+}
+
+// SnapshotDirs returns the directories that have snapshots or schedules, or whose owners may take
+// snapshots, in no particular order. A user who is not an administrator gets only their own.
+func (c *Client) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error) {
+	for after := uint64(0); ; {
+		reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshotDirs, &dfsv1.ListSnapshotDirsRequest{Caller: c.caller, After: after})
+		if err != nil {
+			return nil, c.explainUnsupported(ctx, err)
+		}
+		for _, m := range reply.GetDirs() {
+			all = append(all, snapshotDirOf(m))
+		}
+		if after = reply.GetNext(); after == 0 {
+			return all, nil
+		}
+	}
+}
+
+// AllowSnapshots lets a directory's owner take snapshots of it, or withdraws that permission. Only
+// an administrator may call it.
+func (c *Client) AllowSnapshots(ctx context.Context, dir string, allow bool) error {
+	return c.aboutSnapshots(ctx, "allow snapshots", dir, func(r *dfsv1.Ref) error {
+		_, err := ask(ctx, c, dfsv1.MasterClient.AllowSnapshots, &dfsv1.AllowSnapshotsRequest{Caller: c.caller, Ref: r, Allow: allow})
+		return err
+	})
+}
+
+// ScheduleSnapshots makes the leader take a snapshot of dir at an interval of whole seconds, and
+// keep the latest keep of them. It replaces the rule with the same interval. If keep is 0, it
+// removes that rule and leaves its snapshots. Only an administrator may call it.
+func (c *Client) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
+	return c.aboutSnapshots(ctx, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
+		if keep < 0 || int(uint32(keep)) != keep {
+			return dfserr.Errorf(dfserr.ErrInvalid, "cannot keep %d snapshots", keep)
+		}
+		req := &dfsv1.ScheduleSnapshotsRequest{Caller: c.caller, Ref: r, EveryNs: int64(every), Keep: uint32(keep)}
+		_, err := ask(ctx, c, dfsv1.MasterClient.ScheduleSnapshots, req)
+		return err
+	})
+}

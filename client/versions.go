@@ -1,0 +1,98 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// SplitSnapshotPath splits a path of the form dir/.snapshot/name/rest at its first .snapshot. rest
+// may be empty. It looks only at the text, and ok is false for a path of another form.
+func SplitSnapshotPath(p string) (dir, name, rest string, ok bool) {
+	dir, below, ok := strings.Cut(path.Clean(p), "/"+SnapshotDirName+"/")
+	if !ok {
+		return "", "", "", false
+	}
+	name, rest, _ = strings.Cut(below, "/")
+	return cmp.Or(dir, "/"), name, rest, true
+}
+
+// FileVersion is what a path led to in one snapshot.
+type FileVersion struct {
+	Snapshot Snapshot
+	Path     string // where to read it: dir/.snapshot/name/rest
+	Info     *FileInfo
+}
+
+// Versions yields what a path led to in each snapshot that has it, newest first. The path and its
+// directories need not exist any more. A final symbolic link is not followed. If at is not zero,
+// Versions skips the snapshots that were taken after it. An error ends the sequence.
+func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.Seq2[FileVersion, error] {
+	return func(yield func(FileVersion, error) bool) {
+		candidates, err := c.candidates(ctx, name)
+		if err != nil {
+			yield(FileVersion{}, pathErr("versions", name, stripPath(err)))
+			return
+		}
+		found := Index(0)
+		for _, v := range candidates {
+			if v.Snapshot.ID == found || !at.IsZero() && v.Snapshot.Time.After(at) {
+				continue
+			}
+			if v.Info, err = c.Lstat(ctx, v.Path); isMissing(err) {
+				continue
+			}
+			if err != nil {
+				yield(FileVersion{}, err)
+				return
+			}
+			if found = v.Snapshot.ID; !yield(v, nil) {
+				return
+			}
+		}
+	}
+}
+
+// candidates returns the places in which snapshots may have a path, newest first, and without Info.
+// It asks every directory above the path, because the nearer ones may be newer than a snapshot. One
+// snapshot can therefore appear several times, the nearest directory first.
+func (c *Client) candidates(ctx context.Context, name string) (all []FileVersion, err error) {
+	if err := checkPath(name); err != nil {
+		return nil, err
+	}
+	name = path.Clean(name)
+	for dir := name; ; dir = path.Dir(dir) {
+		snapshots, about, err := c.Snapshots(ctx, dir)
+		switch {
+		case errors.Is(err, ErrOutside) && dir != name: // the client is confined to a directory below
+		case errors.Is(err, ErrPermission) && dir == name, isMissing(err), errors.Is(err, ErrLoop):
+		case err != nil:
+			return nil, err
+		case dir == name && c.isSymlink(ctx, name): // these are the snapshots of its target
+		case !about.Shadowed:
+			for _, s := range snapshots {
+				all = append(all, FileVersion{Snapshot: s, Path: path.Join(dir, SnapshotDirName, s.Name, name[len(dir):])})
+			}
+		}
+		if dir == "/" {
+			break
+		}
+	}
+	slices.SortStableFunc(all, func(a, b FileVersion) int { return cmp.Compare(b.Snapshot.ID, a.Snapshot.ID) })
+	return all, nil
+}
+
+func (c *Client) isSymlink(ctx context.Context, name string) bool {
+	info, err := c.Lstat(ctx, name)
+	return err == nil && info.Attr.Target != ""
+}
+
+// isMissing reports whether err means that a path leads nowhere.
+func isMissing(err error) bool {
+	return errors.Is(err, ErrNotExist) || errors.Is(err, ErrNotDir) || errors.Is(err, ErrStaleInode)
+}
