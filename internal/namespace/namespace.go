@@ -110,6 +110,17 @@ type Env struct {
 	Session dfs.SessionID // the requesting session, or 0 if unknown
 	ACLs    bool          // whether ACLs may be set
 	Guards  Guards
+	// CheckDir, if not nil, can refuse to let a directory move to another parent, or be removed if
+	// parent is 0. Operations call it before they change anything.
+	CheckDir func(dir, parent dfs.InodeID) error
+}
+
+// checkDir calls CheckDir if the inode at a place is a directory.
+func (e *Env) checkDir(p *Place, parent dfs.InodeID) error {
+	if e.CheckDir == nil || !p.Inode.IsDir() || parent == p.Dir {
+		return nil
+	}
+	return e.CheckDir(p.Child, parent)
 }
 
 // Guards are rules beyond POSIX, as in Linux, that did not apply to commands in older logs. They
@@ -163,6 +174,8 @@ type Inode struct {
 
 	Home dfs.InodeID // for all but directories: whose sums include the file; package fsm maintains it
 
+	Moves *Moves // nil unless the inode gained or lost a name while there were snapshots; package fsm maintains it
+
 	Parent  dfs.InodeID // for a directory; the root is its own parent
 	Entries int64       // for a directory: number of dentries
 	Subdirs int64       // for a directory: number of dentries that are directories
@@ -170,6 +183,19 @@ type Inode struct {
 	Xattrs     uint32    // number of extended attributes
 	XattrBytes int64     // total length of their names and values, plus 32 for each
 	Version    dfs.Index // index of the last command that changed the inode
+}
+
+// Moves says which snapshots contain an inode whose names have changed. It is never modified in
+// place.
+type Moves struct {
+	PlacedAt dfs.Index       // the inode has had its present names since this index
+	Left     []SnapshotRange // the snapshots that contain it under earlier names; one range per directory
+}
+
+// SnapshotRange is the snapshots of a directory whose indexes are from First to Last.
+type SnapshotRange struct {
+	Dir         dfs.InodeID
+	First, Last dfs.Index
 }
 
 // Type returns the type bits.

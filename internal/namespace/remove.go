@@ -55,6 +55,9 @@ func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 	} else if what == Directory {
 		return dfserr.Errorf(dfserr.ErrNotDir, "%q", name)
 	}
+	if err := env.checkDir(&p, 0); err != nil {
+		return err
+	}
 	linkOut(tx, env, p.Dir, &p.Parent, name, n.Type())
 	tx.SetInode(p.Dir, p.Parent)
 	return unlinked(tx, env, p.Child, n)

@@ -167,5 +167,11 @@ func mayRename(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 	if to.Child != 0 && !a.Exchange && to.Inode.Entries > 0 {
 		return dfserr.Errorf(dfserr.ErrNotEmpty, "%q", a.NewName)
 	}
-	return nil
+	if err := env.checkDir(from, to.Dir); err != nil {
+		return err
+	}
+	if a.Exchange {
+		return env.checkDir(to, from.Dir)
+	}
+	return env.checkDir(to, 0)
 }

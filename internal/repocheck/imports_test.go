@@ -52,9 +52,9 @@ func mayImport() map[string][]string {
 
 		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
-		"master/chunks":    {"internal/dfs", "internal/dfserr"},
+		"master/chunks":    {"internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
-		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/wording"},
+		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/trash", "internal/wording"},
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},

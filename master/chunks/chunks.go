@@ -12,6 +12,8 @@
 //
 //   - The key c/<inode>/<n> names a chunk whose record has that inode and index n. No two keys name
 //     the same chunk.
+//   - A record exists as long as its chunk has an owner or a pin. No c/ key names an ownerless
+//     chunk.
 //   - File.Chunks is the greatest n + 1, or 0.
 //   - A record's version is the Raft index of the command that created its configuration, and only
 //     grows. CutVersion is 0 or at most Version.
@@ -71,8 +73,8 @@ func (f *File) ChunkSize() int64 { return 1 << f.ChunkSizeLog2 }
 
 // Record is the master's record of a chunk.
 type Record struct {
-	Inode    dfs.InodeID
-	Index    int64 // the chunk's position in its file
+	Inode    dfs.InodeID // 0 if the chunk is ownerless
+	Index    int64       // the chunk's position in its file
 	Version  dfs.Version
 	Replicas []dfs.ServerID // primary first; never empty; not modified in place
 	// Joining lists the members of Replicas that may lack writes acknowledged before they were
@@ -89,6 +91,13 @@ type Record struct {
 	TruncateVersion dfs.Version
 	Holes           int64    // the chunk's part of File.Holes
 	Counted         Mutation // the mutation after which Holes was counted
+
+	// Pins are the snapshot indexes whose states the replicas must keep, ascending. The slice is
+	// never modified in place.
+	Pins      []dfs.Index
+	Adoptable dfs.Index // for an ownerless chunk: the pin whose state is also its last; 0 if none is known to be
+	// The snapshots strictly between these two indexes have lost their state of the chunk.
+	LostAfter, LostBefore dfs.Index
 }
 
 // Mutation identifies one change of a chunk's bytes. Mutations are ordered by version, then by seq.
@@ -123,6 +132,8 @@ type Txn interface {
 	DeleteChunk(id dfs.ChunkID)
 	// FileChunk returns the chunk at an index of a file.
 	FileChunk(inode dfs.InodeID, index int64) (dfs.ChunkID, bool, error)
+	// SetFileChunk and DeleteFileChunk add a pin to the record of the chunk that was at the index,
+	// if a snapshot holds it.
 	SetFileChunk(inode dfs.InodeID, index int64, id dfs.ChunkID)
 	DeleteFileChunk(inode dfs.InodeID, index int64)
 	// FileChunks calls fn for a file's chunks in ascending order, starting at index from, until fn
@@ -198,26 +209,44 @@ func allocate(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, se
 	return id, r, nil
 }
 
-// discard deletes a chunk, leaves a garbage record, and returns the holes that the chunk had.
-func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (holes int64, err error) {
-	r, ok, err := tx.Chunk(id)
+// discard takes a chunk from its file, and returns the record that it had. A chunk with pins
+// becomes ownerless. Any other is deleted.
+func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (Record, error) {
+	before, ok, err := tx.Chunk(id)
 	if err != nil {
-		return 0, err
+		return Record{}, err
 	}
 	if !ok {
-		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of inode %d has no record", id, inode)
+		return Record{}, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of inode %d has no record", id, inode)
 	}
 	tx.DeleteFileChunk(inode, index)
+	r, err := get(tx, id)
+	if err != nil {
+		return Record{}, err
+	}
+	if len(r.Pins) == 0 {
+		return before, destroy(tx, env, id, &r)
+	}
+	r.Inode = 0
+	if len(r.Pins) > len(before.Pins) {
+		r.Adoptable = r.Pins[len(r.Pins)-1]
+	}
+	tx.SetChunk(id, r)
+	return before, nil
+}
+
+// destroy replaces a chunk's record by a garbage record.
+func destroy(tx Txn, env Env, id dfs.ChunkID, r *Record) error {
 	tx.DeleteChunk(id)
 	tx.SetGarbage(env.Index, id, Garbage{Replicas: r.Replicas, Version: r.Version, DeletedAt: env.Now})
 	t, err := tx.ChunkTotals()
 	if err != nil {
-		return 0, err
+		return err
 	}
 	t.Chunks--
 	t.Garbage++
 	tx.SetChunkTotals(t)
-	return r.Holes, nil
+	return nil
 }
 
 // markBornByLength marks a chunk born if length proves that it has replicas, and reports whether it
@@ -427,6 +456,7 @@ func GarbageDone(tx Txn, index dfs.Index, id dfs.ChunkID) error {
 func SetReplication(tx Txn, f *File) (more bool, err error) {
 	var change []fileChunk
 	var inner error
+	pins := 0
 	err = tx.FileChunks(f.Inode, 0, func(index int64, id dfs.ChunkID) bool {
 		r, ok, err := tx.Chunk(id)
 		if err != nil || !ok {
@@ -436,10 +466,11 @@ func SetReplication(tx Txn, f *File) (more bool, err error) {
 		if r.Replication == f.Replication {
 			return true
 		}
-		if len(change) >= MaxPerCommand {
+		if len(change) >= MaxPerCommand || pins >= MaxPinsPerCommand {
 			more = true
 			return false
 		}
+		pins += len(r.Pins)
 		change = append(change, fileChunk{index, id})
 		return true
 	})

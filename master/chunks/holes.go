@@ -18,6 +18,7 @@ type Count struct {
 // Counted records the holes that primaries have counted in a file's chunks. It ignores counts for
 // other files' chunks, and counts older than the recorded one.
 func Counted(tx Txn, f *File, counts []Count) error {
+	pins := 0
 	for _, c := range counts {
 		r, ok, err := tx.Chunk(c.Chunk)
 		if err != nil {
@@ -25,6 +26,9 @@ func Counted(tx Txn, f *File, counts []Count) error {
 		}
 		if !ok || r.Inode != f.Inode || c.At.before(r.Counted) {
 			continue
+		}
+		if pins += len(r.Pins); pins > MaxPinsPerCommand {
+			break // the holes only affect st_blocks, and must not make the command too big
 		}
 		span := f.ChunkSize() // bytes of the chunk below the file's true length, which may exceed the recorded length
 		if r.Index == f.Chunks-1 {

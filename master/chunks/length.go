@@ -99,11 +99,11 @@ func dropFrom(tx Txn, env Env, f *File, keep int64) (bool, error) {
 		return false, err
 	}
 	for _, ref := range refs {
-		holes, err := discard(tx, env, f.Inode, ref.index, ref.id)
+		r, err := discard(tx, env, f.Inode, ref.index, ref.id)
 		if err != nil {
 			return false, err
 		}
-		f.Holes -= holes
+		f.Holes -= r.Holes
 	}
 	last, err := lastBelow(tx, f.Inode, from)
 	if err != nil {

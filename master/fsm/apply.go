@@ -44,7 +44,9 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 			"entry %d of the log holds a command that this version of dfs does not support: use a newer dfs", index)
 	}
 	if cmd.GetReclaim() != nil {
-		defer f.orphans.time()()
+		defer f.orphans.time(&f.orphans.took)()
+	} else if cmd.GetPurge() != nil {
+		defer f.orphans.time(&f.orphans.purgeTook)()
 	}
 	t := f.begin(index)
 	var err error
@@ -91,7 +93,7 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	if cmd.GetLevel() != nil {
 		f.rules = nil
 	}
-	if err := t.commit(&f.orphans); err != nil || cmd.GetReclaim() == nil {
+	if err := t.commit(&f.orphans); err != nil || cmd.GetReclaim() == nil && cmd.GetPurge() == nil {
 		return res, err
 	}
 	return res, f.db.Write() // so that the measured time includes the write, for which other commands also wait
@@ -272,6 +274,9 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if h := cmd.GetHeader(); h != nil {
 		env.Caller, env.Session = CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession())
 	}
+	if t.hasSnapshots() {
+		env.CheckDir = t.checkDirLeaves
+	}
 	o := op{t: t, env: env, cmd: cmd}
 	switch c := cmd.GetOp().(type) {
 	case *dfsv1.Command_Create:
@@ -364,6 +369,9 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.setQuota(c.Quota)
 	case *dfsv1.Command_Level:
 		return o.raiseLevel(c.Level)
+	case *dfsv1.Command_TakeSnapshot, *dfsv1.Command_DeleteSnapshot, *dfsv1.Command_RenameSnapshot, *dfsv1.Command_Purge,
+		*dfsv1.Command_AllowSnapshots, *dfsv1.Command_Schedule, *dfsv1.Command_Keep, *dfsv1.Command_Adopt:
+		return o.dispatchSnapshot()
 	}
 	return nil, dfserr.Errorf(dfserr.ErrFormat, "the log holds a command %T, which this version of dfs does not support: use a newer dfs",
 		cmd.GetOp())
@@ -380,6 +388,9 @@ func (o op) chunkEnv() chunks.Env {
 	env := chunks.Env{Now: o.env.Now, Index: o.env.Index}
 	if o.t.rules.serverIndex {
 		env.MaxDeleted = maxDeletedChunks
+	}
+	if o.t.hasSnapshots() {
+		env.MaxDeleted = maxKeptChunks
 	}
 	return env
 }
@@ -630,17 +641,22 @@ func (o op) truncateFile(f *chunks.File, length int64) (more bool, dropped int64
 		return false, 0, err
 	}
 	if chunked {
+		o.t.keepTruncated(f.Inode, length>>f.ChunkSizeLog2)
 		o.recordTruncation(f.Inode)
 	}
 	after, err := o.t.ChunkTotals()
-	return more, after.Garbage - before.Garbage, err
+	return more, after.Garbage - before.Garbage + int64(len(o.t.ownerless)), err
 }
 
 // recordTruncation records that chunkservers may still serve bytes that the command has removed
-// from a file.
+// from a file. The removed chunks that snapshots need get new versions, so that the leader can
+// fence the old ones.
 func (o op) recordTruncation(id dfs.InodeID) {
 	o.t.truncated = id
-	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})
+	for _, chunk := range o.t.ownerless {
+		_, _ = chunks.Renew(o.t, o.chunkEnv(), chunk) // fail has kept any error, which stops the replica
+	}
+	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id), Ownerless: recastOrNil[uint64](o.t.ownerless)})
 }
 
 func (o op) setXattr(r *dfsv1.SetXattrRequest) (*dfsv1.Result, error) {

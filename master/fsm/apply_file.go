@@ -264,6 +264,10 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.RevertedTo != nil && o.t.hasSnapshots() {
+		rec.Lose(dfs.Index(r.GetRevertedTo()), o.env.Index)
+		o.t.SetChunk(id, rec)
+	}
 	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, nil
 }
 

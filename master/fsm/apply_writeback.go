@@ -47,6 +47,9 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	if o.t.rules.sums && o.t.nearQuota(id, n.Parent) {
 		return o.t.err
 	}
+	if o.t.hasSnapshots() && len(o.t.dirSnapshots(id).GetSnapshots()) > 0 { // the client would acknowledge an rmdir
+		return o.t.err
+	}
 	n.DelegatedTo, n.DelegationIndex = dfs.SessionID(h.GetSession()), o.env.Index
 	o.t.SetInode(id, n)
 	res.Names = uint64(o.env.Index)

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // cache is an LRU cache of decoded values, so that hot reads need neither a Badger lookup nor
@@ -58,10 +59,13 @@ type idKey struct {
 
 // asID parses a key that consists of one id.
 func asID(key []byte) (k idKey, ok bool) {
-	if len(key) != prefixLen+8 || key[0] != kindInode && key[0] != kindChunk && key[0] != kindSession && key[0] != kindLocks && key[0] != kindSums {
-		return idKey{}, false
+	if len(key) == prefixLen+8 {
+		switch key[0] {
+		case kindInode, kindChunk, kindSession, kindLocks, kindSums, kindSnapshot, kindDirSnaps:
+			return idKey{binary.BigEndian.Uint64(key[prefixLen:]), key[0]}, true
+		}
 	}
-	return idKey{binary.BigEndian.Uint64(key[prefixLen:]), key[0]}, true
+	return idKey{}, false
 }
 
 // find returns the entry of a key, or nil.
@@ -106,10 +110,11 @@ func (c *cache) shard(key []byte) *shard {
 // cached reports whether values of a key's kind are cached.
 func cached(key []byte) bool {
 	switch key[0] {
-	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks, kindSums:
+	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks, kindSums, kindSnapshot, kindDirSnaps:
 		return true
 	case kindSetting:
-		return string(key) == string(keyCounters) || string(key) == string(keyClock) || string(key) == string(keyCount)
+		return string(key) == string(keyCounters) || string(key) == string(keyClock) || string(key) == string(keyCount) ||
+			string(key) == string(keySnapshots)
 	}
 	return false
 }
@@ -201,7 +206,11 @@ func sizeOf(key []byte, value any) int64 {
 	case *namespace.Inode:
 		n += 256 + int64(len(v.Target)+len(v.Inline))
 	case *chunks.Record:
-		n += 144 + int64(8*len(v.Replicas)+len(v.Seed))
+		n += 144 + int64(8*len(v.Replicas)+len(v.Seed)+8*len(v.Pins))
+	case *dfsv1.DirectorySnapshots:
+		n += 128 + int64(8*len(v.GetSnapshots())+64*len(v.GetSchedules()))
+	case *dfsv1.SnapshotRecord:
+		n += 128 + int64(len(v.GetName()))
 	case *locks.Record:
 		n += 64 * int64(1+len(v.Flock)+len(v.Posix))
 	case nil:

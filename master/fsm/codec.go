@@ -26,23 +26,27 @@ type fileChunk dfs.ChunkID
 type xattrValue []byte
 
 // encode returns the stored form of a decoded value.
-func encode(v any) ([]byte, error) {
+func encode(v any) ([]byte, error) { return encodeSince(v, 0) }
+
+// encodeSince is encode that also dates the value of a d/, x/ or c/ key. Only sinceOf reads that
+// index.
+func encodeSince(v any, since dfs.Index) ([]byte, error) {
 	var m proto.Message
 	switch v := v.(type) {
 	case *namespace.Inode:
 		m = inodeProto(v)
 	case namespace.Dentry:
-		m = &dfsv1.Dentry{Inode: uint64(v.Inode), Type: v.Type}
+		m = &dfsv1.Dentry{Inode: uint64(v.Inode), Type: v.Type, Since: uint64(since)}
 	case *chunks.Record:
 		m = recordProto(v)
 	case fileChunk:
-		m = &dfsv1.ChunkRef{Chunk: uint64(v)}
+		m = &dfsv1.ChunkRef{Chunk: uint64(v), Since: uint64(since)}
 	case indexEntry:
 		return []byte{}, nil
 	case dirSums:
 		m = v.proto()
 	case xattrValue:
-		m = &dfsv1.Xattr{Value: v}
+		m = &dfsv1.Xattr{Value: v, Since: uint64(since)}
 	case namespace.Orphan:
 		m = &dfsv1.Orphan{
 			UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone, Linkable: uint64(v.Linkable),
@@ -63,6 +67,34 @@ func encode(v any) ([]byte, error) {
 		return nil, dfserr.Errorf(dfserr.ErrFormat, "encode %T: %v", v, err)
 	}
 	return b, nil
+}
+
+// sinceOf returns the index from which an i/, d/, x/ or c/ key has had a stored value.
+func sinceOf(key, value []byte) (dfs.Index, error) {
+	var since uint64
+	var err error
+	switch key[0] {
+	case kindInode:
+		var m dfsv1.Inode
+		err = proto.Unmarshal(value, &m)
+		since = m.GetVersion()
+	case kindDentry:
+		var m dfsv1.Dentry
+		err = proto.Unmarshal(value, &m)
+		since = m.GetSince()
+	case kindXattr:
+		var m dfsv1.Xattr
+		err = proto.Unmarshal(value, &m)
+		since = m.GetSince()
+	case kindFile:
+		var m dfsv1.ChunkRef
+		err = proto.Unmarshal(value, &m)
+		since = m.GetSince()
+	}
+	if err != nil {
+		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
+	}
+	return dfs.Index(since), nil
 }
 
 // decode reads the stored value of a key. The result shares nothing with value. Errors wrap
@@ -147,6 +179,16 @@ func decode(key, value []byte) (any, error) {
 		m = &dfsv1.DirectoryName{}
 	case key[0] == kindFurther:
 		m = &dfsv1.FurtherNames{}
+	case (key[0] == kindSnapshot || key[0] == kindDeleted) && len(key) == prefixLen+8:
+		m = &dfsv1.SnapshotRecord{}
+	case key[0] == kindDirSnaps:
+		m = &dfsv1.DirectorySnapshots{}
+	case key[0] == kindOld:
+		m = &dfsv1.OldValue{}
+	case key[0] == kindReference:
+		m = &dfsv1.OldValueReference{}
+	case string(key) == string(keySnapshots):
+		m = &dfsv1.SnapshotTotals{}
 	case string(key) == string(keyCount):
 		m = &dfsv1.CountRecord{}
 	case under(key, keyQuotas):
@@ -197,7 +239,7 @@ func decode(key, value []byte) (any, error) {
 func under(key, prefix []byte) bool { return len(key) > len(prefix) && bytes.HasPrefix(key, prefix) }
 
 func inodeProto(n *namespace.Inode) *dfsv1.Inode {
-	return &dfsv1.Inode{
+	m := &dfsv1.Inode{
 		Mode: n.Mode, Uid: n.UID, Gid: n.GID, Nlink: n.Nlink, Rdev: n.Rdev,
 		Length: n.Length, AtimeNs: n.Atime, MtimeNs: n.Mtime, CtimeNs: n.Ctime, BtimeNs: n.Btime,
 		SymlinkTarget: n.Target, ChunkSizeLog2: n.ChunkSizeLog2, Replication: n.Replication, InlineData: n.Inline,
@@ -206,6 +248,13 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
 		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded, Home: uint64(n.Home),
 	}
+	if n.Moves != nil {
+		m.PlacedAt = uint64(n.Moves.PlacedAt)
+		for _, r := range n.Moves.Left {
+			m.Left = append(m.Left, &dfsv1.SnapshotRange{Directory: uint64(r.Dir), First: uint64(r.First), Last: uint64(r.Last)})
+		}
+	}
+	return m
 }
 
 func inodeOf(m *dfsv1.Inode) *namespace.Inode {
@@ -217,8 +266,29 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
 		DelegatedTo: dfs.SessionID(m.GetBehindSession()), DelegationIndex: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
 		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
-		Home: dfs.InodeID(m.GetHome()),
+		Home: dfs.InodeID(m.GetHome()), Moves: movesOf(m),
 	}
+}
+
+func movesOf(m *dfsv1.Inode) *namespace.Moves {
+	if m.GetPlacedAt() == 0 {
+		return nil
+	}
+	moves := &namespace.Moves{PlacedAt: dfs.Index(m.GetPlacedAt())}
+	for _, r := range m.GetLeft() {
+		moves.Left = append(moves.Left, namespace.SnapshotRange{
+			Dir: dfs.InodeID(r.GetDirectory()), First: dfs.Index(r.GetFirst()), Last: dfs.Index(r.GetLast()),
+		})
+	}
+	return moves
+}
+
+// recastOrNil is dfs.Recast that allocates nothing for an empty list.
+func recastOrNil[To, From ~uint64](list []From) []To {
+	if len(list) == 0 {
+		return nil
+	}
+	return dfs.Recast[To](list)
 }
 
 func bytesOf(a namespace.ACL) []byte {
@@ -234,6 +304,7 @@ func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
 		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version),
 		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.NeedsActivation,
+		Pins: recastOrNil[uint64](r.Pins), Adoptable: uint64(r.Adoptable), LostAfter: uint64(r.LostAfter), LostBefore: uint64(r.LostBefore),
 	}
 }
 
@@ -246,6 +317,8 @@ func recordOf(m *dfsv1.ChunkRecord) *chunks.Record {
 		Joining: serverIDs(m.GetJoining()), Holes: m.GetHoles(),
 		Counted:         chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
 		NeedsActivation: m.GetUnsettled(),
+		Pins:            recastOrNil[dfs.Index](m.GetPins()), Adoptable: dfs.Index(m.GetAdoptable()),
+		LostAfter: dfs.Index(m.GetLostAfter()), LostBefore: dfs.Index(m.GetLostBefore()),
 	}
 }
 
@@ -312,12 +385,7 @@ func countersOf(m *dfsv1.Counters) counters {
 	}
 }
 
-func serverIDs(numbers []uint64) []dfs.ServerID {
-	if len(numbers) == 0 {
-		return nil
-	}
-	return dfs.Recast[dfs.ServerID](numbers)
-}
+func serverIDs(numbers []uint64) []dfs.ServerID { return recastOrNil[dfs.ServerID](numbers) }
 
 // nobody is the uid and gid of a request without a caller, which must not run as root.
 const nobody = 65534
@@ -379,5 +447,6 @@ func ConfigOf(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	return &dfsv1.ChunkConfig{
 		Chunk: uint64(id), Version: uint64(r.Version), Replicas: replicas, ChunkSize: 1 << r.ChunkSizeLog2, Replication: r.Replication,
 		Index: r.Index, Inode: uint64(r.Inode), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
+		Pins: recastOrNil[uint64](r.Pins), Ownerless: r.Inode == 0,
 	}
 }

@@ -125,7 +125,7 @@ func TestFormatOnDisk(t *testing.T) {
 	if string(want) != got.String() {
 		t.Errorf("the format has changed; now it is\n%s", got.String())
 	}
-	for _, key := range []string{"", "i", "y/12345678", "z/other", "z/server/"} {
+	for _, key := range []string{"", "i", "m/12345678", "z/other", "z/server/"} {
 		if v, err := decode([]byte(key), nil); err == nil {
 			t.Errorf("key %q decodes to %v", key, v)
 		}

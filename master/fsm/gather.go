@@ -44,6 +44,14 @@ func gather[K, V any](v *View, keys []K, compare func(a, b K) int, appendKey fun
 	}
 	slices.SortFunc(order, func(a, b int) int { return compare(keys[a], keys[b]) })
 	var key []byte
+	if v.past != nil {
+		for _, i := range order {
+			if value, _ := v.load(appendKey(nil, keys[i])); value != nil {
+				fn(i, value.(V))
+			}
+		}
+		return v.err
+	}
 	err := v.txn.ViewSorted(len(order), func(i int) []byte {
 		key = appendKey(key[:0], keys[order[i]])
 		return key

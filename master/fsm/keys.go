@@ -27,6 +27,11 @@ const (
 	kindSums       = 'q' // q/<directory>
 	kindDirName    = 'b' // b/<directory>
 	kindFurther    = 'p' // p/<file><directory>
+	kindSnapshot   = 'y' // y/<index>
+	kindDeleted    = 'j' // j/<index>
+	kindDirSnaps   = 'u' // u/<directory>
+	kindOld        = 'v' // v/<key> 0 <until>
+	kindReference  = 'w' // w/<index><v/ key>
 	kindSetting    = 'z' // z/…
 )
 
@@ -39,6 +44,7 @@ var (
 	keyUsed        = []byte("z/used")
 	keyServerIndex = []byte("z/index")
 	keyCount       = []byte("z/count")
+	keySnapshots   = []byte("z/snapshots")
 	keyQuotas      = []byte("z/quota/")
 	keyServers     = []byte("z/server/")
 	keyMasters     = []byte("z/master/")
@@ -101,6 +107,32 @@ func appendDirNameKey(b []byte, dir dfs.InodeID) []byte { return appendID(b, kin
 func appendFurtherKey(b []byte, file, dir dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(appendID(b, kindFurther, uint64(file)), uint64(dir))
 }
+
+func appendSnapshotKey(b []byte, s dfs.Index) []byte { return appendID(b, kindSnapshot, uint64(s)) }
+
+func appendDeletedKey(b []byte, s dfs.Index) []byte { return appendID(b, kindDeleted, uint64(s)) }
+
+func appendDirSnapsKey(b []byte, dir dfs.InodeID) []byte {
+	return appendID(b, kindDirSnaps, uint64(dir))
+}
+
+// appendOldKey appends the key of an old value. No name contains a zero byte, so old values sort by
+// their keys first, and then by until.
+func appendOldKey(b, key []byte, until dfs.Index) []byte {
+	return binary.BigEndian.AppendUint64(append(append(append(b, kindOld, '/'), key...), 0), uint64(until))
+}
+
+// splitOldKey is the inverse of appendOldKey.
+func splitOldKey(old []byte) (key []byte, until dfs.Index) {
+	return old[prefixLen : len(old)-9], dfs.Index(binary.BigEndian.Uint64(old[len(old)-8:]))
+}
+
+func appendReferenceKey(b []byte, s dfs.Index, old []byte) []byte {
+	return append(appendID(b, kindReference, uint64(s)), old...)
+}
+
+// inodeOfKey returns the inode to which an i/, d/, x/ or c/ key belongs.
+func inodeOfKey(key []byte) dfs.InodeID { return dfs.InodeID(binary.BigEndian.Uint64(key[prefixLen:])) }
 
 func appendQuotaKey(b []byte, dir dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, keyQuotas...), uint64(dir))

@@ -41,8 +41,10 @@ const (
 	LevelServerIndex = 12
 	// LevelQuotas added directory sums and quotas.
 	LevelQuotas = dfs.LevelQuotas
+	// LevelSnapshots added snapshots.
+	LevelSnapshots = dfs.LevelSnapshots
 	// Level is the highest apply level that this version supports.
-	Level = LevelQuotas
+	Level = LevelSnapshots
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -71,6 +73,7 @@ type rules struct {
 
 	serverIndex bool // changes of chunk records update the server index
 	sums        bool // commands update the directories' sums, and quotas limit them
+	snapshots   bool // there may be snapshots
 }
 
 func rulesOf(level uint32) rules {
@@ -82,7 +85,7 @@ func rulesOf(level uint32) rules {
 		writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
 		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
-		serverIndex: level >= LevelServerIndex, sums: level >= LevelQuotas,
+		serverIndex: level >= LevelServerIndex, sums: level >= LevelQuotas, snapshots: level >= LevelSnapshots,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()

@@ -14,10 +14,11 @@ import (
 type orphanList struct {
 	fresh []dfs.InodeID // not yet visible in views; owned by Raft's goroutine
 
-	mu   sync.Mutex
-	now  func() time.Time // guarded by mu; nil: collecting is off
-	ids  []dfs.InodeID    // guarded by mu
-	took time.Duration    // guarded by mu: duration of the last ReclaimCommand
+	mu        sync.Mutex
+	now       func() time.Time // guarded by mu; nil: collecting is off
+	ids       []dfs.InodeID    // guarded by mu
+	took      time.Duration    // guarded by mu: duration of the last ReclaimCommand
+	purgeTook time.Duration    // guarded by mu: duration of the last PurgeCommand
 }
 
 // collect picks the orphan records from a command's changes. That includes orphans whose deletion
@@ -47,8 +48,8 @@ func (l *orphanList) publish() {
 	l.fresh = l.fresh[:0]
 }
 
-// time starts to measure the duration of a ReclaimCommand. done ends the measurement.
-func (l *orphanList) time() (done func()) {
+// time starts to measure the duration of a command. done stores it in one of the list's fields.
+func (l *orphanList) time(field *time.Duration) (done func()) {
 	l.mu.Lock()
 	now := l.now
 	l.mu.Unlock()
@@ -60,7 +61,7 @@ func (l *orphanList) time() (done func()) {
 		took := now().Sub(began)
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.took = took
+		*field = took
 	}
 }
 
@@ -87,4 +88,11 @@ func (f *FSM) LastReclaimDuration() time.Duration {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()
 	return f.orphans.took
+}
+
+// LastPurgeDuration is LastReclaimDuration for the last PurgeCommand.
+func (f *FSM) LastPurgeDuration() time.Duration {
+	f.orphans.mu.Lock()
+	defer f.orphans.mu.Unlock()
+	return f.orphans.purgeTook
 }

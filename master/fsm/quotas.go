@@ -28,7 +28,7 @@ type quotaRules struct {
 
 func (t *txn) quotaRulesOf(cmd *dfsv1.Command) quotaRules {
 	switch c := cmd.GetOp().(type) {
-	case *dfsv1.Command_Create, *dfsv1.Command_Rename, *dfsv1.Command_Link, *dfsv1.Command_Batch, *dfsv1.Command_SetAttr:
+	case *dfsv1.Command_Create, *dfsv1.Command_Rename, *dfsv1.Command_Link, *dfsv1.Command_Batch, *dfsv1.Command_SetAttr, *dfsv1.Command_Adopt:
 		return quotaRules{true, true}
 	case *dfsv1.Command_CommitLength: // it may carry a rename
 		return quotaRules{limitsNames: true}
@@ -57,10 +57,14 @@ func (t *txn) awaitsWriteBack(cmd *dfsv1.Command, id dfs.InodeID) bool {
 
 // dispatchAndAccount runs a command, updates the sums and checks the quotas.
 func (t *txn) dispatchAndAccount(cmd *dfsv1.Command) (*dfsv1.Result, error) {
+	if t.rules.snapshots {
+		t.snapshots = t.snapshotTotals()
+	}
 	res, err := t.dispatch(cmd)
 	if err != nil || !t.rules.sums || len(t.held) > 0 || cmd.GetCountNames() != nil {
 		return res, err
 	}
+	t.recordMoves()
 	l := t.beginLedger(t.quotaRulesOf(cmd))
 	if err := l.account(); err != nil || !t.count().GetComplete() {
 		return res, err

@@ -31,6 +31,9 @@ type reader struct {
 	err   error    // first kv or decoding error
 	buf   []byte
 
+	past          *past                   // nil unless the reader shows a snapshot
+	holdersOfDirs map[dfs.InodeID]holders // remembers the results of holdersOfDir
+
 	track bool          // whether to fill seen
 	seen  []dfs.InodeID // inodes whose attributes or entries were read
 
@@ -75,6 +78,9 @@ func (r *reader) load(key []byte) (any, error) {
 
 // stored is load without the changes of the running command.
 func (r *reader) stored(key []byte) (any, error) {
+	if r.past != nil {
+		return r.loadPast(key)
+	}
 	keep := r.cache != nil && cached(key)
 	if keep {
 		if v, ok := r.cache.get(key, r.at); ok {

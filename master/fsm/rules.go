@@ -5,6 +5,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // This file holds the constants and functions on which the result of applying depends, in addition
@@ -28,6 +29,7 @@ const (
 	maxItems         = 4096    // inodes in a ReclaimCommand, items in a GarbageDoneCommand
 	maxIndexKeys     = 2048    // keys that one IndexChunksCommand adds, plus those of the last record
 	maxDeletedChunks = 512     // chunks that one truncation deletes in one command, with their keys in the server index
+	maxKeptChunks    = 64      // the same while there are snapshots, which add old values and pins
 	maxCountKeys     = 128     // keys that one CountNamesCommand changes, plus those of the last entry
 	maxCountBytes    = 1 << 16 // the same as a weight
 )
@@ -46,14 +48,30 @@ const (
 	delegationSpace = 512 << 20
 )
 
+// MaxSnapshots bounds the snapshots of one directory, and MaxSchedules its schedules.
+const (
+	MaxSnapshots = 1024
+	MaxSchedules = 16
+)
+
+// maxHolderDirs is how many directories with names of one file are always searched for snapshots.
+const maxHolderDirs = 64
+
 // weight is the size of a change for the limits on the bytes that a command writes.
 func weight(key []byte, value any) int64 {
 	n := int64(176 + len(key))
 	switch v := value.(type) {
 	case *namespace.Inode:
 		n += 256 + int64(len(v.Target)+len(v.Inline)+len(v.ACL)+len(v.DefaultACL))
+		if v.Moves != nil {
+			n += 32 * int64(len(v.Moves.Left))
+		}
 	case *chunks.Record:
-		n += 144 + int64(8*len(v.Replicas)+len(v.Seed))
+		n += 144 + int64(8*len(v.Replicas)+len(v.Seed)+8*len(v.Pins))
+	case *dfsv1.OldValue:
+		n += 96 + int64(len(v.GetValue()))
+	case *dfsv1.SnapshotRecord:
+		n += 96 + int64(len(v.GetName())+len(v.GetPurged()))
 	case *locks.Record:
 		n += 64 * int64(1+len(v.Flock)+len(v.Posix))
 	case nil:

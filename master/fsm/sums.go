@@ -152,6 +152,9 @@ func (v *View) Summary(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, *dfs
 	if err := namespace.Check(c, id, &n, namespace.Read|namespace.Exec); err != nil {
 		return 0, nil, err
 	}
+	if v.past != nil { // a snapshot has no sums, so the client walks
+		return id, &dfsv1.SummaryReply{}, nil
+	}
 	s, counted := v.sums(id), v.count().GetComplete()
 	reply := &dfsv1.SummaryReply{Quota: s.quota(counted)}
 	// With further names, some files of the tree may have their homes outside it.

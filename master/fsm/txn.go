@@ -69,6 +69,9 @@ type txn struct {
 	newChunks    []dfs.ChunkID // chunks that it added
 	unlinkedDirs []uint64      // for Result.Unnames
 	ledger       ledger        // reused by each command
+
+	snapshots *dfsv1.SnapshotTotals // as of before the command; nil if the cluster has never used snapshots
+	ownerless []dfs.ChunkID         // chunks that lost their owner in the command, and that snapshots need
 }
 
 // begin starts the command of an index.
@@ -83,6 +86,7 @@ func (f *FSM) begin(index dfs.Index) *txn {
 	t.dirty.reset()
 	t.track, t.seen, t.truncated, t.newChunks = true, t.seen[:0], 0, nil
 	t.checkHeld, t.requester, t.held, t.unlinkedDirs = false, 0, nil, nil
+	t.snapshots, t.ownerless, t.holdersOfDirs = nil, nil, nil
 	return t
 }
 
@@ -103,7 +107,7 @@ func (c *changes) inodes(list []dfs.InodeID) []dfs.InodeID {
 // discard forgets the changes.
 func (t *txn) discard() {
 	t.dirty.reset()
-	t.truncated, t.newChunks = 0, nil
+	t.truncated, t.newChunks, t.ownerless = 0, nil, nil
 }
 
 // stage hands the changes to kv. It returns ErrTooBig if they exceed the limit for one index.
@@ -117,7 +121,7 @@ func (t *txn) stage() error {
 			}
 			continue
 		}
-		value, err := encode(c.value)
+		value, err := encodeSince(c.value, t.since())
 		if err != nil {
 			return err
 		}
@@ -140,33 +144,39 @@ func (t *txn) commit(orphans *orphanList) error {
 }
 
 func (t *txn) SetInode(id dfs.InodeID, n namespace.Inode) {
+	if t.snapshots != nil {
+		t.beforeInodeChange(id, &n)
+	}
 	t.buf = appendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &n)
 }
 
 func (t *txn) DeleteInode(id dfs.InodeID) {
+	if t.snapshots != nil {
+		t.beforeInodeChange(id, nil)
+	}
 	t.buf = appendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }
 
 func (t *txn) SetDentry(dir dfs.InodeID, name []byte, d namespace.Dentry) {
 	t.buf = appendDentryKey(t.buf[:0], dir, name)
-	t.dirty.set(t.buf, d)
+	t.setPreserving(t.buf, d)
 }
 
 func (t *txn) DeleteDentry(dir dfs.InodeID, name []byte) {
 	t.buf = appendDentryKey(t.buf[:0], dir, name)
-	t.dirty.set(t.buf, nil)
+	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetXattr(id dfs.InodeID, name, value []byte) {
 	t.buf = appendXattrKey(t.buf[:0], id, name)
-	t.dirty.set(t.buf, xattrValue(value))
+	t.setPreserving(t.buf, xattrValue(value))
 }
 
 func (t *txn) DeleteXattr(id dfs.InodeID, name []byte) {
 	t.buf = appendXattrKey(t.buf[:0], id, name)
-	t.dirty.set(t.buf, nil)
+	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetOrphan(id dfs.InodeID, o namespace.Orphan) {
@@ -191,6 +201,9 @@ func (t *txn) SetTotals(n namespace.Totals) {
 }
 
 func (t *txn) SetChunk(id dfs.ChunkID, r chunks.Record) {
+	if r.Inode == 0 {
+		t.noteOwnerless(id)
+	}
 	t.updateServerIndex(id, r.Replicas)
 	t.buf = appendChunkKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &r)
@@ -204,12 +217,12 @@ func (t *txn) DeleteChunk(id dfs.ChunkID) {
 
 func (t *txn) SetFileChunk(inode dfs.InodeID, index int64, id dfs.ChunkID) {
 	t.buf = appendFileKey(t.buf[:0], inode, index)
-	t.dirty.set(t.buf, fileChunk(id))
+	t.setPreserving(t.buf, fileChunk(id))
 }
 
 func (t *txn) DeleteFileChunk(inode dfs.InodeID, index int64) {
 	t.buf = appendFileKey(t.buf[:0], inode, index)
-	t.dirty.set(t.buf, nil)
+	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetGarbage(index dfs.Index, id dfs.ChunkID, g chunks.Garbage) {

@@ -70,7 +70,11 @@ func (v *View) checkDelegations(err error) error {
 }
 
 // Close ends the view. It must be called only once.
-func (v *View) Close() { v.txn.Close() }
+func (v *View) Close() {
+	if v.past == nil {
+		v.txn.Close()
+	}
+}
 
 // Resolve resolves a reference. Errors are those of namespace.Resolve.
 func (v *View) Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
@@ -214,7 +218,14 @@ func (v *View) appendConfig(out []*dfsv1.ChunkConfig, inode dfs.InodeID, id dfs.
 	if !ok {
 		return out, v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of inode %d has no record", id, inode))
 	}
-	return append(out, ConfigOf(id, &r)), nil
+	config := ConfigOf(id, &r)
+	if v.past != nil {
+		if r.Lost(v.past.index) {
+			return out, dfserr.Errorf(dfserr.ErrStateLost, "chunk %s of inode %d was reverted after the snapshot", id, inode)
+		}
+		config.Inode, config.AsOf = uint64(inode), uint64(v.past.index)
+	}
+	return append(out, config), nil
 }
 
 // LastConfig returns the configuration of a file's last chunk, nil when the file has none.
@@ -285,6 +296,13 @@ func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) err
 	return v.scanIDs([]byte{kindTruncation, '/'}, 0, func(id uint64, value any) bool {
 		return fn(dfs.Index(id), dfs.InodeID(value.(*dfsv1.Truncation).GetInode()))
 	})
+}
+
+// TruncatedOwnerless returns the chunks that the truncation at an index removed from its file and
+// that snapshots need. They have no garbage records, and their version is at least that index.
+func (v *View) TruncatedOwnerless(index dfs.Index) ([]dfs.ChunkID, error) {
+	t := record[*dfsv1.Truncation](v.load, appendTruncationKey(nil, index))
+	return recastOrNil[dfs.ChunkID](t.GetOwnerless()), v.err
 }
 
 // Sessions calls fn with all sessions, ascending, until it returns false.

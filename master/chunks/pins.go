@@ -1,0 +1,83 @@
+package chunks
+
+import (
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/planted"
+)
+
+// This file has the operations on chunks that snapshots need (docs/design/snapshots.md).
+
+// MaxPinsPerCommand bounds the pins in the records that one command rewrites, plus those of the
+// last record.
+const MaxPinsPerCommand = 1 << 16
+
+// Renew gives a chunk a new version with the same replicas, which fences its writers. Errors:
+// ErrNotExist.
+func Renew(tx Txn, env Env, id dfs.ChunkID) (Record, error) {
+	r, err := get(tx, id)
+	if err != nil {
+		return Record{}, err
+	}
+	r.Version, r.NeedsActivation = dfs.Version(env.Index), true
+	tx.SetChunk(id, r)
+	return r, nil
+}
+
+// Unpin removes a pin. An ownerless chunk is deleted with its last pin. Any other gets a new
+// version, because replicas release a pin only then. Errors: ErrNotExist.
+func Unpin(tx Txn, env Env, id dfs.ChunkID, pin dfs.Index) error {
+	r, err := get(tx, id)
+	if err != nil {
+		return err
+	}
+	r.Pins = slices.DeleteFunc(slices.Clone(r.Pins), func(p dfs.Index) bool { return p == pin })
+	if r.Inode == 0 && (len(r.Pins) == 0 || planted.Bug("a chunk goes with its first snapshot")) {
+		return destroy(tx, env, id, &r)
+	}
+	if r.Adoptable == pin {
+		r.Adoptable = 0
+	}
+	tx.SetChunk(id, r)
+	_, err = Renew(tx, env, id)
+	return err
+}
+
+// Lose records that the snapshots strictly between two indexes have lost their state of the chunk.
+func (r *Record) Lose(after, before dfs.Index) {
+	if r.LostBefore != 0 {
+		after = min(after, r.LostAfter)
+	}
+	r.LostAfter, r.LostBefore = after, max(before, r.LostBefore)
+}
+
+// Lost reports whether a snapshot has lost its state of the chunk.
+func (r *Record) Lost(snapshot dfs.Index) bool {
+	return r.LostAfter < snapshot && snapshot < r.LostBefore
+}
+
+// Adopt makes an ownerless chunk the new last chunk of a file, at the index that it had before. Its
+// data ends at the offset end of the file. The file must have no inline data and no open tail.
+// Errors: ErrNotExist.
+func Adopt(tx Txn, env Env, f *File, id dfs.ChunkID, end int64) (Record, error) {
+	r, err := get(tx, id)
+	if err != nil {
+		return Record{}, err
+	}
+	// Once the file covers the chunk's range, that range is a hole, which the chunk then fills.
+	if _, err := Grow(tx, f, end, 0); err != nil {
+		return Record{}, err
+	}
+	if f.Chunks == 0 {
+		f.Holes = f.Length
+	}
+	start := r.Index << r.ChunkSizeLog2
+	data := max(0, end-start-r.Holes)
+	r.Holes = min(f.ChunkSize(), f.Length-start) - data
+	f.Chunks, f.Holes = r.Index+1, f.Holes-data
+	r.Inode, r.Adoptable, r.Replication = f.Inode, 0, f.Replication
+	tx.SetChunk(id, r)
+	tx.SetFileChunk(f.Inode, r.Index, id)
+	return Renew(tx, env, id)
+}

@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A deleted snapshot's w/ keys are worked off in steps, like the contents of an orphan. No command
+// adds keys to a deleted snapshot, so each step resumes after the last key of the previous one.
+
+// purgeStep is a running PurgeCommand.
+type purgeStep struct {
+	op
+	limit    int           // how many keys it may change
+	unpinned []dfs.ChunkID // may repeat
+}
+
+// purge releases the old values of deleted snapshots until it reaches the command's limit. It takes
+// the oldest snapshot first.
+func (o op) purge(r *dfsv1.PurgeCommand) (*dfsv1.Result, error) {
+	p := purgeStep{op: o, limit: min(max(int(r.GetLimit()), 1), maxReclaimKeys)}
+	var inner error
+	err := o.t.scanSnapshots(kindDeleted, 0, func(s Snapshot) bool {
+		inner = p.purgeSnapshot(s)
+		return inner == nil && !p.full()
+	})
+	if err := cmp.Or(err, inner); err != nil {
+		return nil, err
+	}
+	res := &dfsv1.Result{More: o.t.snapshotTotals().GetDeleting() > 0}
+	slices.Sort(p.unpinned)
+	for _, id := range slices.Compact(p.unpinned) {
+		if rec, ok, _ := o.t.Chunk(id); ok {
+			res.Chunks = append(res.Chunks, ConfigOf(id, &rec))
+		}
+	}
+	return res, nil
+}
+
+func (p *purgeStep) full() bool {
+	return len(p.t.dirty.list) >= p.limit || p.t.dirty.bytes >= maxReclaimBytes
+}
+
+// purgeSnapshot works off a deleted snapshot's w/ keys, and deletes its record after the last.
+func (p *purgeStep) purgeSnapshot(s Snapshot) (err error) {
+	t, rest, done := p.t, proto.CloneOf(s.SnapshotRecord), true
+	t.references(s.Index, s.GetPurged(), func(oldKey []byte, first dfs.Index) bool {
+		if done = !p.full(); !done {
+			return false
+		}
+		rest.Purged = bytes.Clone(oldKey)
+		old := record[*dfsv1.OldValue](t.load, oldKey)
+		if old == nil {
+			err = dfserr.Errorf(dfserr.ErrCorrupt, "snapshot %d needs the old value %q, which does not exist", s.Index, oldKey)
+			return false
+		}
+		rest.RetainedBytes -= old.GetBytes()
+		t.dirty.set(appendReferenceKey(nil, s.Index, oldKey), nil)
+		if heir := t.previous(s.Dir(), first, s.Index); heir != 0 {
+			t.addReference(heir, oldKey, first, old.GetBytes())
+		} else {
+			err = p.release(oldKey, old)
+		}
+		return err == nil
+	})
+	if !done {
+		t.dirty.set(appendDeletedKey(nil, s.Index), rest)
+		return err
+	}
+	t.dirty.set(appendDeletedKey(nil, s.Index), nil)
+	t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) { totals.Deleting-- })
+	return err
+}
+
+// release drops one reference to an old value. The value and its pin go with the last.
+func (p *purgeStep) release(oldKey []byte, old *dfsv1.OldValue) error {
+	if old.GetReferences() > 1 {
+		old = proto.CloneOf(old)
+		old.References--
+		p.t.dirty.set(oldKey, old)
+		return nil
+	}
+	p.t.dirty.set(oldKey, nil)
+	if old.GetPin() == 0 {
+		return nil
+	}
+	key, _ := splitOldKey(oldKey)
+	id, err := pinnedChunk(key, old)
+	if err != nil {
+		return err
+	}
+	p.unpinned = append(p.unpinned, id)
+	return chunks.Unpin(p.t, p.chunkEnv(), id, dfs.Index(old.GetPin()))
+}
+
+// pinnedChunk returns the chunk that an old value of a c/ key names.
+func pinnedChunk(key []byte, old *dfsv1.OldValue) (dfs.ChunkID, error) {
+	v, err := decode(key, old.GetValue())
+	id, _ := v.(fileChunk)
+	return dfs.ChunkID(id), err
+}

@@ -1,0 +1,198 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// past is a backend that shows the i/, d/, x/ and c/ keys as they were when a snapshot was taken,
+// and all other keys as they are. A key outside the snapshot has either the value that it had then,
+// or none.
+type past struct {
+	present backend
+	index   dfs.Index
+	outside dfs.InodeID // the parent of the snapshot's directory, if paths must not lead there; else 0
+}
+
+// AsOf returns a view of a snapshot, which is valid until v is closed and needs no Close of its
+// own. Errors: those of Snapshot.
+//
+// Its methods that resolve references, list directories, or read inodes, extended attributes or a
+// file's chunks show the snapshot. A reference must start at an inode of the snapshot, and the
+// caller must have no Within. A path that leaves the snapshot, by ".." or by an absolute link,
+// fails with ErrNotExist. The length of a file with an open tail is a lower bound. The
+// configurations of a file's chunks have AsOf set, and reading them fails with ErrStateLost if a
+// revert has cost the snapshot that chunk.
+func (v *View) AsOf(index dfs.Index) (*View, error) {
+	s, err := v.Snapshot(index)
+	if err != nil {
+		return nil, err
+	}
+	view := &View{txn: v.txn, reader: v.pastReader(s)}
+	if s.Dir() != dfs.RootInode {
+		top, err := view.GetInode(s.Dir())
+		if err != nil {
+			return nil, err
+		}
+		view.past.outside = top.Parent
+	}
+	return view, nil
+}
+
+// pastReader returns a reader of a snapshot. It does not see the changes of a running command.
+func (r *reader) pastReader(s Snapshot) reader {
+	p := &past{present: r.kv, index: s.Index}
+	return reader{kv: p, past: p, cache: r.cache, at: r.at}
+}
+
+// preserved reports whether snapshots keep the old values of a key, or of the keys with a prefix.
+func preserved(key []byte) bool {
+	return key[0] == kindInode || key[0] == kindDentry || key[0] == kindXattr || key[0] == kindFile
+}
+
+// loadPast is reader.stored for a snapshot.
+func (r *reader) loadPast(key []byte) (any, error) {
+	p := r.past
+	present := reader{kv: p.present, cache: r.cache, at: r.at}
+	if key[0] == kindInode && p.outside != 0 && (inodeOfKey(key) == p.outside || inodeOfKey(key) == dfs.RootInode) {
+		return nil, dfserr.Errorf(dfserr.ErrNotExist, "the path leads out of the snapshot")
+	}
+	if !preserved(key) || key[0] == kindInode { // most inodes have not changed, and share the live tree's cache
+		v, err := present.stored(key)
+		if err != nil {
+			return nil, r.fail(err)
+		}
+		if n, _ := v.(*namespace.Inode); !preserved(key) || n != nil && n.Version <= p.index && n.DelegatedTo == 0 && n.Nlink > 0 {
+			return v, nil
+		}
+	}
+	// A snapshot's values never change, so the cache can hold them under keys that no command
+	// writes.
+	cacheKey, keep := append(appendSnapshotKey(nil, p.index), key...), r.cache != nil && cached(key)
+	if keep {
+		if v, ok := r.cache.get(cacheKey, r.at); ok {
+			return v, nil
+		}
+	}
+	value, ok, err := p.Get(key)
+	var v any
+	if ok {
+		v, err = decode(key, value)
+	}
+	if err != nil {
+		return nil, r.fail(err)
+	}
+	if n, ok := v.(*namespace.Inode); ok {
+		if n.DelegatedTo, n.DelegationIndex = 0, 0; n.Nlink == 0 {
+			v = nil
+		}
+	}
+	if keep {
+		r.cache.fill(cacheKey, v, r.at)
+	}
+	return v, nil
+}
+
+// Get returns the value that a key had in the snapshot.
+func (p *past) Get(key []byte) ([]byte, bool, error) {
+	value, ok, err := p.present.Get(key)
+	if err != nil || !preserved(key) {
+		return value, ok, err
+	}
+	if ok {
+		if since, err := sinceOf(key, value); err != nil || since <= p.index {
+			return value, err == nil, err
+		}
+	}
+	old, err := p.oldValue(key)
+	return old.GetValue(), old != nil, err
+}
+
+// oldValue returns the value that a key had in the snapshot if it has been replaced since, else
+// nil.
+func (p *past) oldValue(key []byte) (found *dfsv1.OldValue, err error) {
+	after := appendOldKey(nil, key, p.index)
+	iterErr := p.present.Iterate(after[:len(after)-8], after, func(oldKey, value []byte) bool {
+		found, err = p.decodeOld(oldKey, value)
+		return false
+	})
+	return found, cmp.Or(iterErr, err)
+}
+
+// decodeOld returns an old value, or nil if the key did not have it in the snapshot.
+func (p *past) decodeOld(oldKey, value []byte) (*dfsv1.OldValue, error) {
+	if _, until := splitOldKey(oldKey); until <= p.index {
+		return nil, nil
+	}
+	old := &dfsv1.OldValue{}
+	if err := proto.Unmarshal(value, old); err != nil {
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", oldKey, err)
+	}
+	if dfs.Index(old.GetSince()) > p.index {
+		return nil, nil
+	}
+	return old, nil
+}
+
+// oldValues yields the keys and values of the snapshot that have been replaced since, under the
+// rules of Iterate. It stores any error in err.
+func (p *past) oldValues(prefix, after []byte, err *error) iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		var from []byte
+		if after != nil {
+			from = appendOldKey(nil, after, 1<<64-1)
+		}
+		iterErr := p.present.Iterate(append([]byte{kindOld, '/'}, prefix...), from, func(oldKey, value []byte) bool {
+			var old *dfsv1.OldValue
+			if old, *err = p.decodeOld(oldKey, value); old == nil {
+				return *err == nil
+			}
+			key, _ := splitOldKey(oldKey)
+			return yield(key, old.GetValue())
+		})
+		*err = cmp.Or(*err, iterErr)
+	}
+}
+
+// Iterate merges the present values that the snapshot contains with its old ones. No key has both.
+func (p *past) Iterate(prefix, after []byte, fn func(key, value []byte) bool) error {
+	if !preserved(prefix) {
+		return p.present.Iterate(prefix, after, fn)
+	}
+	var oldErr, inner error
+	next, stop := iter.Pull2(p.oldValues(prefix, after, &oldErr))
+	defer stop()
+	oldKey, oldValue, pending := next()
+	wanted := true
+	// emitOld passes on the old values that sort before a key, or all if it is nil.
+	emitOld := func(before []byte) {
+		for wanted && pending && (before == nil || bytes.Compare(oldKey, before) < 0) {
+			if wanted = fn(oldKey, oldValue); wanted {
+				oldKey, oldValue, pending = next()
+			}
+		}
+		wanted = wanted && oldErr == nil
+	}
+	err := p.present.Iterate(prefix, after, func(key, value []byte) bool {
+		var since dfs.Index
+		if since, inner = sinceOf(key, value); inner != nil {
+			return false
+		}
+		if emitOld(key); wanted && since <= p.index {
+			wanted = fn(key, value)
+		}
+		return wanted
+	})
+	if err == nil && inner == nil {
+		emitOld(nil)
+	}
+	return cmp.Or(err, inner, oldErr)
+}
