@@ -21,6 +21,7 @@ const (
 // activateLocked starts an activation, or returns the one in progress.
 func (c *chunk) activateLocked() *flight {
 	if c.activating != nil {
+		c.gate.withdraw()
 		return c.activating
 	}
 	f := newFlight()
@@ -60,7 +61,7 @@ func (c *chunk) runActivation(f *flight) {
 			}
 			c.refuseQueuedLocked(outcome)
 		}
-		c.activating, f.err = nil, err
+		c.activating, c.gate.wanted, f.err = nil, false, err
 		c.mu.Unlock()
 		close(f.done)
 		c.processQueue(false, nil)
@@ -103,11 +104,7 @@ func (c *chunk) activate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.mu.Lock()
-		holds := c.end.holds
-		c.mu.Unlock()
-		grant, err := c.acquireLease(ctx)
-		grant.holds = holds
+		grant, err := c.requestLease(ctx)
 		if err != nil {
 			if errors.Is(err, dfserr.ErrNotPrimary) || errors.Is(err, dfserr.ErrNotExist) {
 				c.mu.Lock()
@@ -181,6 +178,7 @@ func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	c.leaseUntil, c.currentIn, c.minReplicas = g.until, period, g.minReplicas
 	c.touchedAt = c.srv.boot.Now()
 	c.end.update(g, c.touchedAt)
+	c.gate.update(g)
 	return true
 }
 
@@ -200,7 +198,7 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	long, done := c.interruptible(ctx)
 	defer done()
 	steps := []func(context.Context) error{a.prepareOthers, a.alignSelf, a.alignOthers}
-	if a.first = g.first && a.rep == nil && !a.needsSeedOrTrunc && c.hasQueuedWrite(); a.first {
+	if a.first = g.first && !g.readOnly && a.rep == nil && !a.needsSeedOrTrunc && c.hasQueuedWrite(); a.first {
 		steps = []func(context.Context) error{a.alignSelf} // no other replica can hold data yet
 	}
 	for _, step := range steps {
@@ -244,6 +242,7 @@ func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.linkAllLocked()
 	c.end.last = 0
 	c.end.update(g, c.touchedAt)
+	c.gate.update(g)
 	c.recordCommitted(a.rep, last)
 	c.dropWaitersLocked(a.kept, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s", c.id))
 	if c.tooFewReplicasLocked() {

@@ -47,7 +47,7 @@ func (a *activation) begin() error {
 	case err != nil:
 		return err
 	default:
-		if err := rep.SetVersion(cfg.version); err != nil {
+		if err := rep.SetVersion(cfg.version, cfg.pins...); err != nil {
 			return err
 		}
 		a.rep, a.state, a.own = rep, state, endOf(state)
@@ -199,6 +199,9 @@ func (a *activation) alignSelf(ctx context.Context) error {
 			return err
 		}
 		a.rep = c.replica()
+		if err := a.rep.SetVersion(a.cfg.version, a.cfg.pins...); err != nil { // a whole copy has brought the source's pins
+			return a.localError(err)
+		}
 		for i := range a.others {
 			a.others[i].ready = false
 		}
@@ -227,12 +230,12 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	c.setReplica(rep)
 	if len(cfg.seed) > 0 {
 		err = rep.Append(seedMutation(cfg, version))
-		if err == nil {
-			err = rep.SetVersion(cfg.version)
-		}
-		if err == nil {
-			err = rep.Sync() // the masters had the seed on stable storage, and drop it once the chunk is in use
-		}
+	}
+	if err == nil && (len(cfg.seed) > 0 || len(cfg.pins) > 0) {
+		err = rep.SetVersion(cfg.version, cfg.pins...)
+	}
+	if err == nil && len(cfg.seed) > 0 {
+		err = rep.Sync() // the masters had the seed on stable storage, and drop it once the chunk is in use
 	}
 	if err != nil {
 		return nil, store.State{}, err
@@ -244,7 +247,8 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 // seedMutation returns the chunk's first mutation, which stores its seed.
 func seedMutation(cfg *chunkConfig, version dfs.Version) *store.Mutation {
 	return &store.Mutation{
-		Kind: store.KindWrite, Version: version, Seq: 1, Len: int64(len(cfg.seed)), Data: [][]byte{cfg.seed}, CRCs: dfs.BlockCRCs(0, cfg.seed),
+		Kind: store.KindWrite, Version: version, Seq: 1, Seed: version != seedVersion,
+		Len: int64(len(cfg.seed)), Data: [][]byte{cfg.seed}, CRCs: dfs.BlockCRCs(0, cfg.seed),
 	}
 }
 

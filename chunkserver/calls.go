@@ -22,6 +22,8 @@ type grantReply struct {
 	appendFrom  int64  // lowest offset for an append
 	first       bool   // this is the chunk's first lease, so no replica holds data
 	holds       uint64 // fileEnd.holds when the request was sent
+	readOnly    bool   // the primary may order no mutation
+	writeHolds  uint64 // writeGate.holds when the request was sent
 }
 
 // askLeader makes one call to the leading master, and cancels it if the leader changes.
@@ -42,10 +44,10 @@ func askLeader[R any](ctx context.Context, s *Server, call func(context.Context,
 }
 
 // acquireLease asks for the write lease on a chunk, of which this server must be the primary.
-func (s *Server) acquireLease(ctx context.Context, id dfs.ChunkID) (grantReply, error) {
+func (s *Server) acquireLease(ctx context.Context, id dfs.ChunkID, forWrite bool) (grantReply, error) {
 	sentAt := s.boot.Now()
 	reply, err := askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.AcquireLeaseReply, error) {
-		return dfsv1.NewClusterClient(conn).AcquireLease(ctx, &dfsv1.AcquireLeaseRequest{Server: uint64(s.ID()), Chunk: uint64(id)})
+		return dfsv1.NewClusterClient(conn).AcquireLease(ctx, &dfsv1.AcquireLeaseRequest{Server: uint64(s.ID()), Chunk: uint64(id), ForWrite: forWrite})
 	})
 	if err != nil {
 		return grantReply{}, err
@@ -63,7 +65,7 @@ func (s *Server) parseGrant(reply *dfsv1.AcquireLeaseReply, sentAt boottime.Inst
 	lease := time.Duration(reply.GetLeaseMs()) * time.Millisecond
 	return grantReply{
 		cfg: cfg, until: sentAt.Add(lease - lease/16), minReplicas: int(reply.GetMinReplicas()),
-		noAppend: reply.GetNoAppend(), appendFrom: reply.GetAppendFrom(), first: reply.GetFirst(),
+		noAppend: reply.GetNoAppend(), appendFrom: reply.GetAppendFrom(), first: reply.GetFirst(), readOnly: reply.GetReadOnly(),
 	}, nil
 }
 

@@ -63,6 +63,7 @@ type chunk struct {
 	activating  *flight  // activation in progress
 	releasing   bool     // releaseLease is running
 	end         fileEnd
+	gate        writeGate
 
 	// State of a secondary.
 	resolving *flight        // configuration lookup in progress

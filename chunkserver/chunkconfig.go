@@ -19,6 +19,8 @@ type chunkConfig struct {
 	seed         []byte
 	truncLength  int64
 	truncVersion dfs.Version
+	pins         []dfs.Index
+	ownerless    bool // only snapshots need the chunk
 
 	wire *dfsv1.ChunkConfig // as received, for forwarding to peers
 }
@@ -28,7 +30,7 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	c := &chunkConfig{
 		chunk: dfs.ChunkID(w.GetChunk()), version: dfs.Version(w.GetVersion()), chunkSize: w.GetChunkSize(),
 		replication: int(w.GetReplication()), born: w.GetBorn(), seed: w.GetSeed(),
-		truncLength: w.GetCutLength(), truncVersion: dfs.Version(w.GetCutVersion()), wire: w,
+		truncLength: w.GetCutLength(), truncVersion: dfs.Version(w.GetCutVersion()), ownerless: w.GetOwnerless(), wire: w,
 	}
 	bad := func(format string, args ...any) (*chunkConfig, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "configuration of chunk "+c.chunk.String()+": "+format, args...)
@@ -42,6 +44,8 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 		return bad("a seed of %d bytes", len(c.seed))
 	case c.truncVersion != 0 && !dfs.CheckRange(c.truncLength, 0, c.chunkSize):
 		return bad("a truncation to %d", c.truncLength)
+	case slices.Contains(w.GetPins(), 0):
+		return bad("pin 0")
 	case len(w.GetReplicas()) == 0 || len(w.GetReplicas()) > 2*dfs.MaxReplication:
 		return bad("%d replicas", len(w.GetReplicas()))
 	}
@@ -52,7 +56,16 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 		}
 		c.replicas = append(c.replicas, id)
 	}
+	for _, pin := range w.GetPins() {
+		c.pins = append(c.pins, dfs.Index(pin))
+	}
 	return c, nil
+}
+
+// errOwnerless returns the error for a request that treats an ownerless chunk as part of a file. It
+// is what the caller would get if no snapshot had kept the chunk.
+func errOwnerless(id dfs.ChunkID) error {
+	return dfserr.Errorf(dfserr.ErrNotExist, "chunk %s exists only in snapshots", id)
 }
 
 // seedVersion is the version of the mutation that stores a seed. It is the same on every replica

@@ -31,11 +31,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 		}
 	}
 	if req.GetExact() {
-		v, err := c.primaryView(ctx, dfs.Version(req.GetVersion()))
-		if err == nil && req.GetHoldAppends() {
-			err = c.holdAppends(ctx, v)
-		}
-		if err != nil {
+		if err := c.makeExact(ctx, req); err != nil {
 			return nil, err
 		}
 	}
@@ -47,7 +43,44 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "stat of chunk %s version %d: this replica has version %d",
 			c.id, req.GetVersion(), state.GetVersion())
 	}
+	if req.GetAsOf() != 0 {
+		if state.Length, err = c.lengthAsOf(dfs.Index(req.GetAsOf())); err != nil {
+			return nil, err
+		}
+	}
 	return &dfsv1.ChunkStatReply{Replica: state}, nil
+}
+
+// makeExact makes this server the active primary, and carries out the holds of a Stat request. The
+// mutations below a snapshot's index are then committed: the master has waited for them before it
+// took the snapshot, or the activation has.
+func (c *chunk) makeExact(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
+	version := dfs.Version(req.GetVersion())
+	if req.GetHoldWrites() {
+		if err := c.holdWrites(ctx, version); err != nil || !req.GetHoldAppends() {
+			return err
+		}
+	}
+	v, err := c.primaryView(ctx, version)
+	switch {
+	case err != nil:
+		return err
+	case v.ownerless && req.GetAsOf() == 0:
+		return errOwnerless(c.id)
+	case req.GetHoldAppends():
+		return c.holdAppends(ctx, v)
+	}
+	return nil
+}
+
+// lengthAsOf returns the length of the local replica in a snapshot.
+func (c *chunk) lengthAsOf(asOf dfs.Index) (int64, error) {
+	rep, err := c.open()
+	if err != nil {
+		return 0, err
+	}
+	length, err := rep.LengthAsOf(asOf)
+	return length, c.reportIfCorrupt(err)
 }
 
 // maxVerifies bounds the concurrent on-demand verifications.
@@ -114,6 +147,9 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.TruncVersion), Discarded: rep.Discarded(),
 		Old: rep.Stale(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(),
 	}
+	for _, pin := range state.Pins {
+		out.Pins = append(out.Pins, uint64(pin))
+	}
 	// Only the primary knows the current commit point; secondaries learn it from the next mutation.
 	// A secondary reports the length of everything in its log.
 	if c.role == rolePrimary && c.ready {
@@ -161,6 +197,7 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) {
 	c.mu.Lock()
 	f := c.activating
+	c.gate.withdraw()
 	c.mu.Unlock()
 	if f != nil {
 		select {

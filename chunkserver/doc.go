@@ -42,6 +42,13 @@
 // known to be committed. It waits for those to commit, for which a secondary asks the primary
 // (CRAQ, Terrace and Freedman 2009 §3). It answers only if the log was not rolled back meanwhile.
 //
+// # Snapshots
+//
+// A snapshot is a Raft index, and its state of a chunk is the result of the mutations with a lower
+// version. A primary orders no mutation under a read-only lease (readonly.go), which lets the
+// master put a new version and a pin between a snapshot and the next mutation. Each replica logs
+// the pins when it adopts the version, and the store keeps their states.
+//
 // # Goroutines and lock order
 //
 // A goroutine must hold chunk.token to change the chunk's log. The holder may wait for a disk and,

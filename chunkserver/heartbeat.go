@@ -249,7 +249,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		req.Server, req.ClusterId, req.Addr, req.Rack = uint64(s.ID()), uint64(s.clusterID()), s.Addr(), s.cfg.Rack
 		req.Software, req.Incarnation, req.KeepsDeleted = s.cfg.Software, s.incarnation, true
 		req.Obeyed, req.Members = uint64(s.masterIndex.get()), s.members.list()
-		req.TakesChanges = true
+		req.TakesChanges, req.KeepsSnapshots = true, true
 	}
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())

@@ -66,16 +66,16 @@ func (gs *leaseGroups) depart(g *leaseGroup) {
 // replica. The request leaves after this call has begun, as the caller's serving period and
 // fileEnd.holds require. If the group's call does not grant the lease, acquireLease asks for it
 // alone, which also yields the reason.
-func (c *chunk) acquireLease(ctx context.Context) (grantReply, error) {
+func (c *chunk) acquireLease(ctx context.Context, forWrite bool) (grantReply, error) {
 	s, id := c.srv, c.id
-	if _, err := s.store().Replica(id); err == nil || !c.hasQueuedWrite() {
-		return s.acquireLease(ctx, id)
+	if _, err := s.store().Replica(id); err == nil || forWrite || !c.hasQueuedWrite() {
+		return s.acquireLease(ctx, id, forWrite)
 	}
 	g, first := s.leaseGroups.join(id)
 	if first {
 		if s.leaseGroups.depart(g); len(g.chunks) == 1 {
 			defer close(g.done)
-			return s.acquireLease(ctx, id)
+			return s.acquireLease(ctx, id, forWrite)
 		}
 		g.grants = s.acquireLeases(ctx, g.chunks)
 		close(g.done)
@@ -84,7 +84,7 @@ func (c *chunk) acquireLease(ctx context.Context) (grantReply, error) {
 	if grant, ok := g.grants[id]; ok {
 		return grant, nil
 	}
-	return s.acquireLease(ctx, id)
+	return s.acquireLease(ctx, id, forWrite)
 }
 
 // acquireLeases asks for the leases of several new chunks, and returns those that were granted. A

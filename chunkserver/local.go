@@ -49,7 +49,7 @@ func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.log
 // checks as Read, and the plan describes the log at that instant.
 func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	s := h.srv
-	if err := s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
+	if err := s.authorizeAsOf(ctx, dfs.ChunkID(req.GetChunk()), dfs.Index(req.GetAsOf()), req.GetPermit(), false); err != nil {
 		return nil, err
 	}
 	fdServer := s.fdServer.Load()
@@ -84,11 +84,12 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	}
 	defer s.chunks.release(c)
 	var plan *store.Plan
-	length, err := c.readCommitted(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+	want := readState{dfs.Version(req.GetVersion()), dfs.Index(req.GetAsOf())}
+	length, err := c.readCommitted(ctx, want, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		if !req.GetWithoutLog() && !rep.CanOpenDirect() {
 			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk does not support local reads", req.GetChunk())
 		}
-		if plan, err = rep.Plan(off, n); err != nil {
+		if plan, err = rep.PlanAsOf(want.asOf, off, n); err != nil {
 			return seen, err
 		}
 		return plan.Seen, nil

@@ -104,7 +104,7 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	case err != nil:
 		return nil, err
 	default:
-		if err := rep.SetVersion(cfg.version); err != nil {
+		if err := rep.SetVersion(cfg.version, cfg.pins...); err != nil {
 			return nil, err
 		}
 		end := endOf(state)
@@ -182,7 +182,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 		return nil, err
 	}
 	rep := c.replica()
-	if err := rep.SetVersion(cfg.version); err != nil { // a whole copy may carry a lower version
+	if err := rep.SetVersion(cfg.version, cfg.pins...); err != nil { // a whole copy may carry a lower version
 		return nil, err
 	}
 	state, err := rep.State()

@@ -14,12 +14,20 @@ import (
 // This file checks the permits and sealed configurations that a master has signed and that clients
 // and peers present (docs/design/security.md).
 
-// authorizeClient returns an error if the calling client may not read, or write, a chunk. Only a
-// client that is limited to certain users needs a permit.
+// authorizeClient returns an error if the calling client may not read, or write, a live chunk.
 func (s *Server) authorizeClient(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
+	return s.authorizeAsOf(ctx, chunk, 0, permit, write)
+}
+
+// authorizeAsOf returns an error if the calling client may not use a chunk in snapshot asOf, or the
+// live chunk if that is 0. Only a client that is limited to certain users needs a permit.
+func (s *Server) authorizeAsOf(ctx context.Context, chunk dfs.ChunkID, asOf dfs.Index, permit []byte, write bool) error {
 	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	if !v.Limited() {
 		return nil
+	}
+	if auth.PermitAsOf(permit) != asOf {
+		return dfserr.Errorf(dfserr.ErrNoPermit, "%s uses chunk %s with a permit for another state of it", v.Member, chunk)
 	}
 	keys, err := s.keys(ctx)
 	if err != nil {
@@ -90,8 +98,8 @@ func checkFromPrimary(ctx context.Context, cfg *chunkConfig) error {
 }
 
 // authorizeRead returns an error if the caller, a client or a chunkserver, may not read a chunk.
-func (s *Server) authorizeRead(ctx context.Context, id dfs.ChunkID, permit []byte) error {
-	if err := s.authorizeClient(ctx, id, permit, false); err != nil {
+func (s *Server) authorizeRead(ctx context.Context, id dfs.ChunkID, asOf dfs.Index, permit []byte) error {
+	if err := s.authorizeAsOf(ctx, id, asOf, permit, false); err != nil {
 		return err
 	}
 	return s.authorizePeer(ctx, id, nil)
@@ -117,8 +125,8 @@ func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byt
 // authorizeStat checks a Stat request. Any caller may send one without a chunk, as a ping. A
 // limited client may not request the expensive options, which are meant for masters.
 func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
-	if v, _ := rpc.Caller(ctx).(*auth.Peer); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not allowed to verify a replica or to pause appends", v.Member)
+	if v, _ := rpc.Caller(ctx).(*auth.Peer); v.Limited() && (req.GetVerify() || req.GetHoldAppends() || req.GetHoldWrites()) {
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not allowed to verify a replica or to pause writes", v.Member)
 	}
 	if req.GetChunk() == 0 {
 		return nil
@@ -126,5 +134,5 @@ func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest)
 	if from := callingServer(ctx); from != 0 {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s is not allowed to query the state of a replica", from)
 	}
-	return s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false)
+	return s.authorizeAsOf(ctx, dfs.ChunkID(req.GetChunk()), dfs.Index(req.GetAsOf()), req.GetPermit(), false)
 }

@@ -35,6 +35,12 @@ func (c *chunk) orderLocked(w *work) {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s version %d", c.id, h.GetVersion()))
 		return
 	}
+	// A frame that is refused below must not cost the master a commit.
+	stale := dfs.Version(h.GetVersion()) < c.cfg.version && !planted.Bug("a primary takes writes of old versions")
+	if c.gate.readOnly && !stale && !c.cfg.ownerless {
+		c.awaitWritableLocked(w)
+		return
+	}
 	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.end.needsRecheck(now, c.length) {
 		w.asked = true
 		c.activateLocked()
@@ -50,8 +56,12 @@ func (c *chunk) orderLocked(w *work) {
 	}
 	c.mu.Unlock()
 
-	if dfs.Version(h.GetVersion()) < cfg.version && !planted.Bug("a primary takes writes of old versions") {
+	if stale {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s version %d, which has version %d", c.id, h.GetVersion(), cfg.version))
+		return
+	}
+	if cfg.ownerless {
+		w.refuse(0, errOwnerless(c.id))
 		return
 	}
 	if tooFew {

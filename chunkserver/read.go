@@ -28,6 +28,13 @@ type view struct {
 	primary    bool
 	primaryID  dfs.ServerID
 	committed  dfs.Seq
+	ownerless  bool
+}
+
+// readState names the state of a chunk that a read wants.
+type readState struct {
+	version dfs.Version // the lowest acceptable version
+	asOf    dfs.Index   // the index of a snapshot; 0: the present
 }
 
 // viewValid reports whether the view's activation, serving period and lease are still current.
@@ -53,7 +60,7 @@ func (c *chunk) viewLocked(now boottime.Instant) (view, bool) {
 	if !ok {
 		return view{}, false
 	}
-	return view{c.rep, c.promised, c.activation, c.currentIn, c.role == rolePrimary, c.cfg.primary(), c.committed}, true
+	return view{c.rep, c.promised, c.activation, c.currentIn, c.role == rolePrimary, c.cfg.primary(), c.committed, c.cfg.ownerless}, true
 }
 
 // Read returns bytes of a chunk.
@@ -62,7 +69,8 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if !dfs.CheckRange(req.GetOffset(), req.GetLength(), dfs.MaxChunkSize) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "read of %d bytes at %d of chunk %016x", req.GetLength(), req.GetOffset(), req.GetChunk())
 	}
-	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
+	want := readState{dfs.Version(req.GetVersion()), dfs.Index(req.GetAsOf())}
+	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), want.asOf, req.GetPermit()); err != nil {
 		return err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -76,7 +84,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	for {
 		// Later frames start at block boundaries, so that the stored checksums can be reused.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
-		res, length, err := c.readFrame(stream.Context(), dfs.Version(req.GetVersion()), off, n)
+		res, length, err := c.readFrame(stream.Context(), want, off, n)
 		if err != nil {
 			return err
 		}
@@ -106,11 +114,11 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 
 // readFrame reads up to n bytes from a committed state of the chunk, and also returns the chunk's
 // committed length.
-func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64) (*store.ReadResult, int64, error) {
+func (c *chunk) readFrame(ctx context.Context, want readState, off, n int64) (*store.ReadResult, int64, error) {
 	var res *store.ReadResult
-	length, err := c.readCommitted(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+	length, err := c.readCommitted(ctx, want, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		res.Release()
-		if res, err = rep.ReadAt(off, n); err != nil {
+		if res, err = rep.ReadAsOf(want.asOf, off, n); err != nil {
 			return seen, err
 		}
 		return res.Seen, nil
@@ -125,11 +133,14 @@ func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64
 
 // readCommitted calls at, which examines n bytes from off, until it has seen a committed state. It
 // returns the chunk's length in that state.
-func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
+func (c *chunk) readCommitted(ctx context.Context, want readState, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
-		v, err := c.readable(ctx, version)
+		v, err := c.readable(ctx, want.version)
 		if err != nil {
 			return 0, err
+		}
+		if v.ownerless && want.asOf == 0 {
+			return 0, errOwnerless(c.id)
 		}
 		if v.primary { // the store must see every write acknowledged before this read as committed
 			if err := v.rep.SetCommitted(v.committed); err != nil {

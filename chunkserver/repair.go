@@ -35,8 +35,8 @@ func (c *chunk) repair(ctx context.Context) error {
 	if cfg == nil { // the role was revoked meanwhile
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 	}
-	err = v.rep.Repair(ctx, func(off, n int64) ([]byte, error) {
-		b, err := c.readFromPeers(ctx, cfg, off, n)
+	err = v.rep.Repair(ctx, func(asOf dfs.Index, off, n int64) ([]byte, error) {
+		b, err := c.readFromPeers(ctx, cfg, asOf, off, n)
 		if err == nil && !c.viewValid(v) { // the peer may have committed mutations that this log will never get
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 		}
@@ -50,16 +50,18 @@ func (c *chunk) repair(ctx context.Context) error {
 	return nil
 }
 
-// readFromPeers returns n bytes at off, all within one block, from the first other replica that has
-// them intact. If the chunk was truncated meanwhile, bytes beyond its end are zero.
-func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, off, n int64) ([]byte, error) {
+// readFromPeers returns n bytes at off, all within one block and as of an index, from the first
+// other replica that has them intact. If the chunk was truncated meanwhile, bytes beyond its end
+// are zero.
+func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, asOf dfs.Index, off, n int64) ([]byte, error) {
 	err := dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has no other replica", c.id)
 	for _, server := range cfg.replicas {
 		if server == c.srv.ID() {
 			continue
 		}
 		var b []byte
-		if b, err = c.srv.readBlock(ctx, server, cfg, off, n); err == nil {
+		req := &dfsv1.ReadRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), AsOf: uint64(asOf), Offset: off, Length: n}
+		if b, err = c.srv.readBlock(ctx, server, req); err == nil {
 			return append(b, make([]byte, n-int64(len(b)))...), nil
 		}
 	}
@@ -67,14 +69,15 @@ func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, off, n int6
 }
 
 // readBlock reads a part of one block from another server.
-func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, cfg *chunkConfig, off, n int64) ([]byte, error) {
+func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, req *dfsv1.ReadRequest) ([]byte, error) {
+	id, off, n := dfs.ChunkID(req.GetChunk()), req.GetOffset(), req.GetLength()
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.PeerTimeout)
 	defer cancel()
 	peer, err := s.dataPeer(server)
 	if err != nil {
 		return nil, err
 	}
-	stream, err := peer.Read(ctx, &dfsv1.ReadRequest{Chunk: uint64(cfg.chunk), Version: uint64(cfg.version), Offset: off, Length: n})
+	stream, err := peer.Read(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +89,7 @@ func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, cfg *chunkC
 	defer frame.Free()
 	b := slices.Clone(frame.Bytes())
 	if header.GetOffset() != off || int64(len(b)) > n || !slices.Equal(header.GetCrcs(), dfs.BlockCRCs(off, b)) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %d bytes at %d from server %s fail their checksum", cfg.chunk, len(b), off, server)
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %d bytes at %d from server %s fail their checksum", id, len(b), off, server)
 	}
 	return b, nil
 }

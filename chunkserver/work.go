@@ -22,11 +22,12 @@ type work struct {
 	ws     *writeStream         // where a client's frame came from
 	fs     *forwardStream       // where a predecessor's frame came from
 
-	window  *window // nil: this server created the frame
-	charged int64
-	holders atomic.Int32 // references to the payload; the last release frees it
-	tries   int          // activations that this frame has triggered
-	asked   bool         // this frame has made the primary ask the master whether the file ends here
+	window       *window // nil: this server created the frame
+	charged      int64
+	holders      atomic.Int32 // references to the payload; the last release frees it
+	tries        int          // activations that this frame has triggered
+	asked        bool         // this frame has made the primary ask the master whether the file ends here
+	askedToWrite int          // requests for a writable lease that this frame has triggered
 
 	arrived  arrival // set for a client's frame
 	mutation store.Mutation

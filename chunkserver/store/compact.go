@@ -36,6 +36,10 @@ func (st *openLog) compactIfWorthwhile() {
 	}
 }
 
+// releasedShare is the share of a log, as a divisor, that must be garbage for the release of a
+// pinned state to start a compaction. Whoever deletes a snapshot expects its space back.
+const releasedShare = 8
+
 // CompactIdle queues a compaction for each very fragmented replica that has not been written since
 // the previous call. It may wait for the disks.
 func (s *Store) CompactIdle() {
@@ -152,24 +156,28 @@ const (
 	catchUpEnough = 1 * dfs.MiB
 )
 
-// Compact rewrites the log without overwritten bytes, and merges the committed mutations into a
-// base. Reads and writes continue, except that writes wait while the last bytes are copied and
-// synced. The replica is durable afterwards. Compact returns ErrBusy if another compaction of the
-// replica is running or its log was replaced meanwhile, ErrNoSpace if both logs do not fit, and
-// ErrCorrupt if the log is corrupt.
+// Compact rewrites the log without the overwritten bytes that no pin needs, and merges the
+// committed mutations into a base. Reads and writes continue, except that writes wait while the
+// last bytes are copied and synced. The replica is durable afterwards. Compact returns ErrBusy if
+// another compaction of the replica is running or its log was replaced meanwhile, ErrNoSpace if
+// both logs do not fit, and ErrCorrupt if the log is corrupt.
 func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rewriteOptions{}) }
 
+// Fetch returns n bytes at off, all within one block, as another replica has them as of an index.
+// They must reflect all committed mutations below that index. Further mutations below it do no
+// harm: this log has them too, or will get them, and no snapshot lies between.
+type Fetch func(asOf dfs.Index, off, n int64) ([]byte, error)
+
 // Repair is like Compact, but replaces corrupt blocks with the bytes that fetch reads from another
-// replica. Those bytes must reflect all committed mutations. Later mutations in them do no harm,
-// because this log has them too, or will get them. Errors are those of Compact and fetch. Repair
-// also returns ErrCorrupt if the damage is outside the chunk's committed bytes.
-func (r *Replica) Repair(ctx context.Context, fetch func(off, n int64) ([]byte, error)) error {
+// replica. Errors are those of Compact and fetch. Repair also returns ErrCorrupt if the damage is
+// outside the chunk's committed bytes, or in a record header of a log with a pinned state.
+func (r *Replica) Repair(ctx context.Context, fetch Fetch) error {
 	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
 }
 
 // rewriteOptions control how rewrite builds a new log.
 type rewriteOptions struct {
-	fetch func(off, n int64) ([]byte, error) // set by Repair
+	fetch Fetch // set by Repair
 	// speculative also merges mutations that are not known to be committed yet; leaving them out
 	// would mean reading the log from its start. The rewrite fails with errUncommitted unless they
 	// have committed by its end.
@@ -288,10 +296,8 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 	if err := st.catchUp(b, src); err != nil {
 		return err
 	}
-	if st.x.version > b.x.version {
-		if err := b.add(&record{typ: recConfig, version: st.x.version, seq: b.x.lastSeq}, nil); err != nil {
-			return err
-		}
+	if err := b.configure(st.x.version, st.x.pins); err != nil {
+		return err
 	}
 	if b.x.end > durable {
 		if err := b.sync(); err != nil {
@@ -309,7 +315,7 @@ func (st *openLog) catchUp(b *builder, src *source) error {
 		defer tail.close()
 	}
 	st.mu.RLock()
-	changed, version := st.log != src.log || st.drops != src.drops, st.x.version
+	changed, version, pins := st.log != src.log || st.drops != src.drops, st.x.version, st.x.pins
 	st.mu.RUnlock()
 	if changed {
 		return dfserr.Errorf(dfserr.ErrBusy, "chunk %v: log was changed during compaction", st.r.id)
@@ -319,7 +325,7 @@ func (st *openLog) catchUp(b *builder, src *source) error {
 	}
 	// The replica's version has risen since the base was taken, and the tail has mutations of it.
 	if len(tail.tail) > 0 && tail.tail[len(tail.tail)-1].version > b.x.version {
-		if err := b.add(&record{typ: recConfig, version: version, seq: b.x.lastSeq}, nil); err != nil {
+		if err := b.configure(version, pins); err != nil {
 			return err
 		}
 	}

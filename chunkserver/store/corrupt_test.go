@@ -306,14 +306,14 @@ func TestRepair(t *testing.T) {
 		}))
 		wantErr(t, r.Verify(t.Context(), nil), dfserr.ErrCorrupt)
 		lost := errors.New("bad there, too")
-		err = r.Repair(t.Context(), func(int64, int64) ([]byte, error) { return nil, lost })
+		err = r.Repair(t.Context(), func(dfs.Index, int64, int64) ([]byte, error) { return nil, lost })
 		if err != nil && !errors.Is(err, lost) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		if got := state(t, r); got.Corrupt != (err != nil) || got.LastSeq != 30 {
 			t.Fatalf("seed %d: %v leaves %+v", seed, err, got)
 		}
-		must(t, r.Repair(t.Context(), func(off, n int64) ([]byte, error) {
+		must(t, r.Repair(t.Context(), func(_ dfs.Index, off, n int64) ([]byte, error) {
 			asked++
 			if off/dfs.BlockSize != (off+n-1)/dfs.BlockSize {
 				t.Errorf("asked for %d+%d", off, n)

@@ -49,6 +49,9 @@ type disk struct {
 	toLearn          ranking // logs for which it is not
 	toMove           ranking // logs to move to other disks
 
+	layoutMu sync.Mutex // held while the identity file is written
+	layout   int        // the version in the identity file; guarded by layoutMu
+
 	packs   *packs
 	latency latencies
 	syncs   meter.Histogram // latency of log syncs

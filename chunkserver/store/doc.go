@@ -16,6 +16,8 @@
 //   - If the server's disks hold several logs of a chunk, the newest wins (move.go).
 //   - A read returns the bytes as they were appended, or ErrCorrupt: the store verifies every byte
 //     that it reads from a disk.
+//   - A read as of a snapshot returns the result of exactly the mutations before the snapshot, or
+//     an error. Compactions, repairs and whole copies keep the states that have a pin (pins.go).
 //
 // Failure model: a disk may fail any operation, lose unsynced data in a power failure, and return
 // wrong bytes later. The first failed write or sync marks the disk as failed. It then accepts no

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -44,12 +45,15 @@ const (
 	recWrite    = recordType(KindWrite)
 	recZero     = recordType(KindZero)
 	recTruncate = recordType(KindTruncate)
-	recConfig   = recordType(4) // the replica's version became Version
-	recDrop     = recordType(5) // mutations after Seq are undone
-	recMark     = recordType(6) // carries only the synced mark
-	recBase     = recordType(7) // the state that compaction merged, first in a compacted log
-	recExtent   = recordType(8) // bytes of the chunk as of the base
-	recEnd      = recordType(9) // last in a stream, never in a file
+	recConfig   = recordType(4)  // the replica's version became Version
+	recDrop     = recordType(5)  // mutations after Seq are undone
+	recMark     = recordType(6)  // carries only the synced mark
+	recBase     = recordType(7)  // the state that compaction merged, first in a compacted log
+	recExtent   = recordType(8)  // bytes of the chunk as of the base
+	recEnd      = recordType(9)  // last in a stream, never in a file
+	recPins     = recordType(10) // like recConfig, and the payload replaces the pins
+	recLayer    = recordType(11) // begins a layer of the base
+	recHole     = recordType(12) // a range that reads as zero from this layer on
 )
 
 // mutation reports whether the record is a mutation of the chunk, numbered by its seq.
@@ -57,6 +61,12 @@ func (t recordType) mutation() bool { return t == recWrite || t == recZero || t 
 
 // hasData reports whether the payload is bytes of the chunk.
 func (t recordType) hasData() bool { return t == recWrite || t == recExtent }
+
+// hasState reports whether the payload is the store's own, with one checksum over all of it.
+func (t recordType) hasState() bool { return t == recBase || t == recPins }
+
+// inBase reports whether the record is part of what compaction has merged.
+func (t recordType) inBase() bool { return t == recExtent || t == recLayer || t == recHole }
 
 // fileHeader is the fixed start of a log file or, with the stream magic, of a copy in transit.
 type fileHeader struct {
@@ -131,20 +141,20 @@ func (h *fileHeader) seed() uint32 {
 
 // record is the decoded header of one record. payloadLen bytes of payload follow it in the log.
 type record struct {
-	typ          recordType
-	logOff       int64 // where the record begins in its file
-	synced       int64 // the log up to here was durable when the record was written
-	version      dfs.Version
-	seq          dfs.Seq
-	committed    dfs.Seq // known to be committed when the record was written
-	off, len     int64   // in the chunk
-	writer       uint64
-	request      uint64
-	truncVersion dfs.Version
-	prev         uint32 // crc of the record before, or of the file header
-	crc          uint32
-	payloadLen   int
-	crcs         []uint32 // of the payload's pieces
+	typ        recordType
+	logOff     int64 // where the record begins in its file
+	synced     int64 // the log up to here was durable when the record was written
+	version    dfs.Version
+	seq        dfs.Seq
+	committed  dfs.Seq // known to be committed when the record was written
+	off, len   int64   // in the chunk
+	writer     uint64
+	request    uint64
+	effective  dfs.Version // see firstVersion; in a base: index.newest, as index.storedNewest returns it
+	prev       uint32      // crc of the record before, or of the file header
+	crc        uint32
+	payloadLen int
+	crcs       []uint32 // of the payload's pieces
 }
 
 func (r *record) headerLen() int64 { return recordHeaderSize + 4*int64(len(r.crcs)) }
@@ -152,12 +162,25 @@ func (r *record) payloadAt() int64 { return r.logOff + r.headerLen() }
 func (r *record) end() int64       { return r.payloadAt() + int64(r.payloadLen) }
 func (r *record) rangeEnd() int64  { return r.off + r.len }
 
+// firstVersion returns the effective version of a mutation, or of the first mutation in a layer,
+// and 0 for other records. It decides which snapshots contain the mutation. It is lower than the
+// version for a truncation or seed that the master ordered before the primary could append it.
+func (r *record) firstVersion() dfs.Version {
+	switch {
+	case r.typ.mutation():
+		return cmp.Or(r.effective, r.version)
+	case r.typ == recLayer:
+		return r.effective
+	}
+	return 0
+}
+
 // wantPieces returns how many checksums the payload of a record has.
 func wantPieces(typ recordType, off, length int64) int {
 	switch {
 	case typ.hasData():
 		return dfs.BlockPieces(off, length)
-	case typ == recBase:
+	case typ.hasState():
 		return 1
 	}
 	return 0
@@ -172,7 +195,7 @@ func (r *record) encode(dst []byte, seed uint32) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(r.payloadLen))
 	for _, v := range [...]uint64{
 		uint64(r.logOff), uint64(r.synced), uint64(r.version), uint64(r.seq), uint64(r.committed),
-		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.truncVersion),
+		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.effective),
 	} {
 		dst = binary.LittleEndian.AppendUint64(dst, v)
 	}
@@ -218,7 +241,7 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	r.logOff, r.synced = int64(u64(16)), int64(u64(24))
 	r.version, r.seq, r.committed = dfs.Version(u64(32)), dfs.Seq(u64(40)), dfs.Seq(u64(48))
 	r.off, r.len = int64(u64(56)), int64(u64(64))
-	r.writer, r.request, r.truncVersion = u64(72), u64(80), dfs.Version(u64(88))
+	r.writer, r.request, r.effective = u64(72), u64(80), dfs.Version(u64(88))
 	r.prev = binary.LittleEndian.Uint32(b[96:])
 	if err := r.check(logOff, payloadLen, b[5:8], int(pieces)); err != nil {
 		return r, 0, err
@@ -239,15 +262,15 @@ func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces 
 	switch {
 	case r.logOff != logOff:
 		return fmt.Errorf("record says it is at %d", r.logOff)
-	case r.typ < recWrite || r.typ > recEnd || reserved[0]|reserved[1]|reserved[2] != 0:
+	case r.typ < recWrite || r.typ > recHole || reserved[0]|reserved[1]|reserved[2] != 0:
 		return fmt.Errorf("record has unknown type %d", r.typ)
 	case !dfs.CheckRange(r.off, r.len, dfs.MaxChunkSize):
 		return fmt.Errorf("record has range %d+%d", r.off, r.len)
 	case r.synced < 0 || r.synced > logOff:
 		return fmt.Errorf("record says that the log is synced up to %d", r.synced)
 	case r.typ.hasData() && (int64(payloadLen) != r.len || r.len < 1 || r.len > dfs.FrameSize),
-		r.typ == recBase && payloadLen > maxBasePayload,
-		!r.typ.hasData() && r.typ != recBase && payloadLen != 0,
+		r.typ.hasState() && payloadLen > maxBasePayload,
+		!r.typ.hasData() && !r.typ.hasState() && payloadLen != 0,
 		pieces != wantPieces(r.typ, r.off, r.len):
 		return fmt.Errorf("record of type %d has range %d+%d, %d bytes of payload and %d checksums", r.typ, r.off, r.len, payloadLen, pieces)
 	}
@@ -257,7 +280,7 @@ func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces 
 // verify checks the payload's pieces against the record's checksums; at names where in the chunk
 // the first bad piece begins.
 func (r *record) verify(payload []byte) (at int64, ok bool) {
-	if r.typ == recBase {
+	if r.typ.hasState() {
 		return 0, dfs.CRC(payload) == r.crcs[0]
 	}
 	off := r.off
@@ -277,6 +300,7 @@ type trailer struct {
 	footerLen  int64
 	chain      uint32 // crc of the last record
 	footerCRC  uint32
+	newest     dfs.Version // as index.storedNewest returns it
 	trailerCRC uint32
 }
 
@@ -287,7 +311,8 @@ func (t *trailer) encode(dst []byte, seed uint32) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(t.footerLen))
 	dst = binary.LittleEndian.AppendUint32(dst, t.chain)
 	dst = binary.LittleEndian.AppendUint32(dst, t.footerCRC)
-	dst = append(dst, make([]byte, 12)...)
+	dst = binary.LittleEndian.AppendUint64(dst, uint64(t.newest))
+	dst = append(dst, 0, 0, 0, 0)
 	t.trailerCRC = dfs.UpdateCRC(seed, dst[start:])
 	return binary.LittleEndian.AppendUint32(dst, t.trailerCRC)
 }
@@ -303,6 +328,7 @@ func decodeTrailer(b []byte, seed uint32, fileSize int64) (t trailer, ok bool) {
 	t.footerLen = int64(binary.LittleEndian.Uint64(b[16:]))
 	t.chain = binary.LittleEndian.Uint32(b[24:])
 	t.footerCRC = binary.LittleEndian.Uint32(b[28:])
+	t.newest = dfs.Version(binary.LittleEndian.Uint64(b[32:]))
 	if t.end < fileHeaderSize || t.footerLen < 0 || t.footerLen > maxFooter || fileSize < trailerSize ||
 		t.end > fileSize || t.end+t.footerLen != fileSize-trailerSize {
 		return t, false

@@ -108,8 +108,8 @@ func FuzzIdentity(f *testing.F) {
 	f.Add(Identity{1, 2, 3}.encode(packsLayout))
 	f.Add([]byte("dfs-chunkserver-disk 2\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		id, err := decodeIdentity(b)
-		if err == nil && !bytes.Equal(id.encode(filesLayout), b) && !bytes.Equal(id.encode(packsLayout), b) {
+		id, layout, err := decodeIdentity(b)
+		if err == nil && !bytes.Equal(id.encode(layout), b) {
 			t.Error("an identity decodes and encodes to something else")
 		}
 	})

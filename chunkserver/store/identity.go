@@ -20,10 +20,11 @@ const (
 )
 
 // Versions of a disk's layout. Version 1 has the identity file and chunks/<hh>/; version 2 adds
-// packs.
+// packs, and version 3 logs with pins and layers.
 const (
 	filesLayout = 1
 	packsLayout = 2
+	pinsLayout  = 3
 )
 
 // Identity names the cluster and server that own a disk. It is set when the disk is formatted.
@@ -46,18 +47,32 @@ func (id Identity) encode(layout int) []byte {
 
 // decodeIdentity accepts exactly what encode writes. It returns ErrFormat for a later layout
 // version, and ErrCorrupt for anything else.
-func decodeIdentity(b []byte) (Identity, error) {
-	var version int
-	var id Identity
-	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > packsLayout {
-		return Identity{}, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, packsLayout)
+func decodeIdentity(b []byte) (id Identity, version int, _ error) {
+	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > pinsLayout {
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, pinsLayout)
 	} else if err != nil {
-		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "cannot parse the identity file (%v)", err)
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrCorrupt, "cannot parse the identity file (%v)", err)
 	}
 	if version < filesLayout || !bytes.Equal(id.encode(version), b) {
-		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "identity file fails its checksum")
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrCorrupt, "identity file fails its checksum")
 	}
-	return id, nil
+	return id, version, nil
+}
+
+// requireLayout raises the disk's layout version durably, so that releases which do not support it
+// refuse the disk from now on.
+func (d *disk) requireLayout(version int) error {
+	d.layoutMu.Lock()
+	defer d.layoutMu.Unlock()
+	if err := d.failed(); err != nil || d.layout >= version {
+		return err
+	}
+	identity := Identity{Cluster: d.s.cluster, Server: d.s.server, Disk: d.id}
+	if err := vfs.WriteFile(d.FS, identityFile, identity.encode(version), 0o644); err != nil {
+		return d.classify("write "+identityFile, err)
+	}
+	d.layout = version
+	return nil
 }
 
 // Format makes an empty directory a disk of the store, durably: it lays out the directories and
@@ -142,31 +157,37 @@ func layOut(disk Disk) error {
 // newer program formatted it or it is a master's directory, ErrCorrupt when the file is damaged,
 // ErrPermission or ErrDiskFailed when it cannot be read; each names the directory and what to do.
 func ReadIdentity(disk Disk) (Identity, error) {
+	id, _, err := readIdentity(disk)
+	return id, err
+}
+
+// readIdentity is like ReadIdentity, and also returns the layout version.
+func readIdentity(disk Disk) (Identity, int, error) {
 	b, err := vfs.ReadFile(disk.FS, identityFile, 4*dfs.KiB)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return Identity{}, dfserr.Errorf(dfserr.ErrNotExist, "disk %s has no identity file: mount it if it is a mount point, or format it", disk.Name)
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrNotExist, "disk %s has no identity file: mount it if it is a mount point, or format it", disk.Name)
 	case errors.Is(err, vfs.ErrTooLong):
-		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt,
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrCorrupt,
 			"disk %s: identity file is too long: restore it, or use an empty directory and let the cluster re-replicate the chunks",
 			disk.Name)
 	case err != nil:
-		return Identity{}, diskError(disk, "read identity of", err)
+		return Identity{}, 0, diskError(disk, "read identity of", err)
 	case bytes.HasPrefix(b, []byte(masterIdentity)):
-		return Identity{}, dfserr.Errorf(dfserr.ErrFormat,
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat,
 			"disk %s is a master's data directory and holds the cluster's metadata: use another directory", disk.Name)
 	}
-	id, err := decodeIdentity(b)
+	id, layout, err := decodeIdentity(b)
 	switch {
 	case errors.Is(err, dfserr.ErrFormat):
-		return id, dfserr.Errorf(dfserr.ErrFormat, "disk %s was written by a newer version of dfs (%v): upgrade, or use another directory",
+		return id, 0, dfserr.Errorf(dfserr.ErrFormat, "disk %s was written by a newer version of dfs (%v): upgrade, or use another directory",
 			disk.Name, err)
 	case err != nil:
-		return id, dfserr.Errorf(dfserr.ErrCorrupt,
+		return id, 0, dfserr.Errorf(dfserr.ErrCorrupt,
 			"disk %s: %v: restore it, or use an empty directory and let the cluster re-replicate the chunks",
 			disk.Name, err)
 	}
-	return id, nil
+	return id, layout, nil
 }
 
 // CheckWritable checks that an unformatted disk could be formatted and used. It creates only the

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -42,6 +43,11 @@ type index struct {
 	epochs          []Epoch
 	writers         *writerTable
 
+	newest   dfs.Version // the highest effective version of a mutation; 0 if there is none
+	pins     pinSet
+	pinned   []pinnedState // oldest first
+	retained int64         // the sum of their retained bytes
+
 	extents extentMap
 	pending []pendingMut // ascending by seq, all above committed
 	marks   []mark       // ascending in both fields
@@ -49,7 +55,7 @@ type index struct {
 	end          int64  // of the log: where the next record goes
 	chain        uint32 // crc of the last record, or of the file header
 	baseEnd      int64  // end of the base and its extents; of the file header when there is no base
-	baseExt      int    // number of extents in the base
+	baseExt      int    // number of extents and holes in the base
 	baseOverhead int64  // bytes of the base that are not bytes of the chunk
 
 	synced    int64 // the log before here is on stable storage
@@ -68,14 +74,18 @@ func newIndex(h *fileHeader) *index {
 }
 
 // apply adds a record, other than a base, to the index. The record must have been validated, or
-// come from the log.
+// come from the log. The caller of a pins record calls setPins.
 func (x *index) apply(r *record) {
 	switch {
-	case r.typ == recExtent:
-		x.extents.insert(extentOf(r))
-		x.baseEnd, x.baseExt, x.baseOverhead = r.end(), x.baseExt+1, x.baseOverhead+r.headerLen()
+	case r.typ.inBase():
+		x.applyInBase(r)
 	case r.typ == recConfig:
 		x.setVersion(r.version)
+	case r.typ == recPins:
+		x.setVersion(r.version)
+		if r.logOff == x.baseEnd { // a compaction would write it again
+			x.baseEnd, x.baseOverhead = r.end(), x.baseOverhead+r.end()-r.logOff
+		}
 	case r.typ.mutation():
 		x.applyMutation(r)
 	}
@@ -83,6 +93,39 @@ func (x *index) apply(r *record) {
 		x.dirtyEnd = r.end()
 	}
 	x.end, x.chain = r.end(), r.crc
+}
+
+// fitsBase reports whether a record of the base may come next.
+func (x *index) fitsBase(r *record) bool {
+	return x.lastSeq == x.baseSeq && (r.typ != recExtent || r.rangeEnd() <= x.length)
+}
+
+func (x *index) applyInBase(r *record) {
+	switch r.typ {
+	case recLayer:
+		x.beginChange(r.firstVersion(), r.logOff)
+		x.unmap(r.off, dfs.MaxChunkSize)
+		x.newest, x.length, x.committedLength = r.version, r.off, r.off
+	case recHole:
+		x.unmap(r.off, r.rangeEnd())
+		x.baseExt++
+	default:
+		x.put(r)
+		x.baseExt++
+	}
+	x.baseEnd, x.baseOverhead = r.end(), x.baseOverhead+r.headerLen()
+}
+
+// put maps the range of a record to its payload.
+func (x *index) put(r *record) {
+	x.retain(r.off, r.rangeEnd())
+	x.extents.insert(extentOf(r))
+}
+
+// unmap makes [off, end) read as zero.
+func (x *index) unmap(off, end int64) {
+	x.retain(off, end)
+	x.extents.remove(off, end)
 }
 
 func (x *index) applyMutation(r *record) {
@@ -94,19 +137,20 @@ func (x *index) applyMutation(r *record) {
 		x.marks = append(x.marks, mark{seq: x.lastSeq, off: r.logOff})
 	}
 	x.recordEpoch(r.version, r.seq)
-	x.lastSeq = r.seq
+	x.beginChange(r.firstVersion(), r.logOff)
+	x.lastSeq, x.newest = r.seq, max(x.newest, r.firstVersion())
 	p := pendingMut{seq: r.seq, off: r.off, end: r.rangeEnd()}
 	switch r.typ {
 	case recWrite:
-		x.extents.insert(extentOf(r))
+		x.put(r)
 		x.length = max(x.length, r.rangeEnd())
 	case recZero:
-		x.extents.remove(r.off, r.rangeEnd())
+		x.unmap(r.off, r.rangeEnd())
 	case recTruncate:
-		x.extents.remove(r.off, dfs.MaxChunkSize)
+		x.unmap(r.off, dfs.MaxChunkSize)
 		p.off, p.end = min(r.off, x.length), dfs.MaxChunkSize
 		x.length = r.off
-		x.truncVersion = max(x.truncVersion, r.truncVersion)
+		x.truncVersion = max(x.truncVersion, r.effective)
 	}
 	p.length = x.length
 	x.pending = append(x.pending, p)
@@ -165,6 +209,15 @@ func (x *index) lastMutationVersion() dfs.Version {
 	return 0
 }
 
+// storedNewest returns newest as a base or trailer stores it: 0 if it is the version of the last
+// mutation, which is also what earlier releases wrote there.
+func (x *index) storedNewest() dfs.Version {
+	if x.newest == x.lastMutationVersion() {
+		return 0
+	}
+	return x.newest
+}
+
 // setCommitted raises the committed seq, at most to the last one.
 func (x *index) setCommitted(seq dfs.Seq) {
 	if seq = min(seq, x.lastSeq); seq <= x.committed {
@@ -198,7 +251,7 @@ func (x *index) seen(off, n int64) Seen {
 
 // garbage returns how many bytes of the log compaction would save, roughly.
 func (x *index) garbage() int64 {
-	return x.end - fileHeaderSize - x.extents.live - x.baseOverhead
+	return x.end - fileHeaderSize - x.extents.live - x.retained - x.baseOverhead
 }
 
 // encodeState appends the chunk state that base records and footers share.
@@ -267,6 +320,7 @@ func (x *index) applyBase(r *record, payload []byte) error {
 	}
 	x.baseEnd, x.dirtyEnd, x.end, x.chain = r.end(), r.end(), r.end(), r.crc
 	x.baseOverhead = r.end() - r.logOff
+	x.newest = cmp.Or(r.effective, x.lastMutationVersion())
 	return nil
 }
 
@@ -304,6 +358,7 @@ func (x *index) encodeFooter() (payload []byte, ok bool) {
 			e.u32(c)
 		}
 	}
+	x.encodePinned(&e)
 	return e.b, len(e.b) <= maxFooter
 }
 
@@ -313,7 +368,7 @@ func decodeFooter(payload []byte, t *trailer) (*index, error) {
 	d := decoder{b: payload}
 	x := &index{end: t.end, chain: t.chain, synced: t.end, dirtyEnd: t.end}
 	x.decodeState(&d)
-	x.syncedSeq = x.lastSeq
+	x.syncedSeq, x.newest = x.lastSeq, cmp.Or(t.newest, x.lastMutationVersion())
 	x.baseEnd, x.baseExt, x.baseOverhead = int64(d.u64()), int(d.u64()&0xffffffff), int64(d.u64())
 	for range d.count(32, maxPending) {
 		p := pendingMut{seq: dfs.Seq(d.u64()), off: d.off(), end: d.off(), length: d.off()}
@@ -341,6 +396,7 @@ func decodeFooter(payload []byte, t *trailer) (*index, error) {
 		x.extents.insert(t)
 		last = t.end
 	}
+	x.decodePinned(&d)
 	return x, d.finish()
 }
 

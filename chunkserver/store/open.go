@@ -82,7 +82,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 
 // openDisk locks and checks one disk. Errors that wrap ErrDiskFailed are about the hardware.
 func (s *Store) openDisk(cfg Disk) (*disk, error) {
-	id, err := ReadIdentity(cfg)
+	id, layout, err := readIdentity(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s *Store) openDisk(cfg Disk) (*disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &disk{Disk: cfg, s: s, id: id.Disk, reserve: s.opts.Reserve, logger: s.logger, unlock: unlock, syncing: make(chan struct{}, 1)}
+	d := &disk{Disk: cfg, s: s, id: id.Disk, layout: layout, reserve: s.opts.Reserve, logger: s.logger, unlock: unlock, syncing: make(chan struct{}, 1)}
 	d.packs = newPacks(d)
 	if d.reserve == 0 {
 		capacity, _, err := cfg.FS.Usage()

@@ -274,7 +274,7 @@ func (w *packWriter) publish() error {
 // seal writes the tables and headers, and syncs the file. It reads them back, and returns
 // ErrCorrupt if the next start would not find all the logs.
 func (w *packWriter) seal(header, table []byte) error {
-	p, d, k := w.p, w.p.d, w.pack
+	d, k := w.p.d, w.pack
 	_, err := w.f.WriteVAt([][]byte{header, table}, 0)
 	if err == nil {
 		_, err = w.f.WriteVAt([][]byte{table, header}, w.at)
@@ -292,14 +292,7 @@ func (w *packWriter) seal(header, table []byte) error {
 	if err != nil || len(logs) != k.logs {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: %s has %d logs of %d (%v)", d.Name, w.name, len(logs), k.logs, err)
 	}
-	if p.exist {
-		return nil
-	}
-	// Releases that do not support packs must refuse the disk from now on.
-	identity := Identity{Cluster: d.s.cluster, Server: d.s.server, Disk: d.id}
-	err = vfs.WriteFile(d.FS, identityFile, identity.encode(packsLayout), 0o644)
-	p.exist = err == nil
-	return d.classify("write "+identityFile, err)
+	return d.requireLayout(packsLayout)
 }
 
 // idle reports whether the replica is live and unused, and no pack has an earlier log of it.

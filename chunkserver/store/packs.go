@@ -47,7 +47,6 @@ type packs struct {
 	needSync bool
 
 	// Owned by PackIdle.
-	exist       bool   // the disk has packs, and its identity file says so
 	cannotPunch bool   // the file system cannot punch holes, so wiping would free no space
 	last        uint64 // number of the last pack
 
@@ -236,7 +235,7 @@ func (p *packs) load() (list []*pack, err error) {
 			}
 			continue
 		}
-		p.exist, p.last = true, max(p.last, number)
+		p.last = max(p.last, number)
 		if k, err := p.loadPack(name, number); err == nil {
 			list = append(list, k)
 		} else if !errors.Is(err, dfserr.ErrCorrupt) {

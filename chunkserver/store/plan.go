@@ -38,7 +38,10 @@ type PlanExtent struct {
 // Plan locates up to n bytes of the chunk at offset off, up to the chunk's length, with all
 // mutations in the log applied. It reads no data, so it returns the errors of ReadAt except for
 // checksum failures.
-func (r *Replica) Plan(off, n int64) (*Plan, error) {
+func (r *Replica) Plan(off, n int64) (*Plan, error) { return r.PlanAsOf(0, off, n) }
+
+// PlanAsOf is like Plan, for the state that ReadAsOf reads.
+func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
 	}
@@ -47,14 +50,13 @@ func (r *Replica) Plan(off, n int64) (*Plan, error) {
 		return nil, err
 	}
 	defer r.unpin()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if err := st.checkIntactLocked(); err != nil {
+	at, err := st.locate(asOf, off, n, nil)
+	if err != nil {
 		return nil, err
 	}
-	p := &Plan{Seen: st.x.seen(off, n), Log: st.log.head.nonce}
-	end := max(off, min(off+n, st.x.length))
-	extents := st.x.extents.overlapping(nil, off, end)
+	defer st.releaseLog(at.log)
+	p := &Plan{Seen: at.Seen, Log: at.log.head.nonce}
+	extents, end := at.extents, max(off, min(off+n, at.Length))
 	if len(extents) > MaxPlanExtents {
 		extents, end = extents[:MaxPlanExtents], extents[MaxPlanExtents].off
 	}

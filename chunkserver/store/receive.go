@@ -271,7 +271,7 @@ func (rc *Receiver) commitWhole() error {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %v: copy of version %d over mutations of version %d", rc.id, x.version, v)
 	}
 	if v := st.x.version; v > x.version {
-		if err := rc.b.add(&record{typ: recConfig, version: v, seq: x.lastSeq}, nil); err != nil {
+		if err := rc.b.configure(v, x.pins.with(st.x.pins)); err != nil {
 			return err
 		}
 	}

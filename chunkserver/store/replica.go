@@ -86,6 +86,8 @@ type openLog struct {
 	compactMu sync.Mutex // one compaction at a time; before all others
 	syncMu    sync.Mutex // one fsync at a time
 
+	past pastStates // its lock is never held together with another
+
 	appendMu sync.Mutex // one writer at a time
 	// Guarded by appendMu.
 	footer      bool   // the file has an index footer after x.end
@@ -428,7 +430,7 @@ func (st *openLog) writeFooterLocked() error {
 		return nil
 	}
 	t := trailer{
-		end: x.end, footerLen: int64(len(payload)), chain: x.chain,
+		end: x.end, footerLen: int64(len(payload)), chain: x.chain, newest: x.storedNewest(),
 		footerCRC: dfs.UpdateCRC(st.log.seed, payload),
 	}
 	if free, err := d.freeBeyond(d.reserved()); err != nil || free < t.footerLen {
@@ -523,7 +525,7 @@ func (r *Replica) State() (State, error) {
 	state := State{
 		Version: x.version, LastSeq: x.lastSeq, BaseSeq: x.baseSeq, Epochs: slices.Clone(x.epochs),
 		Committed: x.committed, Length: x.length, CommittedLength: x.committedLength, TruncVersion: x.truncVersion,
-		Synced: x.syncedSeq, DiskBytes: r.bytes.Load(), Disk: r.disk.Name,
+		Pins: slices.Clone(x.pins), Synced: x.syncedSeq, DiskBytes: r.bytes.Load(), Disk: r.disk.Name,
 	}
 	if st.corrupt != nil {
 		state.Corrupt, state.Structural, state.CorruptReason = true, st.structural, st.corrupt.Error()

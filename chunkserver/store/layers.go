@@ -1,0 +1,92 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+
+	"dfs/internal/dfs"
+)
+
+// layer is the merged result of consecutive mutations. Compaction and whole copies write one layer
+// for each pinned state and one for the present, so a byte that several states share is stored
+// once. To apply a layer to the state before it, set the length, unmap the holes, and then map the
+// extents.
+type layer struct {
+	first   dfs.Version // effective version of its first mutation; 0 in the first layer
+	last    dfs.Version // the highest effective version in it and the layers before it
+	length  int64       // of the chunk
+	holes   []dfs.Range // ascending; none in the first layer
+	extents extentMap
+}
+
+// layers merges a history that starts at the beginning of the log, up to mutation limit. It begins
+// a new layer wherever a pin separates two changes. The history must have passed replay, or be part
+// of an open log.
+func (l *logFile) layers(list []record, limit dfs.Seq, pins pinSet) ([]layer, error) {
+	out := make([]layer, 1)
+	for i := range list {
+		r, top := &list[i], &out[len(out)-1]
+		if r.typ.mutation() && r.seq > limit {
+			break
+		}
+		if first := r.firstVersion(); pins.between(top.last, first) {
+			out = append(out, layer{first: first, last: top.last, length: top.length})
+			top = &out[len(out)-1]
+		}
+		if r.typ != recBase {
+			top.apply(r)
+			continue
+		}
+		x, err := l.replay(list[i:i+1], noLimit)
+		if err != nil {
+			return nil, err
+		}
+		top.last, top.length = x.newest, x.length // the first layer record, if there is one, replaces both
+	}
+	out[0].holes = nil
+	for i := range out {
+		out[i].holes = mergeRanges(out[i].holes)
+	}
+	return out, nil
+}
+
+// apply merges a record into the layer.
+func (y *layer) apply(r *record) {
+	switch r.typ {
+	case recWrite, recExtent:
+		y.extents.insert(extentOf(r))
+		y.length = max(y.length, r.rangeEnd())
+	case recZero, recHole:
+		y.punch(r.off, r.rangeEnd())
+	case recTruncate, recLayer:
+		y.punch(r.off, y.length)
+		y.length = r.off
+	}
+	if r.typ == recLayer {
+		y.last = r.version
+	} else if r.typ.mutation() {
+		y.last = max(y.last, r.firstVersion())
+	}
+}
+
+// punch makes [off, end) a hole.
+func (y *layer) punch(off, end int64) {
+	if end = min(end, y.length); off < end {
+		y.extents.remove(off, end)
+		y.holes = append(y.holes, dfs.Range{Off: off, Len: end - off})
+	}
+}
+
+// mergeRanges sorts ranges in place, and joins those that overlap or touch.
+func mergeRanges(list []dfs.Range) []dfs.Range {
+	slices.SortFunc(list, func(a, b dfs.Range) int { return cmp.Compare(a.Off, b.Off) })
+	out := list[:0]
+	for _, r := range list {
+		if n := len(out); n > 0 && r.Off <= out[n-1].End() {
+			out[n-1].Len = max(out[n-1].End(), r.End()) - out[n-1].Off
+		} else {
+			out = append(out, r)
+		}
+	}
+	return out
+}
