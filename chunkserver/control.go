@@ -273,9 +273,15 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 // copyFrom durably replaces any local replica with a copy of the source's. The copy serves no
 // requests until a primary prepares it.
 func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte) (dfs.Seq, error) {
-	chunks := max(1, cfg.chunkSize/dfs.DefaultChunkSize) // the size in default-sized chunks
-	ctx, cancel := context.WithTimeout(ctx, copyFactor*c.srv.cfg.CopyTimeout*time.Duration(chunks))
+	// Each pinned state can make the replica larger by a chunk. The source reports the real size.
+	ctx, cancel := context.WithTimeout(ctx, c.srv.copyTimeout(cfg.chunkSize)*time.Duration(1+len(cfg.pins)))
 	defer cancel()
+	var sized func(int64)
+	if len(cfg.pins) > 0 {
+		expiry := time.AfterFunc(c.srv.copyTimeout(cfg.chunkSize), cancel)
+		defer expiry.Stop()
+		sized = func(bytes int64) { expiry.Reset(c.srv.copyTimeout(bytes)) }
+	}
 	if err := c.lock(ctx); err != nil {
 		return 0, err
 	}
@@ -296,7 +302,7 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s version %d: the replica here has version %d", c.id, cfg.version, state.Version)
 		}
 	}
-	rep, err := c.srv.fetch(ctx, c.id, pullRequest{source: source, version: cfg.version, whole: true, permit: permit})
+	rep, err := c.srv.fetch(ctx, c.id, pullRequest{source: source, version: cfg.version, whole: true, permit: permit, sized: sized})
 	if err != nil {
 		return 0, err
 	}
@@ -306,8 +312,13 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 }
 
 // copyFactor is the timeout of a background copy, as a multiple of CopyTimeout, for each
-// dfs.DefaultChunkSize of the chunk size.
+// dfs.DefaultChunkSize of its size.
 const copyFactor = 10
+
+// copyTimeout returns how long a background copy of the given size may take.
+func (s *Server) copyTimeout(bytes int64) time.Duration {
+	return copyFactor * s.cfg.CopyTimeout * time.Duration(max(1, bytes/dfs.DefaultChunkSize))
+}
 
 // DeleteReplicas removes replicas that the master no longer needs. With fence_only it only fences
 // them, and with keep_ms it marks them as garbage. It keeps a replica whose version is higher than

@@ -18,11 +18,12 @@ import (
 // pullRequest says what to copy from another replica's log.
 type pullRequest struct {
 	source  dfs.ServerID
-	version dfs.Version // the configuration that the copy is for
-	keep    dfs.Seq     // drop the local mutations after this one first
-	whole   bool        // replace the whole log instead
-	last    dfs.Seq     // the source's last seq, if known
-	permit  []byte      // the master's permit for a server that is not yet in the configuration
+	version dfs.Version       // the configuration that the copy is for
+	keep    dfs.Seq           // drop the local mutations after this one first
+	whole   bool              // replace the whole log instead
+	last    dfs.Seq           // the source's last seq, if known
+	permit  []byte            // the master's permit for a server that is not yet in the configuration
+	sized   func(bytes int64) // if set, it gets the size that the source announces
 }
 
 // pull makes the local log a copy of the source's. The caller holds the token. Its error is a
@@ -78,7 +79,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 	if err != nil {
 		return nil, err
 	}
-	recv, err := s.receiveLog(stream, id, p.whole)
+	recv, err := s.receiveLog(stream, id, p)
 	if err != nil {
 		if recv != nil {
 			recv.Abort()
@@ -100,7 +101,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 
 // receiveLog reads a stream of log bytes up to its end frame. If it returns a Receiver, even with
 // an error, the caller must commit or abort it.
-func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], id dfs.ChunkID, whole bool) (recv *store.Receiver, err error) {
+func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], id dfs.ChunkID, p pullRequest) (recv *store.Receiver, err error) {
 	header := new(dfsv1.LogHeader)
 	frame := rpc.Frame{Header: header}
 	for off := int64(0); ; {
@@ -111,7 +112,10 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 			return recv, err
 		}
 		if recv == nil {
-			if recv, err = s.store().Receive(id, store.ReceiveOptions{Whole: whole, Size: header.GetSizeBytes()}); err != nil {
+			if p.sized != nil {
+				p.sized(header.GetSizeBytes())
+			}
+			if recv, err = s.store().Receive(id, store.ReceiveOptions{Whole: p.whole, Size: header.GetSizeBytes()}); err != nil {
 				frame.Free()
 				return nil, s.localError(err)
 			}

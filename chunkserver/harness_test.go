@@ -64,6 +64,10 @@ type fakeMaster struct {
 
 	askAlways  bool // every reply asks for a chunk report
 	noPrefetch bool // it ignores prefetch, as earlier releases do
+
+	paused   bool   // a snapshot is being taken
+	heldBy   uint64 // the snapshot that holds the test chunk's present state; 0: none
+	forWrite int    // requests for a writable lease that were granted
 }
 
 // fakeRegistration is a chunkserver's heartbeat stream.
@@ -204,12 +208,23 @@ func (m *fakeMaster) AcquireLease(ctx context.Context, req *dfsv1.AcquireLeaseRe
 			return nil, dfserr.Errorf(dfserr.ErrNotPrimary, "chunk")
 		}
 		wait := time.Until(m.fences[req.GetChunk()])
+		if req.GetForWrite() && m.paused {
+			wait = max(wait, time.Millisecond)
+		}
 		if wait <= 0 {
+			if req.GetForWrite() {
+				m.forWrite++
+			}
+			if req.GetForWrite() && m.heldBy != 0 {
+				cfg = m.reconfigureLocked(cfg, cfg.GetReplicas())
+				cfg.Pins, m.heldBy = append(cfg.Pins, m.heldBy), 0
+			}
+			readOnly := m.paused || m.heldBy != 0
 			m.grants++
 			first := !m.leased[req.GetChunk()]
 			m.leased[req.GetChunk()] = true
 			m.mu.Unlock()
-			return &dfsv1.AcquireLeaseReply{Config: cfg, LeaseMs: 30_000, MinReplicas: m.minimum, First: first}, nil
+			return &dfsv1.AcquireLeaseReply{Config: cfg, LeaseMs: 30_000, MinReplicas: m.minimum, First: first, ReadOnly: readOnly}, nil
 		}
 		m.mu.Unlock()
 		select {
@@ -264,7 +279,7 @@ func (m *fakeMaster) reconfigureLocked(cfg *dfsv1.ChunkConfig, replicas []*dfsv1
 	m.version += 10
 	next := &dfsv1.ChunkConfig{
 		Chunk: cfg.GetChunk(), Version: m.version, Replicas: replicas, ChunkSize: cfg.GetChunkSize(), Replication: cfg.GetReplication(),
-		Born: cfg.GetBorn(), Seed: cfg.GetSeed(), CutLength: cfg.GetCutLength(), CutVersion: cfg.GetCutVersion(),
+		Born: cfg.GetBorn(), Seed: cfg.GetSeed(), CutLength: cfg.GetCutLength(), CutVersion: cfg.GetCutVersion(), Pins: slices.Clone(cfg.GetPins()),
 	}
 	m.chunks[cfg.GetChunk()] = next
 	for _, old := range cfg.GetReplicas() {

@@ -258,16 +258,25 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 	for range maxRereads {
 		now := c.srv.boot.Now()
 		c.mu.Lock()
-		if v, ok := c.viewLocked(now); ok && v.version >= version {
+		v, ok := c.viewLocked(now)
+		if ok && v.version >= version {
 			if v.primary {
 				c.touchedAt = now
 			}
 			c.mu.Unlock()
 			return v, nil
 		}
-		f := c.resolveLocked()
+		// The master changes the version without telling the primary, as when a file leaves the
+		// chunk to its snapshots. resolve would be content with the primary's lease.
+		behind := ok && v.primary
+		var f *flight
+		if behind {
+			f = c.activateLocked()
+		} else {
+			f = c.resolveLocked()
+		}
 		c.mu.Unlock()
-		if err := f.wait(ctx); err != nil {
+		if err := f.wait(ctx); err != nil && !(behind && errors.Is(err, dfserr.ErrNotPrimary)) {
 			return view{}, err
 		}
 	}

@@ -66,8 +66,15 @@ func (s *Store) CompactIdle() {
 
 // wantCompaction queues a background compaction, if the log's size is at least Options.CompactMin.
 func (r *Replica) wantCompaction(size int64) {
+	if size >= r.s.opts.CompactMin {
+		r.queueCompaction()
+	}
+}
+
+// queueCompaction queues a background compaction, whatever the log's size.
+func (r *Replica) queueCompaction() {
 	s := r.s
-	if s.opts.NoCompaction || size < s.opts.CompactMin {
+	if s.opts.NoCompaction {
 		return
 	}
 	s.mu.Lock()

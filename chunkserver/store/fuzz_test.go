@@ -67,6 +67,11 @@ func FuzzFooter(f *testing.F) {
 	x.apply(&record{typ: recTruncate, logOff: x.end, version: 3, seq: 2, off: 4_000})
 	payload, _ := x.encodeFooter()
 	f.Add(payload, x.end)
+	x.setPins(pinSet{4})
+	x.setVersion(5)
+	x.apply(&record{typ: recZero, logOff: x.end, version: 5, seq: 3, len: 100})
+	payload, _ = x.encodeFooter()
+	f.Add(payload, x.end)
 	f.Add([]byte{}, int64(64))
 	f.Fuzz(func(t *testing.T, b []byte, end int64) {
 		if len(b) > 1<<20 {

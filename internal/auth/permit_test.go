@@ -2,6 +2,7 @@ package auth_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -38,11 +39,34 @@ func TestInodePermits(t *testing.T) {
 		t.Errorf("%x after a restart, %x before", got, ws1)
 	}
 	for name, got := range map[string]uint64{
+		"a snapshot":     permits(t, authority).Inodes("ws1").InSnapshot(7, 100),
 		"another inode":  permits(t, authority).Inodes("ws1").Of(8),
 		"another member": permits(t, authority).Inodes("ws2").Of(7), "another cluster": permits(t, other).Inodes("ws1").Of(7),
 	} {
 		if got == ws1 {
 			t.Errorf("%s has the same permit", name)
+		}
+	}
+}
+
+// TestSnapshotPermits: a permit for a snapshot allows no write, and its index cannot be changed.
+func TestSnapshotPermits(t *testing.T) {
+	keys := permits(t, authority).ChunkKeys(1, time.Now())
+	live, past := keys[0].ChunkPermit("ws1", 7, false), keys[0].SnapshotPermit("ws1", 7, 100)
+	if err := auth.CheckChunk(keys, past, "ws1", 7, false); err != nil || auth.PermitAsOf(past) != 100 || auth.PermitAsOf(live) != 0 {
+		t.Errorf("%v; the permits are for %d and %d", err, auth.PermitAsOf(past), auth.PermitAsOf(live))
+	}
+	if auth.CheckChunk(keys, past, "ws1", 7, true) == nil {
+		t.Error("it allows a write")
+	}
+	for name, changed := range map[string][]byte{
+		"without its index":         past[:len(live)],
+		"with index 0":              slices.Concat(past[:len(live)], make([]byte, 8)),
+		"with another index":        slices.Concat(past[:len(past)-1], []byte{101}),
+		"a live one, with an index": slices.Concat(live, past[len(live):]),
+	} {
+		if auth.CheckChunk(keys, changed, "ws1", 7, false) == nil {
+			t.Errorf("%s: it counts", name)
 		}
 	}
 }
