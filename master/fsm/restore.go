@@ -25,6 +25,7 @@ type Found struct {
 	Joining     []dfs.ServerID // subset of Replicas that may lack acknowledged writes
 	Length      int64          // the chunk's length in bytes
 	Written     bool           // the chunk has been written at least once
+	WrittenAt dfs.Version // version of its last mutation
 	TruncatedAt dfs.Version    // version of the last truncation that the master ordered; 0: none
 	Stale       bool           // only stale replicas have the longest log
 }
@@ -55,6 +56,7 @@ type Restoration struct {
 
 	uid, gid uint32                 // the root directory's owner, which also owns lost+found
 	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
+	since dfs.Index // the date of new values: Index if the backup has snapshots, else 0
 }
 
 // UnknownChunk is a chunk that exists on chunkservers but not in the backup.
@@ -182,6 +184,7 @@ type truncatedFile struct {
 type restorer struct {
 	*Restoration
 	truncated map[dfs.InodeID]*truncatedFile
+	kept *changes // what snapshots need (restore_snapshots.go)
 	extra     []pair // new pairs to merge in, in key order
 	moved     []pair // pairs of uploads under their new inode numbers; merged in like extra
 	emit      func(key, value []byte) error
@@ -193,22 +196,29 @@ type pair struct{ key, value []byte }
 
 // State returns the pairs of the new state.
 func (r *Restoration) State(backup Pairs) (Pairs, error) {
-	truncated, err := r.findTruncations(backup)
+	truncated, snapshots, err := r.survey(backup)
 	if err != nil {
 		return nil, err
 	}
 	if r.uploads, err = r.findUploads(backup); err != nil {
 		return nil, err
 	}
-	extra, err := r.found()
+	kept, err := r.preserve(backup, snapshots, truncated)
 	if err != nil {
 		return nil, err
 	}
+	extra, foundErr := r.found()
+	old, err := newPairs(kept)
+	if err := cmp.Or(foundErr, err); err != nil {
+		return nil, err
+	}
+	extra = append(extra, old...)
+	sortPairs(extra)
 	return func(emit func(key, value []byte) error) error {
 		for _, c := range truncated {
 			c.chunks = 0
 		}
-		p := &restorer{Restoration: r, truncated: truncated, extra: extra, emit: emit}
+		p := &restorer{Restoration: r, truncated: truncated, kept: kept, extra: extra, emit: emit}
 		if err := backup(p.pair); err != nil {
 			return err
 		}
@@ -216,13 +226,17 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	}, nil
 }
 
-// findTruncations finds the root directory's owner, and the files that were truncated after the
+// survey finds the root directory's owner, the records of snapshots, and the files that were truncated after the
 // backup. Such a file ended in its first truncated chunk, and the truncation deleted all later
 // chunks.
-func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedFile, error) {
+func (r *Restoration) survey(backup Pairs) (map[dfs.InodeID]*truncatedFile, excerpt, error) {
+	var snapshots excerpt
 	truncated := map[dfs.InodeID]*truncatedFile{}
 	root := appendInodeKey(nil, dfs.RootInode)
 	err := backup(func(key, value []byte) error {
+		if describesSnapshots(key) {
+			snapshots.add(key, value)
+		}
 		if bytes.Equal(key, root) {
 			v, err := decode(key, value)
 			if n, ok := v.(*namespace.Inode); ok {
@@ -246,12 +260,12 @@ func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedF
 			return err
 		}
 		rec := v.(*chunks.Record)
-		if c := truncated[rec.Inode]; c == nil || rec.Index < c.last {
+		if c := truncated[rec.Inode]; rec.Inode != 0 && (c == nil || rec.Index < c.last) {
 			truncated[rec.Inode] = &truncatedFile{last: rec.Index, length: rec.Index<<rec.ChunkSizeLog2 + found.Length}
 		}
 		return nil
 	})
-	return truncated, err
+	return truncated, snapshots, err
 }
 
 // timeInNames is the layout of a time in the names of lost+found and of its files.
@@ -271,7 +285,7 @@ func (r *Restoration) found() ([]pair, error) {
 	var list []pair
 	var err error
 	add := func(key []byte, value any) {
-		b, encodeErr := encode(value)
+		b, encodeErr := encodeSince(value, r.since)
 		if err == nil {
 			err = encodeErr
 		}
@@ -305,7 +319,6 @@ func (r *Restoration) found() ([]pair, error) {
 			add(appendChunkKey(nil, c.ID), &rec)
 		}
 	}
-	slices.SortFunc(list, func(a, b pair) int { return bytes.Compare(a.key, b.key) })
 	return list, err
 }
 
@@ -367,11 +380,15 @@ func (p *restorer) pair(key, value []byte) error {
 	if recount && (key[0] == kindDirName || key[0] == kindFurther || bytes.Equal(key, keyCount)) {
 		return nil // it also changes lengths and names, so the leader counts them again
 	}
-	var changed any
+	changed, _ := p.kept.get(key)
 	switch key[0] {
 	case kindSession, kindNonce, kindReply, kindLocks, kindMark:
 		return nil // clients see their sessions as ended
-	case kindInode, kindFile, kindChunk, kindSetting, kindSums:
+	case kindFile:
+		if keep, err := p.fileChunk(key); err != nil || !keep {
+			return err
+		}
+	case kindInode, kindChunk, kindSetting, kindSums:
 		v, err := decode(key, value)
 		if err != nil {
 			return err
@@ -390,12 +407,13 @@ func (p *restorer) pair(key, value []byte) error {
 			if recount {
 				changed, keep = dirSums{limits: v.limits}, v.limits != nil
 			}
-		case fileChunk:
-			keep, err = p.fileChunk(key)
 		case *chunks.Record:
 			id, idErr := idAt(key, prefixLen)
 			if idErr != nil {
 				return idErr
+			}
+			if pinned, ok := changed.(*chunks.Record); ok {
+				v.Pins, changed = pinned.Pins, nil
 			}
 			keep, err = p.chunk(dfs.ChunkID(id), v)
 		case counters:
@@ -412,7 +430,7 @@ func (p *restorer) pair(key, value []byte) error {
 	if changed == nil {
 		return p.put(key, value)
 	}
-	b, err := encode(changed)
+	b, err := encodeSince(changed, p.since)
 	if err != nil {
 		return err
 	}
@@ -433,6 +451,7 @@ func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	}
 	if c := p.truncated[id]; c != nil {
 		p.shrunk += n.Length - c.length
+		n.Version = max(n.Version, p.since)
 		n.Length, n.Chunks, n.Holes = c.length, c.last+1, (c.last+1-c.chunks)<<n.ChunkSizeLog2
 	}
 }
@@ -455,16 +474,20 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 	return true, nil
 }
 
-// chunk adjusts a chunk's record, and reports whether the chunk still belongs to its file. A chunk
+// chunk adjusts a chunk's record, and reports whether a file or a snapshot still needs the chunk. A chunk
 // with no replicas found keeps its servers; their chunk reports will show that it is missing.
 func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
 	if c := p.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {
-			p.dropped++
-			return false, nil
+			if len(rec.Pins) == 0 {
+				p.dropped++
+				return false, nil
+			}
+			rec.Inode = 0
 		}
 		rec.Holes = 0
 	}
+	rec.Adoptable = 0 // a file may have adopted and overwritten it after the backup
 	if u, ok := p.uploads[rec.Inode]; ok {
 		rec.Inode = u.inode
 	}
@@ -508,6 +531,9 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 	slices.SortStableFunc(states, compare)
 	best := states[0]
 	f := Found{Length: best.GetLength(), Written: best.GetSeq() > 0, Stale: true}
+	if f.Written {
+		f.WrittenAt = dfs.Version(last(best)[0])
+	}
 	latest := uint64(0)
 	for _, s := range states {
 		latest = max(latest, s.GetVersion())

@@ -87,7 +87,7 @@ func isCacheable(err error) bool {
 	switch dfserr.Sentinel(err) {
 	case dfserr.ErrStaleVersion, dfserr.ErrNotPrimary, dfserr.ErrLeaseExpired, dfserr.ErrChunkFull, dfserr.ErrNotTail, dfserr.ErrInlineMoved,
 		dfserr.ErrNotLeader, dfserr.ErrSafeMode, dfserr.ErrLeaseHeld, dfserr.ErrBusy, dfserr.ErrNamesHeld, dfserr.ErrRefused, dfserr.ErrUnavailable,
-		dfserr.ErrTooFewReplicas, dfserr.ErrNoReplica, dfserr.ErrDiskFailed, dfserr.ErrCorrupt, dfserr.ErrNoPermit:
+		dfserr.ErrTooFewReplicas, dfserr.ErrNoReplica, dfserr.ErrDiskFailed, dfserr.ErrCorrupt, dfserr.ErrNoPermit, dfserr.ErrStateLost:
 		return false
 	}
 	return true

@@ -48,7 +48,7 @@ func (t *table) add(id dfs.ChunkID, f fsm.Found) error {
 	if f.Stale {
 		flags |= flagStale
 	}
-	t.pending.put(uint64(id-t.firsts[len(t.firsts)-1]), uint64(f.Length), uint64(f.TruncatedAt), flags)
+	t.pending.put(uint64(id-t.firsts[len(t.firsts)-1]), uint64(f.Length), uint64(f.WrittenAt), uint64(f.TruncatedAt), flags)
 	t.putServers(f.Replicas)
 	t.putServers(f.Joining)
 	if t.count++; t.count%rowsPerBlock == 0 {
@@ -108,8 +108,11 @@ func (t *table) load(n int) error {
 	t.loaded, t.ids, t.rows = n, t.ids[:0], t.rows[:0]
 	for len(data) > 0 {
 		t.ids = append(t.ids, t.firsts[n]+dfs.ChunkID(data.take()))
-		length, truncatedAt, flags := data.take(), data.take(), data.take()
-		f := fsm.Found{Length: int64(length), TruncatedAt: dfs.Version(truncatedAt), Written: flags&flagWritten != 0, Stale: flags&flagStale != 0}
+		length, writtenAt, truncatedAt, flags := data.take(), data.take(), data.take(), data.take()
+		f := fsm.Found{
+Length: int64(length), WrittenAt: dfs.Version(writtenAt), TruncatedAt: dfs.Version(truncatedAt),
+Written: flags&flagWritten != 0, Stale: flags&flagStale != 0,
+}
 		f.Replicas = t.takeServers(&data)
 		f.Joining = t.takeServers(&data)
 		t.rows = append(t.rows, f)

@@ -1,0 +1,131 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// snapshotCheck is one call of CheckSnapshots.
+type snapshotCheck struct {
+	*View
+	difference error
+}
+
+// CheckSnapshots checks the invariants of the records about snapshots (docs/format/metadata.md), and
+// returns ErrCorrupt for the first that does not hold. It needs memory for every old value, so it is
+// meant for tests.
+func (v *View) CheckSnapshots() error {
+	c := snapshotCheck{View: v}
+	c.checkPins(c.checkOldValues(c.checkRecords()))
+	return cmp.Or(v.err, c.difference)
+}
+
+func (c *snapshotCheck) found(format string, a ...any) {
+	c.difference = cmp.Or(c.difference, dfserr.Errorf(dfserr.ErrCorrupt, "the records of snapshots disagree: "+format, a...))
+}
+
+// checkRecords compares the directories' records and the totals with the snapshots. It returns the
+// bytes that each existing or deleted snapshot claims to retain.
+func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
+	retained, own, below := map[dfs.Index]int64{}, map[dfs.InodeID][]uint64{}, map[dfs.InodeID]int64{}
+	var snapshots, deleting, schedules int64
+	_ = c.scanSnapshots(kindSnapshot, 0, func(s Snapshot) bool {
+		snapshots++
+		retained[s.Index], own[s.Dir()] = s.GetRetainedBytes(), append(own[s.Dir()], uint64(s.Index))
+		return true
+	})
+	_ = c.scanSnapshots(kindDeleted, 0, func(s Snapshot) bool {
+		deleting++
+		retained[s.Index] = s.GetRetainedBytes()
+		return true
+	})
+	compare := func(dir dfs.InodeID) {
+		if d := c.dirSnapshots(dir); !slices.Equal(d.GetSnapshots(), own[dir]) || d.GetBelow() != below[dir] {
+			c.found("directory %d has {%v}, want the snapshots %v and %d below", dir, d, own[dir], below[dir])
+		}
+	}
+	for dir := range own {
+		if !c.isWithin(dir, dfs.RootInode) {
+			c.found("directory %d has snapshots and was removed", dir)
+		}
+		for at := range c.ancestors(dir) {
+			if at != dir {
+				below[at]++
+			}
+		}
+	}
+	for dir := range own {
+		for at := range c.ancestors(dir) {
+			compare(at)
+		}
+	}
+	_ = c.scanIDs([]byte{kindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
+		if n, _, _ := c.Inode(dfs.InodeID(dir)); !n.IsDir() {
+			c.found("inode %d has a record and is not a directory", dir)
+		}
+		compare(dfs.InodeID(dir))
+		schedules += int64(len(value.(*dfsv1.DirectorySnapshots).GetSchedules()))
+		return true
+	})
+	t := c.snapshotTotals()
+	if t.GetSnapshots() != snapshots || t.GetDirectories() != int64(len(own)) || t.GetDeleting() != deleting || t.GetSchedules() != schedules {
+		c.found("the totals are {%v}, want %d snapshots of %d directories, %d deleted, %d schedules", t, snapshots, len(own), deleting, schedules)
+	}
+	return retained
+}
+
+// checkOldValues compares the old values with their references, and returns the pins that they need.
+func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.ChunkID][]dfs.Index {
+	references := map[string]uint32{}
+	_ = c.scan([]byte{kindReference, '/'}, nil, func(suffix []byte, _ any) bool {
+		index, oldKey := dfs.Index(binary.BigEndian.Uint64(suffix)), suffix[8:]
+		old := record[*dfsv1.OldValue](c.load, oldKey)
+		if _, known := retained[index]; !known || old == nil {
+			c.found("snapshot %d refers to %q, and one of them does not exist", index, oldKey)
+		}
+		references[string(oldKey)]++
+		retained[index] -= old.GetBytes()
+		return true
+	})
+	for index, bytes := range retained {
+		if bytes != 0 {
+			c.found("snapshot %d claims %d bytes more than its old values have", index, bytes)
+		}
+	}
+	pins := map[dfs.ChunkID][]dfs.Index{}
+	prefix := []byte{kindOld, '/'}
+	_ = c.scan(prefix, nil, func(suffix []byte, value any) bool {
+		old, oldKey := value.(*dfsv1.OldValue), slices.Concat(prefix, suffix)
+		if n := references[string(oldKey)]; n == 0 || n != old.GetReferences() {
+			c.found("%q has %d references and counts %d", oldKey, n, old.GetReferences())
+		}
+		if key, _ := splitOldKey(oldKey); key[0] == kindFile {
+			id, err := pinnedChunk(key, old)
+			pins[id], c.difference = append(pins[id], dfs.Index(old.GetPin())), cmp.Or(c.difference, err)
+		}
+		return true
+	})
+	return pins
+}
+
+func (c *snapshotCheck) checkPins(pins map[dfs.ChunkID][]dfs.Index) {
+	_ = c.Chunks(0, func(id dfs.ChunkID, r *chunks.Record) bool {
+		if slices.Sort(pins[id]); !slices.Equal(r.Pins, pins[id]) || r.Inode == 0 && len(r.Pins) == 0 {
+			c.found("chunk %s of inode %d has the pins %v, want %v", id, r.Inode, r.Pins, pins[id])
+		}
+		if r.Adoptable != 0 && (r.Inode != 0 || !slices.Contains(r.Pins, r.Adoptable)) {
+			c.found("chunk %s of inode %d can be adopted from %d, and has the pins %v", id, r.Inode, r.Adoptable, r.Pins)
+		}
+		delete(pins, id)
+		return true
+	})
+	for id := range pins {
+		c.found("a snapshot needs chunk %s, which has no record", id)
+	}
+}
