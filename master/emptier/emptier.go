@@ -169,9 +169,10 @@ func (e *Emptier) warn(text, path string, args ...any) {
 // entry is a name in a directory, as it was when the job read it. The job's reads recall no
 // delegations, so a pass that finds no work disturbs no client.
 type entry struct {
-	name  string
-	id    dfs.InodeID
-	inode namespace.Inode
+	name      string
+	id        dfs.InodeID
+	inode     namespace.Inode
+	snapshots bool // it is a directory of which snapshots were taken
 }
 
 func (e *entry) protected() bool {
@@ -193,8 +194,17 @@ func (e *Emptier) directory(parent dfs.InodeID, name, path string) (_ entry, ok 
 		e.warn("trash is not emptied, because its path has a symbolic link or a file in place of a directory", path)
 		return entry{}, false, nil
 	}
-	n, err := v.GetInode(d.Inode)
-	return entry{name, d.Inode, n}, err == nil, err
+	found, err := readEntry(v, name, d.Inode)
+	return found, err == nil, err
+}
+
+func readEntry(v *fsm.View, name string, id dfs.InodeID) (entry, error) {
+	n, err := v.GetInode(id)
+	if err != nil || !n.IsDir() {
+		return entry{name: name, id: id, inode: n}, err
+	}
+	d, err := v.DirSnapshots(id)
+	return entry{name, id, n, len(d.GetSnapshots()) > 0}, err
 }
 
 // eachPage calls do with the entries of a directory, as many at a time as fit into a batch. No view
@@ -224,7 +234,7 @@ func (e *Emptier) readPage(dir dfs.InodeID, after string) (page []entry, _ error
 		return len(page) < dfs.BatchMax
 	})
 	for i := 0; i < len(page) && err == nil; i++ {
-		page[i].inode, err = v.GetInode(page[i].id)
+		page[i], err = readEntry(v, page[i].name, page[i].id)
 	}
 	return page, err
 }

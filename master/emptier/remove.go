@@ -15,7 +15,7 @@ var errNotExpired = errors.New("the checkpoint is no longer expired")
 type removal struct {
 	*Emptier
 	name, path string // of the checkpoint
-	kept       int    // the immutable and append-only entries found so far
+	kept       int    // the protected entries and directories with snapshots found so far
 }
 
 // removeCheckpoint removes a checkpoint of the trash at root, apart from its protected entries and
@@ -27,7 +27,7 @@ func (e *Emptier) removeCheckpoint(ctx context.Context, root string, checkpoint 
 	err := r.tree(ctx, root, &dfsv1.Ref{Path: []byte(root)}, checkpoint)
 	switch {
 	case r.kept > 0:
-		e.warn("expired trash checkpoint has immutable or append-only entries, which are kept", r.path, "entries", r.kept)
+		e.warn("expired trash checkpoint has immutable or append-only entries, or directories with snapshots, which are kept", r.path, "entries", r.kept)
 	case err == nil:
 		e.log.Info("removed expired trash checkpoint", "path", r.path)
 	}
@@ -35,9 +35,10 @@ func (e *Emptier) removeCheckpoint(ctx context.Context, root string, checkpoint 
 }
 
 // tree removes the directory dir from parent, with requests that are confined to within. That takes
-// one request, unless the cluster has protected inodes and the tree is large or has one of them.
+// one request, unless the tree has snapshots, or the cluster has protected inodes and the tree is
+// large or has one of them.
 func (r *removal) tree(ctx context.Context, within string, parent *dfsv1.Ref, dir entry) error {
-	if dir.protected() {
+	if dir.protected() || dir.snapshots {
 		r.kept++
 		return nil
 	}
@@ -47,11 +48,12 @@ func (r *removal) tree(ctx context.Context, within string, parent *dfsv1.Ref, di
 		}
 		return r.leader.Remove(ctx, &dfsv1.RemoveRequest{Header: rootWithin(within), Parent: parent, Name: []byte(dir.name), What: what})
 	}
-	if err := remove(dfsv1.RemoveRequest_TREE); !errors.Is(err, dfserr.ErrTooBig) && !errors.Is(err, dfserr.ErrNotPermitted) {
+	err := remove(dfsv1.RemoveRequest_TREE)
+	if !errors.Is(err, dfserr.ErrTooBig) && !errors.Is(err, dfserr.ErrNotPermitted) && !errors.Is(err, dfserr.ErrNotEmpty) {
 		return err
 	}
 	keptBefore := r.kept
-	err := r.eachPage(ctx, dir.id, func(page []entry) error { return r.entries(ctx, &dfsv1.Ref{Inode: uint64(dir.id)}, page) })
+	err = r.eachPage(ctx, dir.id, func(page []entry) error { return r.entries(ctx, &dfsv1.Ref{Inode: uint64(dir.id)}, page) })
 	if err != nil || r.kept > keptBefore {
 		return err
 	}
@@ -63,7 +65,7 @@ func (r *removal) entries(ctx context.Context, dir *dfsv1.Ref, page []entry) err
 	var batch []*dfsv1.BatchChange
 	for _, child := range page {
 		switch {
-		case child.protected():
+		case child.protected() || child.snapshots:
 			r.kept++
 		case child.inode.Entries > 0:
 			if err := r.tree(ctx, r.path, dir, child); err != nil {

@@ -219,8 +219,13 @@ func checkState(t testing.TB, v *View) {
 		t.Fatal(err)
 	}
 	records := int64(0)
-	if err := v.Chunks(0, func(dfs.ChunkID, *chunks.Record) bool { records++; return true }); err != nil || records != want.Chunks {
-		t.Fatalf("%d chunk records, %d in files (%v)", records, want.Chunks, err)
+	if err := v.Chunks(0, func(_ dfs.ChunkID, r *chunks.Record) bool {
+		if records++; r.Inode == 0 {
+			want.Chunks++
+		}
+		return true
+	}); err != nil || records != want.Chunks {
+		t.Fatalf("%d chunk records, %d in files or ownerless (%v)", records, want.Chunks, err)
 	}
 	for id, s := range inodes {
 		_, orphan, err := v.Orphan(id)

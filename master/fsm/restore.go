@@ -25,7 +25,7 @@ type Found struct {
 	Joining     []dfs.ServerID // subset of Replicas that may lack acknowledged writes
 	Length      int64          // the chunk's length in bytes
 	Written     bool           // the chunk has been written at least once
-	WrittenAt dfs.Version // version of its last mutation
+	WrittenAt   dfs.Version    // version of its last mutation
 	TruncatedAt dfs.Version    // version of the last truncation that the master ordered; 0: none
 	Stale       bool           // only stale replicas have the longest log
 }
@@ -56,7 +56,7 @@ type Restoration struct {
 
 	uid, gid uint32                 // the root directory's owner, which also owns lost+found
 	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
-	since dfs.Index // the date of new values: Index if the backup has snapshots, else 0
+	since    dfs.Index              // the date of new values: Index if the backup has snapshots, else 0
 }
 
 // UnknownChunk is a chunk that exists on chunkservers but not in the backup.
@@ -184,9 +184,9 @@ type truncatedFile struct {
 type restorer struct {
 	*Restoration
 	truncated map[dfs.InodeID]*truncatedFile
-	kept *changes // what snapshots need (restore_snapshots.go)
-	extra     []pair // new pairs to merge in, in key order
-	moved     []pair // pairs of uploads under their new inode numbers; merged in like extra
+	kept      *changes // what snapshots need (restore_snapshots.go)
+	extra     []pair   // new pairs to merge in, in key order
+	moved     []pair   // pairs of uploads under their new inode numbers; merged in like extra
 	emit      func(key, value []byte) error
 	dropped   int64 // chunks removed by truncations
 	shrunk    int64 // bytes removed by truncations
@@ -226,9 +226,9 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	}, nil
 }
 
-// survey finds the root directory's owner, the records of snapshots, and the files that were truncated after the
-// backup. Such a file ended in its first truncated chunk, and the truncation deleted all later
-// chunks.
+// survey finds the root directory's owner, the records of snapshots, and the files that were
+// truncated after the backup. Such a file ended in its first truncated chunk, and the truncation
+// deleted all later chunks.
 func (r *Restoration) survey(backup Pairs) (map[dfs.InodeID]*truncatedFile, excerpt, error) {
 	var snapshots excerpt
 	truncated := map[dfs.InodeID]*truncatedFile{}
@@ -474,8 +474,8 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 	return true, nil
 }
 
-// chunk adjusts a chunk's record, and reports whether a file or a snapshot still needs the chunk. A chunk
-// with no replicas found keeps its servers; their chunk reports will show that it is missing.
+// chunk adjusts a chunk's record, and reports whether a file or a snapshot still needs the chunk. A
+// chunk with no replicas found keeps its servers; their chunk reports will show that it is missing.
 func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
 	if c := p.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {

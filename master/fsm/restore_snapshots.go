@@ -12,10 +12,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A restore changes files that the backup's snapshots contain, and the chunkservers have writes whose
-// pins the backup lacks. This file preserves the old values and adds the pins as a command would, so
-// the restored master never sends a configuration without them. It runs a transaction over the part
-// of the backup that this needs: the snapshots' records, the directories and the changed files.
+// A restore changes files that the backup's snapshots contain, and the chunkservers have writes
+// whose pins the backup lacks. This file preserves the old values and adds the pins as a command
+// would, so the restored master never sends a configuration without them. It runs a transaction
+// over the part of the backup that this needs: the snapshots' records, the directories and the
+// changed files.
 
 // excerpt is a backend that holds some pairs of a backup in memory. It must be sorted before use.
 type excerpt []pair

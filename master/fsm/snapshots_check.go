@@ -17,9 +17,9 @@ type snapshotCheck struct {
 	difference error
 }
 
-// CheckSnapshots checks the invariants of the records about snapshots (docs/format/metadata.md), and
-// returns ErrCorrupt for the first that does not hold. It needs memory for every old value, so it is
-// meant for tests.
+// CheckSnapshots checks the invariants of the records about snapshots (docs/format/metadata.md),
+// and returns ErrCorrupt for the first that does not hold. It needs memory for every old value, so
+// it is meant for tests.
 func (v *View) CheckSnapshots() error {
 	c := snapshotCheck{View: v}
 	c.checkPins(c.checkOldValues(c.checkRecords()))
@@ -80,7 +80,8 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 	return retained
 }
 
-// checkOldValues compares the old values with their references, and returns the pins that they need.
+// checkOldValues compares the old values with their references, and returns the pins that they
+// need.
 func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.ChunkID][]dfs.Index {
 	references := map[string]uint32{}
 	_ = c.scan([]byte{kindReference, '/'}, nil, func(suffix []byte, _ any) bool {

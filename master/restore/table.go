@@ -110,9 +110,9 @@ func (t *table) load(n int) error {
 		t.ids = append(t.ids, t.firsts[n]+dfs.ChunkID(data.take()))
 		length, writtenAt, truncatedAt, flags := data.take(), data.take(), data.take(), data.take()
 		f := fsm.Found{
-Length: int64(length), WrittenAt: dfs.Version(writtenAt), TruncatedAt: dfs.Version(truncatedAt),
-Written: flags&flagWritten != 0, Stale: flags&flagStale != 0,
-}
+			Length: int64(length), WrittenAt: dfs.Version(writtenAt), TruncatedAt: dfs.Version(truncatedAt),
+			Written: flags&flagWritten != 0, Stale: flags&flagStale != 0,
+		}
 		f.Replicas = t.takeServers(&data)
 		f.Joining = t.takeServers(&data)
 		t.rows = append(t.rows, f)

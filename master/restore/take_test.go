@@ -48,7 +48,7 @@ func TestReportsMergeIntoTheTable(t *testing.T) {
 			if rng.IntN(3) == 0 {
 				f := fsm.Found{Length: rng.Int64N(64 << 20), Written: id%2 == 0, Stale: id%3 == 0, Replicas: append(want[id].Replicas, server)}
 				if id%7 == 0 {
-					f.Joining, f.TruncatedAt = f.Replicas[:1], dfs.Version(rng.Uint64())
+					f.Joining, f.WrittenAt, f.TruncatedAt = f.Replicas[:1], dfs.Version(id), dfs.Version(rng.Uint64())
 				}
 				ids, want[id] = append(ids, uint64(id)), f
 			}
