@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 )
 
 // A mutation that follows a snapshot needs a version above the snapshot's index, and a pin that
@@ -107,6 +108,9 @@ func (c *chunk) settle(ctx context.Context, v view) error {
 	c.unlock()
 	if err := c.awaitCommit(ctx, v, last); err != nil {
 		return err
+	}
+	if planted.Bug("a snapshot is not synced") {
+		return nil
 	}
 	return c.syncAll(ctx, v, true)
 }

@@ -77,7 +77,7 @@ func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) 
 	server, group := dfs.ServerID(r.GetServer()), r.GetNewChunks()
 	switch {
 	case len(group) == 0:
-		return l.grantLease(ctx, server, dfs.ChunkID(r.GetChunk()))
+		return l.grantLease(ctx, server, dfs.ChunkID(r.GetChunk()), r.GetForWrite())
 	case len(group) > dfs.LeasesPerCall:
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a request for %d leases, the limit is %d", len(group), dfs.LeasesPerCall)
 	}
@@ -86,7 +86,7 @@ func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) 
 		if !l.replicas.Unused(dfs.ChunkID(chunk)) {
 			continue
 		}
-		if lease, err := l.grantLease(ctx, server, dfs.ChunkID(chunk)); err == nil { // the server gets the error when it asks alone
+		if lease, err := l.grantLease(ctx, server, dfs.ChunkID(chunk), false); err == nil { // the server gets the error when it asks alone
 			reply.Granted = append(reply.Granted, lease)
 		}
 	}
@@ -94,8 +94,8 @@ func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) 
 }
 
 // grantLease grants a chunk's write lease, and says where appends may go.
-func (l *leader) grantLease(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.AcquireLeaseReply, error) {
-	reply, record, err := l.replicas.AcquireLease(ctx, server, chunk)
+func (l *leader) grantLease(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, forWrite bool) (*dfsv1.AcquireLeaseReply, error) {
+	reply, record, err := l.replicas.AcquireLease(ctx, server, chunk, forWrite)
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 	"dfs/master/replicas"
 	"dfs/master/session"
 	"dfs/master/settings"
+	"dfs/master/snapshots"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,23 +29,25 @@ import (
 type leader struct {
 	*term.Term
 
-	replicas *replicas.Replicas
-	sessions *session.Table
-	group    *group.Leader
-	members  *members.Service
-	keys     *keys.Service
-	authz    *authz.Authorizer
-	meta     *meta.Service
-	admin    *admin.Service
-	emptier  *emptier.Emptier
+	replicas  *replicas.Replicas
+	sessions  *session.Table
+	group     *group.Leader
+	members   *members.Service
+	keys      *keys.Service
+	authz     *authz.Authorizer
+	meta      *meta.Service
+	snapshots *snapshots.Service
+	admin     *admin.Service
+	emptier   *emptier.Emptier
 }
 
 // These functions select the service whose handler forward calls.
-func metaOf(l *leader) *meta.Service       { return l.meta }
-func adminOf(l *leader) *admin.Service     { return l.admin }
-func groupOf(l *leader) *group.Leader      { return l.group }
-func membersOf(l *leader) *members.Service { return l.members }
-func keysOf(l *leader) *keys.Service       { return l.keys }
+func metaOf(l *leader) *meta.Service           { return l.meta }
+func snapshotsOf(l *leader) *snapshots.Service { return l.snapshots }
+func adminOf(l *leader) *admin.Service         { return l.admin }
+func groupOf(l *leader) *group.Leader          { return l.group }
+func membersOf(l *leader) *members.Service     { return l.members }
+func keysOf(l *leader) *keys.Service           { return l.keys }
 
 // newLeader builds the services of a term, with the soft state that it starts with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
@@ -100,10 +103,6 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.cfg.Insecure)
 	l.authz = authz.New(l.Term, m.authority, l.sessions, l.keys)
-	l.admin = admin.New(l.Term, admin.Config{
-		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
-		Writers: l.sessions.Writers,
-	})
 	l.meta, err = meta.New(l.Term, meta.Config{
 		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Intents: m.intents, Audit: m.audit,
 		SessionTTL: m.cfg.SessionTTL, Recalled: prior.Recalled,
@@ -114,6 +113,11 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
+	l.snapshots = snapshots.New(l.Term, snapshots.Config{Meta: l.meta, Replicas: l.replicas, Audit: m.auditOwn})
+	l.admin = admin.New(l.Term, admin.Config{
+		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
+		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report,
+	})
 	l.emptier = emptier.New(&trashCalls{leader: l, master: m}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
 		l.replicas.ChunksMade(c.NewChunks)
@@ -128,6 +132,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 func (l *leader) run() {
 	l.replicas.Start()
 	l.meta.Start()
+	l.snapshots.Start()
 	l.Go(l.group.Run)
 	l.Go(l.admin.Run)
 	l.Go(l.keys.Run)

@@ -65,6 +65,8 @@ type Figures struct {
 	Counted                           bool  // in this term; if false, the four counts above are unknown
 	Repairs                           int   // copies under way
 	Sessions                          int
+	Snapshots, SnapshotsDeleting      int64
+	SnapshotBytes                     int64            // an upper bound on what only snapshots keep
 	Lag                               map[string]int64 // log entries that each other master lacks, by its id
 	SafeMode                          bool
 	Backup                            time.Time // of the newest that is known; zero: none
@@ -116,6 +118,8 @@ func (m *Master) Figures() (Figures, error) {
 		Waiting: report.GetWaiting(), Counted: report.GetRepairsCounted(), Repairs: int(report.GetRepairsRunning()),
 		SafeMode: report.GetSafeMode(), Lag: map[string]int64{},
 	}
+	snapshots := report.GetSnapshots()
+	f.Snapshots, f.SnapshotsDeleting, f.SnapshotBytes = snapshots.GetSnapshots(), snapshots.GetDeleting(), snapshots.GetRetainedBytes()
 	if f.Risks, err = l.risks(v, report); err != nil {
 		return Figures{}, err
 	}

@@ -28,7 +28,7 @@ func (s masterService) getChunksOfMany(ctx context.Context, r *dfsv1.GetChunksRe
 	var wg sync.WaitGroup
 	for i, f := range files {
 		one := &dfsv1.GetChunksRequest{
-			Inode: f.GetInode(), Permit: f.GetPermit(), Count: 1, MinIndex: r.GetMinIndex(), Session: r.GetSession(),
+			Inode: f.GetInode(), Snapshot: f.GetSnapshot(), Permit: f.GetPermit(), Count: 1, MinIndex: r.GetMinIndex(), Session: r.GetSession(),
 			Caller: proto.CloneOf(r.GetCaller()), // authorization modifies it
 		}
 		wg.Go(func() { replies[i] = s.prefetch(limited, one) })

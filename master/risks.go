@@ -25,6 +25,8 @@ type Risks struct {
 	OneRack        int64 // chunks with all replicas in one rack
 	// QuotasNearlyFull counts the directories that have used 90 % of a limit.
 	QuotasNearlyFull int64
+	// SnapshotSchedulesFailing counts the schedules that have failed several times in a row.
+	SnapshotSchedulesFailing int64
 	// AnyGroupClients are limited to some users, but not to those users' groups.
 	AnyGroupClients int
 	// The state of the hourly backups: backup_dir is set, the last attempt failed, the directory is
@@ -42,7 +44,8 @@ func (l *leader) risks(v *fsm.View, report *dfsv1.ClusterReportReply) (Risks, er
 	r := Risks{
 		MinReplicas: int(report.GetMinReplicas()), Partitions: len(report.GetApart()), OneRack: report.GetOneRack(),
 		AnyGroupClients: len(report.GetAnyGroup()), QuotasNearlyFull: report.GetQuotasNearlyFull(),
-		BackupScheduled: backup.GetDir() != "", BackupFailed: backup.GetFailure() != "", BackupOnMasterDisk: backup.GetBeside(),
+		SnapshotSchedulesFailing: report.GetSnapshots().GetFailingRules(),
+		BackupScheduled:          backup.GetDir() != "", BackupFailed: backup.GetFailure() != "", BackupOnMasterDisk: backup.GetBeside(),
 	}
 	for _, s := range report.GetServers() {
 		if s.GetState() != "live" {

@@ -21,6 +21,10 @@ func beginsChange(req any) bool {
 	switch r := req.(type) {
 	case *dfsv1.CreateRequest, *dfsv1.RemoveRequest, *dfsv1.RenameRequest, *dfsv1.LinkRequest, *dfsv1.SetAttrRequest, *dfsv1.SetXattrRequest:
 		return true
+	case *dfsv1.CreateSnapshotRequest, *dfsv1.RenameSnapshotRequest:
+		return true
+	case *dfsv1.DeleteSnapshotRequest:
+		return !r.GetPlan()
 	case *dfsv1.OpenRequest:
 		return r.GetWrite()
 	case *dfsv1.TruncateRequest:

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/rpc"
 	"dfs/master/fsm"
 	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -61,8 +60,8 @@ func callAsLeader[Q, R any](
 	c.seq++
 	h.Session, h.Seq = uint64(c.session), c.seq
 	reply, err := answer(ctx, c.master, c.leader, req, c.meta, handle)
-	if log := c.master.audit; log != nil && err == nil {
-		log.Call(ctx, rpc.Answered{Request: req, Reply: reply}, c.master.authority)
+	if err == nil {
+		c.master.auditOwn(ctx, req, reply)
 	}
 	return err
 }

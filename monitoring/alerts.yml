@@ -195,6 +195,13 @@ groups:
 
   - name: dfs-upkeep
     rules:
+      - alert: DfsSnapshotScheduleFailing
+        expr: max(dfs_master_snapshot_schedules_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} snapshot schedules keep failing."
+          description: "Run 'dfs admin health' to see which, and why."
       - alert: DfsBackupFailed
         expr: max(dfs_master_backup_failed) == 1
         for: 5m

@@ -102,6 +102,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v.servers(r, now)
 	v.capacity()
 	v.quotas(r)
+	v.snapshots(r)
 	v.metadata(r)
 	v.replicas(r)
 	if p, ok := Backups(r, now); ok {

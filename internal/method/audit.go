@@ -80,7 +80,7 @@ func auditGetAttr(e *event.Event, r *dfsv1.GetAttrRequest, reply any) {
 	if found.GetAbsent() {
 		e.Error = dfserr.Reason(dfserr.ErrNotExist)
 	}
-	if r.GetRef().GetNoFollow() {
+	if r.GetRef().GetNoFollow() && found.GetAttr().GetSnapshot() == 0 { // a name in a snapshot may be a former one
 		e.Effect, e.Inode = event.Found, dfs.InodeID(found.GetAttr().GetInode())
 	}
 }
@@ -275,7 +275,7 @@ func serverName(id uint64) string {
 // listOf returns the names in a page of a directory.
 func listOf(page *dfsv1.ReadDirReply) *event.List {
 	entries := page.GetEntries()
-	if len(entries.GetInode()) == 0 {
+	if len(entries.GetInode()) == 0 || page.GetDir().GetSnapshot() != 0 {
 		return nil
 	}
 	return &event.List{
@@ -307,5 +307,5 @@ func moveOp(op string, r interface {
 
 // PathOf returns the path of a reference, extended by name if that is not empty.
 func PathOf(r *dfsv1.Ref, name []byte) event.Path {
-	return event.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
+	return event.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: pathBelow(r), Name: name}
 }

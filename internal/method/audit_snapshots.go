@@ -12,6 +12,22 @@ import (
 
 // The functions in the table's column audit for the calls about snapshots.
 
+// pathBelow returns a reference's path from its inode. If that inode is in a snapshot, the path
+// begins with .snapshot/@ID.
+func pathBelow(r *dfsv1.Ref) []byte {
+	if r.GetSnapshot() == 0 {
+		return r.GetPath()
+	}
+	path := []byte(dfs.SnapshotDir)
+	if r.GetSnapshot() != dfs.SnapshotList {
+		path = fmt.Appendf(path, "/@%d", r.GetSnapshot())
+	}
+	if len(r.GetPath()) > 0 {
+		path = append(append(path, '/'), r.GetPath()...)
+	}
+	return path
+}
+
 // snapshotPath returns the path of a directory's snapshot.
 func snapshotPath(dir *dfsv1.Ref, name []byte) event.Path {
 	return PathOf(dir, slices.Concat([]byte(dfs.SnapshotDir+"/"), name))

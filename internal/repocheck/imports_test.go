@@ -87,8 +87,12 @@ func mayImport() map[string][]string {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
 			"master/keyed", "master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "internal/…",
 		},
+		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
+		"master/snapshots": {
+			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/snapdir", "proto/…", "internal/…",
+		},
 		"master/admin": {
-			"master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
+			"master/snapdir", "master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/settings", "proto/…", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},

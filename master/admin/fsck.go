@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/cluster"
+	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -55,7 +56,7 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 	}
 	defer v.Close()
 	p := &fsckPage{
-		view: v, replicas: a.cfg.Replicas, states: map[dfs.ServerID]cluster.Server{},
+		view: v, caller: fsm.CallerOf(r.GetCaller()), replicas: a.cfg.Replicas, states: map[dfs.ServerID]cluster.Server{},
 		size: maxFsckPage, at: at, totals: &dfsv1.FsckReply_Totals{},
 	}
 	if r.GetListOpen() {
@@ -71,6 +72,9 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 		if s.State == cluster.Live {
 			p.totals.LiveServers++
 		}
+	}
+	if at.GetSnapshot() != 0 {
+		return p, p.checkSnapshots(r)
 	}
 	return p, p.check(r)
 }

@@ -25,6 +25,8 @@ const fewChunks = 4
 // chunk ids and the chunk records, each kind in key order.
 type fsckPage struct {
 	view     *fsm.View // closed before send
+	caller   namespace.Caller
+	snapshot dfs.Index // the one that view shows, or 0
 	replicas *replicas.Replicas
 	states   map[dfs.ServerID]cluster.Server
 	size     int                   // the most names
@@ -46,6 +48,7 @@ type checkedFile struct {
 	*fsm.WalkEntry
 	length, chunkSize, chunks int64
 	few                       [fewChunks]dfs.ChunkID // if it has no more than these; 0 is a hole
+	path                      []byte                 // absolute; set instead of the entry's if no walk has found the file
 	found                     bool                   // its inode exists
 	missing                   bool                   // one of its chunks has no good replica
 }
@@ -55,24 +58,33 @@ type checkedChunk struct {
 	file                *checkedFile
 	id                  dfs.ChunkID
 	index               int64
-	want, live, corrupt int // want is 0 until the record has been read
+	want, live, corrupt int            // want is 0 until the record has been read
+	lost                bool           // the snapshot has lost its state of the chunk, whatever the replicas have
+	lostBySome          *chunks.Record // its record, if some snapshots have lost their states
 }
 
 // finding is a problem whose path has not been built yet.
 type finding struct {
-	entry   *fsm.WalkEntry
+	file    *checkedFile
 	message *dfsv1.FsckReply_Finding
 }
 
 // check fills in the totals, the findings and the next cursor.
 func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
+	view, caller, ref, snapshot, err := viewOf(p.view, r.GetCaller(), r.GetRef())
+	if err != nil {
+		return err
+	}
+	if p.view, p.snapshot = view, snapshot; snapshot != 0 {
+		p.writers = nil
+	}
 	// One more entry shows where the next page begins.
-	start, entries, err := p.view.Walk(r.GetCaller(), r.GetRef(), p.at.GetPath(), p.size+1)
+	start, entries, err := p.view.Walk(caller, ref, p.at.GetPath(), p.size+1)
 	if err != nil {
 		return err
 	}
 	if was := dfs.InodeID(p.at.GetStart()); was != 0 && was != start {
-		return dfserr.Errorf(dfserr.ErrInvalid, "the cursor belongs to another path, or the path has been replaced since the check began")
+		return errOtherCursor()
 	}
 	p.entries = entries
 	for _, step := range []func() error{p.readFiles, p.readFewChunks, p.selectChunks, p.countReplicas} {
@@ -80,11 +92,21 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 			return err
 		}
 	}
-	need := p.replicas.Settings().MinReplicas
+	need, withSnapshots := p.replicas.Settings().MinReplicas, r.GetIncludeSnapshots() && ref == r.GetRef()
 	for i := range p.chunks {
-		if err := p.judge(&p.chunks[i], need); err != nil {
+		c := &p.chunks[i]
+		if err := p.judge(c, need); err != nil {
 			return err
 		}
+		if rec := c.lostBySome; rec != nil && withSnapshots {
+			holdsPresent := func(s fsm.Snapshot) bool { return len(rec.Pins) == 0 || s.Index > rec.Pins[len(rec.Pins)-1] }
+			if err := p.reportLost(c.id, rec, fsm.FileIndex{Inode: c.file.Inode, Index: c.index}, holdsPresent); err != nil {
+				return err
+			}
+		}
+	}
+	if p.next == nil && withSnapshots {
+		p.next = &dfsv1.FsckCursor{Snapshot: 1}
 	}
 	if p.next != nil {
 		p.next.Start, p.next.Totals = uint64(start), p.totals
@@ -93,12 +115,16 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 	if len(p.findings) == 0 {
 		return nil
 	}
-	if n, err := p.view.GetInode(start); err != nil || !n.IsDir() {
+	if n, err := p.view.GetInode(start); err != nil || !n.IsDir() || snapshot != 0 {
 		p.startPath = r.GetRef().GetPath()
 		return err
 	}
 	p.startPath, err = p.view.PathOf(start)
 	return err
+}
+
+func errOtherCursor() error {
+	return dfserr.Errorf(dfserr.ErrInvalid, "the cursor belongs to another path, or the path has been replaced since the check began")
 }
 
 // readFiles reads the inodes of the regular files.
@@ -169,7 +195,7 @@ func (p *fsckPage) selectFile(f *checkedFile, resumed bool) error {
 		p.totals.Files++
 		p.totals.Bytes += f.length
 		if p.writers != nil && p.writers(f.Inode) > 0 {
-			p.findings = append(p.findings, finding{f.WalkEntry, &dfsv1.FsckReply_Finding{Inode: uint64(f.Inode), Problem: "open", Length: f.length}})
+			p.findings = append(p.findings, finding{f, &dfsv1.FsckReply_Finding{Inode: uint64(f.Inode), Problem: "open", Length: f.length}})
 		}
 	}
 	if f.chunks <= fewChunks {
@@ -199,7 +225,12 @@ func (p *fsckPage) countReplicas() error {
 	return p.view.GatherChunks(ids, func(i int, r *chunks.Record) {
 		c := &p.chunks[i]
 		c.want = int(max(1, r.Replication))
-		c.live, c.corrupt = p.replicas.Count(c.id, r, p.states)
+		if c.lost = r.Lost(p.snapshot); !c.lost {
+			c.live, c.corrupt = p.replicas.Count(c.id, r, p.states)
+		}
+		if r.LostBefore != 0 {
+			c.lostBySome = new(*r)
+		}
 	})
 }
 
@@ -247,8 +278,8 @@ func (p *fsckPage) judge(c *checkedChunk, minReplicas int) error {
 		Inode: uint64(f.Inode), Chunk: uint64(c.id), Index: c.index, Problem: problem,
 		Live: uint32(c.live), Want: uint32(c.want), Length: length,
 	}
-	p.findings = append(p.findings, finding{f.WalkEntry, found})
-	if c.live > 0 {
+	p.findings = append(p.findings, finding{f, found})
+	if c.live > 0 || c.lost {
 		return nil
 	}
 	r, _, err := p.view.Chunk(c.id)
@@ -267,7 +298,9 @@ func (p *fsckPage) judge(c *checkedChunk, minReplicas int) error {
 func (p *fsckPage) send(stream grpc.ServerStreamingServer[dfsv1.FsckReply], paged bool) error {
 	for i, f := range p.findings {
 		f.message.Path = p.startPath
-		if below := f.entry.Path(); len(below) > 0 {
+		if below := f.file.Path(); f.file.path != nil {
+			f.message.Path = f.file.path
+		} else if len(below) > 0 {
 			f.message.Path = slices.Concat(bytes.TrimSuffix(p.startPath, []byte("/")), []byte("/"), below)
 		}
 		if err := stream.Send(&dfsv1.FsckReply{Finding: f.message, Paged: paged}); err != nil {

@@ -26,13 +26,18 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 	if err != nil {
 		return nil, err
 	}
-	id, n, err := v.Resolve(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()))
+	tree, caller, ref, _, err := viewOf(v, r.GetCaller(), r.GetRef()) // a chunk without an owner has a path only in a snapshot
+	if err != nil {
+		v.Close()
+		return nil, err
+	}
+	id, n, err := tree.Resolve(fsm.CallerOf(caller), fsm.RefOf(ref))
 	switch {
 	case err != nil:
 	case n.IsDir():
 		err = dfserr.Errorf(dfserr.ErrIsDir, "revert")
 	case n.IsRegular():
-		err = v.FileChunks(id, r.GetFirst(), func(index int64, chunk dfs.ChunkID) bool {
+		err = tree.FileChunks(id, r.GetFirst(), func(index int64, chunk dfs.ChunkID) bool {
 			places = append(places, place{index, chunk})
 			return true
 		})

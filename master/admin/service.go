@@ -6,19 +6,22 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/meter"
 	"dfs/master/datadir"
+	"dfs/master/fsm"
 	"dfs/master/replicas"
 	"dfs/master/settings"
 	"dfs/master/term"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Config is what a Service needs besides its term. All fields are required.
 type Config struct {
-	Replicas *replicas.Replicas
-	DataDir  *datadir.Dir
-	Meter    *meter.Meter
-	Writers  func(dfs.InodeID) int // counts the handles that may write a file
-	Defaults settings.Values       // of the settings that have not been set
-	Software string                // the version that backups name
+	Replicas  *replicas.Replicas
+	DataDir   *datadir.Dir
+	Meter     *meter.Meter
+	Writers   func(dfs.InodeID) int // counts the handles that may write a file
+	Snapshots func(*fsm.View) (*dfsv1.SnapshotReport, error)
+	Defaults  settings.Values // of the settings that have not been set
+	Software  string          // the version that backups name
 }
 
 // Service answers the calls of administrators during one term. It is safe for concurrent use.

@@ -146,14 +146,21 @@ func (az *Authorizer) inodePermitChecker(v *auth.Peer, session dfs.SessionID) fu
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return az.ReservedInodes(session) })
 	return func(req any) error {
 		var unknown []dfs.InodeID
+		var err error
+		snapshots := snapshotsOfPermits(req)
 		method.Inodes(req, func(inode uint64, permit *uint64) {
-			if id := dfs.InodeID(inode); id != dfs.RootInode && *permit != permits.Of(id) && *permit != before().Of(id) {
+			id := dfs.InodeID(inode)
+			if snapshot, ok := snapshots[permit]; ok {
+				if *permit != permits.InSnapshot(id, snapshot) {
+					err = dfserr.Errorf(dfserr.ErrStaleInode, "inode %d in snapshot %d, for which %s has no permit", id, snapshot, v.Member)
+				}
+			} else if id != dfs.RootInode && *permit != permits.Of(id) && *permit != before().Of(id) {
 				unknown = append(unknown, id)
 			}
 		})
 		method.Inodes(req, func(_ uint64, permit *uint64) { *permit = 0 })
-		if len(unknown) == 0 {
-			return nil
+		if len(unknown) == 0 || err != nil {
+			return err
 		}
 		own, err := reserved()
 		if err != nil {
@@ -224,6 +231,13 @@ func (az *Authorizer) AuthorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRe
 // because the member could name any of them.
 func (az *Authorizer) authorizeCaller(v *auth.Peer, session dfs.SessionID, req any, who *dfsv1.Caller) error {
 	limitCapabilities(v.Users, who)
+	if r, ok := req.(*dfsv1.GetChunksRequest); ok && r.GetSnapshot() != 0 {
+		n, err := az.inodeIn(dfs.InodeID(r.GetInode()), r.GetSnapshot())
+		if err == nil && !anyUserMay(v.Users, &n, method.AnyAccess) {
+			err = dfserr.Errorf(dfserr.ErrPermission, "inode %d", r.GetInode())
+		}
+		return err
+	}
 	if id, want := method.OpenFile(req); id != 0 {
 		n, err := az.Inode(id)
 		missing := errors.Is(err, dfserr.ErrStaleInode) // or an earlier change in the same request creates it, for this member
@@ -232,7 +246,7 @@ func (az *Authorizer) authorizeCaller(v *auth.Peer, session dfs.SessionID, req a
 			return err
 		case !missing && !anyUserMay(v.Users, &n, want) && !az.sessions.Allowed(session, id, want) && !az.endsOwnLock(session, req):
 			return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
-		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !renames(req):
+		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !checksCaller(req):
 			return nil // writes by root, and a mount's write-back, keep setuid; the owner could set it again anyway
 		}
 	}
@@ -259,9 +273,12 @@ func (az *Authorizer) endsOwnLock(session dfs.SessionID, req any) bool {
 	return err == nil && held.Has(session)
 }
 
-func renames(req any) bool {
-	r, ok := req.(*dfsv1.CommitLengthRequest)
-	return ok && r.GetRename() != nil
+// checksCaller reports whether a request about an open file also needs its caller's permission for
+// another inode.
+func checksCaller(req any) bool {
+	_, adopts := req.(*dfsv1.AdoptChunksRequest)
+	r, _ := req.(*dfsv1.CommitLengthRequest)
+	return adopts || r.GetRename() != nil
 }
 
 // anyUserMay reports whether any of users may open an inode with the access want, or in any way if
@@ -311,7 +328,9 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		return
 	}
 	inodes := az.authority.Permits.Inodes(v.Holder())
-	claim.Attrs(reply, func(a *dfsv1.Attr) { a.Permit = inodes.Of(dfs.InodeID(a.GetInode())) })
+	claim.Attrs(reply, func(a *dfsv1.Attr) {
+		a.Permit = inodes.InSnapshot(dfs.InodeID(a.GetInode()), dfs.Index(a.GetSnapshot()))
+	})
 	write := true
 	var chunks []*dfsv1.ChunkConfig
 	switch r := reply.(type) {
@@ -322,7 +341,11 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		}
 		list.Permit = make([]uint64, len(list.GetInode()))
 		for i, inode := range list.GetInode() {
-			list.Permit[i] = inodes.Of(dfs.InodeID(inode))
+			snapshot := uint64(0)
+			if len(list.GetSnapshot()) > 0 {
+				snapshot = list.Snapshot[i]
+			}
+			list.Permit[i] = inodes.InSnapshot(dfs.InodeID(inode), dfs.Index(snapshot))
 		}
 	case *dfsv1.GetChunksReply:
 		chunks, write = r.GetChunks(), req.(*dfsv1.GetChunksRequest).GetForWrite()
@@ -335,12 +358,16 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		if write {
 			want, as = namespace.Write, namespace.Write
 		}
-		if !checked && !az.peerMay(v, id, want) {
-			r.InlineData = nil // opened for execution, or found by a create: read permission was not checked
-			break
+		snapshot := r.GetAttr().GetSnapshot()
+		if !checked { // opened for execution, or found by a create: read permission was not checked
+			if n, err := az.inodeIn(id, snapshot); err != nil || !anyUserMay(v.Users, &n, want) {
+				r.InlineData = nil
+				break
+			}
 		}
-		chunks = r.GetChunks()
-		az.sessions.Allow(session.Of(req), id, as)
+		if chunks = r.GetChunks(); snapshot == 0 {
+			az.sessions.Allow(session.Of(req), id, as)
+		}
 	case *dfsv1.AddChunkReply:
 		chunks = []*dfsv1.ChunkConfig{r.GetChunk()}
 	case *dfsv1.ChangeNamesReply:

@@ -46,14 +46,13 @@ type Collector struct {
 	todo    []dfs.InodeID            // orphans to check in this round; unfinished trees are appended again
 	later   []dfs.InodeID            // in use when they were checked
 	claimed map[dfs.InodeID]struct{} // marked in the session table, and not freed yet
-	limit   int                      // keys that the next command may change
-	perKey  time.Duration            // estimated time of a command per key
-	ahead   lookahead
+	pacer
+	ahead lookahead
 }
 
 // New returns the collector for a term.
 func New(t *term.Term, sessions *session.Table) *Collector {
-	return &Collector{Term: t, sessions: sessions, wake: make(chan struct{}, 1), claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
+	return &Collector{Term: t, sessions: sessions, wake: make(chan struct{}, 1), claimed: map[dfs.InodeID]struct{}{}, pacer: pacer{limit: reclaimFirstKeys}}
 }
 
 // Wake makes Run look for orphans soon. It does not block, and any goroutine may call it.
@@ -338,19 +337,6 @@ func (a *lookahead) end() {
 
 // batch is how many inodes the next command can delete: each takes two keys or more.
 func (c *Collector) batch() int { return c.limit/2 + 1 }
-
-// pace sets the next command's limit from the duration of recent ones. A fast command counts
-// immediately, and slow ones only gradually. A slow command usually means that the machine is busy
-// with other work, and smaller steps would only add to the load.
-func (c *Collector) pace(took time.Duration) {
-	perKey := took / time.Duration(c.limit)
-	if c.perKey == 0 || perKey < c.perKey {
-		c.perKey = perKey
-	} else {
-		c.perKey += (perKey - c.perKey) / 16
-	}
-	c.limit = min(max(int(reclaimTime/max(c.perKey, 1)), reclaimMinKeys), reclaimMaxKeys, 2*c.limit)
-}
 
 func (c *Collector) release(id dfs.InodeID) {
 	delete(c.claimed, id)

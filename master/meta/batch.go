@@ -35,7 +35,7 @@ func (s *Service) Batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.Batc
 // checkBatch bounds what goes into the log, and rejects changes that need more than one command.
 func checkBatch(r *dfsv1.BatchRequest) error {
 	h := r.GetHeader()
-	if err := checkHeader(h); err != nil {
+	if err := CheckHeader(h); err != nil {
 		return err
 	}
 	h.Names, h.Covers = false, nil

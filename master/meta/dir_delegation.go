@@ -117,7 +117,7 @@ const delegationsPerCommand = 1024
 
 // checkNameChanges bounds what goes into the log.
 func checkNameChanges(r *dfsv1.ChangeNamesRequest) error {
-	if err := checkHeader(r.GetHeader()); err != nil {
+	if err := CheckHeader(r.GetHeader()); err != nil {
 		return err
 	}
 	return checkChanges(r)

@@ -24,7 +24,7 @@ func (s *Service) Close(_ context.Context, r *dfsv1.CloseRequest) (*dfsv1.CloseR
 
 // WriteInline writes to a file whose bytes are stored in its inode.
 func (s *Service) WriteInline(ctx context.Context, r *dfsv1.WriteInlineRequest) (*dfsv1.WriteInlineReply, error) {
-	if err := checkHeader(r.GetHeader()); err != nil {
+	if err := CheckHeader(r.GetHeader()); err != nil {
 		return nil, err
 	}
 	if r.GetOffset() < 0 {
@@ -166,7 +166,7 @@ func (s *Service) openTail(ctx context.Context, id dfs.InodeID, delegate bool, s
 
 // AddChunk returns a file's chunk at an index for writing, and creates it if necessary.
 func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1.AddChunkReply, error) {
-	if err := checkHeader(r.GetHeader()); err != nil {
+	if err := CheckHeader(r.GetHeader()); err != nil {
 		return nil, err
 	}
 	id := dfs.InodeID(r.GetInode())
@@ -255,7 +255,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 // CommitLength records the length that a writer has reached. It finalizes the tail if the only
 // writer closes.
 func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest) (*dfsv1.AttrReply, error) {
-	if err := checkHeader(r.GetHeader()); err != nil {
+	if err := CheckHeader(r.GetHeader()); err != nil {
 		return nil, err
 	}
 	if r.GetLength() < 0 || r.GetLength() > dfs.MaxFileLength {

@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// checkHeader rejects a mutation whose retries could not be recognized.
-func checkHeader(h *dfsv1.MutationHeader) error {
+// CheckHeader rejects a mutation whose retries could not be recognized.
+func CheckHeader(h *dfsv1.MutationHeader) error {
 	if h.GetSession() == 0 || h.GetSeq() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "a mutation needs a session and a request number")
 	}
@@ -39,7 +39,7 @@ func checkRefs(refs ...*dfsv1.Ref) error {
 
 // checkRequest checks the parts that most mutations have: names may not be empty.
 func checkRequest(h *dfsv1.MutationHeader, refs []*dfsv1.Ref, names ...[]byte) error {
-	if err := checkHeader(h); err != nil {
+	if err := CheckHeader(h); err != nil {
 		return err
 	}
 	if err := checkRefs(refs...); err != nil {

@@ -29,7 +29,7 @@ func (s *Service) readLocks(inode dfs.InodeID) (locks.Record, error) {
 
 // Lock grants a lock if it is free, or releases locks.
 func (s *Service) Lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockReply, error) {
-	if err := checkHeader(r.GetHeader()); err != nil {
+	if err := CheckHeader(r.GetHeader()); err != nil {
 		return nil, err
 	}
 	inode, session := dfs.InodeID(r.GetInode()), dfs.SessionID(r.GetHeader().GetSession())

@@ -10,13 +10,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// queryStream is a keep-alive stream that also carries lock queries, if the client supports them.
+// queryStream is a keep-alive stream that also carries lock queries and requests to flush, if the
+// client supports them.
 type queryStream struct {
 	grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]
-	svc   *Service
-	begun bool // used by Recv: a message has arrived
-	stop  chan struct{}
-	wg    sync.WaitGroup
+	svc     *Service
+	begun   bool     // used by Recv: a message has arrived
+	flusher *flusher // used by Recv: nil unless the client answers requests to flush
+	stop    chan struct{}
+	wg      sync.WaitGroup
 
 	mu sync.Mutex // held while sending
 }
@@ -45,6 +47,14 @@ func (q *queryStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 	if !q.begun && r.GetSettlesLocks() && q.svc.sessions.Alive(id) {
 		news := q.svc.locks.Queries.Attach(id)
 		q.wg.Go(func() { q.ask(id, news) })
+	}
+	if !q.begun && r.GetFlushes() {
+		f := q.svc.flushers.attach()
+		q.flusher = f
+		q.wg.Go(func() { q.askToFlush(f) })
+	}
+	if q.flusher != nil && r.GetFlushed() != 0 {
+		q.svc.flushers.answered(q.flusher, r.GetFlushed())
 	}
 	q.begun = true
 	q.svc.locks.Queries.Answered(id, r.GetSettledLocks())

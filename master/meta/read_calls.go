@@ -236,8 +236,8 @@ func (s *Service) ListXattr(ctx context.Context, r *dfsv1.ListXattrRequest) (*df
 	return &dfsv1.ListXattrReply{Names: names, Index: uint64(v.Index())}, nil
 }
 
-// openChunks is how many chunk configurations an open returns, to save a round trip.
-const openChunks = 4
+// OpenChunks is how many chunk configurations an open returns, to save a round trip.
+const OpenChunks = 4
 
 // Open checks the caller's access to a file and counts a handle on it.
 func (s *Service) Open(ctx context.Context, r *dfsv1.OpenRequest) (*dfsv1.OpenReply, error) {

@@ -219,7 +219,7 @@ func (s *Service) openReply(ctx context.Context, id dfs.InodeID, n *namespace.In
 		if err != nil {
 			return nil, err
 		}
-		reply.Chunks, err = v.FileConfigs(id, 0, openChunks)
+		reply.Chunks, err = v.FileConfigs(id, 0, OpenChunks)
 		v.Close()
 		if err != nil {
 			return nil, err

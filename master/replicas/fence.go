@@ -21,7 +21,7 @@ import (
 // Fence gives a chunk a new version with the same replicas and activates it, so that no write under
 // the old version can succeed. It returns the new record and the committed length in bytes.
 func (rs *Replicas) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
-	r, err := rs.chunkRecord(id)
+	r, err := rs.ownedRecord(id)
 	if err == nil {
 		err = rs.supersede(ctx, id, r.Version)
 	}
@@ -42,6 +42,11 @@ func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 	if err != nil {
 		return err
 	}
+	return rs.retireOldVersions(ctx, id)
+}
+
+// retireOldVersions is the part of Retire that follows the new version.
+func (rs *Replicas) retireOldVersions(ctx context.Context, id dfs.ChunkID) error {
 	pause := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
 		r, _, err := rs.activateChunk(ctx, id)
@@ -154,8 +159,12 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 		rs.fleet.committed(id.Chunk, g.Replicas)
 		return true
 	})
+	var ownerless []dfs.ChunkID
+	if err == nil {
+		ownerless, err = v.TruncatedOwnerless(index)
+	}
 	v.Close()
-	if err != nil || len(dropped) == 0 {
+	if err != nil || len(dropped)+len(ownerless) == 0 {
 		return err
 	}
 	rs.background(func(ctx context.Context) {
@@ -175,7 +184,7 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 		}
 	}
-	return nil
+	return rs.fenceOwnerless(ctx, ownerless)
 }
 
 // fenceAt makes one server fence its replicas of deleted chunks. Replicas that it does not confirm

@@ -42,6 +42,7 @@ type fleet struct {
 	onHost        map[string][]dfs.ServerID                       // guarded by mu; the registered servers of each host, ascending
 	gaps          ranking                                         // guarded by mu; minus the gap of each registration
 	notKeeping    int                                             // guarded by mu; registrations without keepsDeleted
+	noSnapshots   map[dfs.ServerID]struct{}                       // guarded by mu; servers whose last registration did not support snapshots
 	excludedFrom  map[dfs.ChunkID][]dfs.ServerID                  // guarded by mu; the keys of excluded, by chunk
 	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
 	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
@@ -93,6 +94,7 @@ func newFleet(cfg Config, now time.Time) *fleet {
 		fresh:         map[dfs.ChunkID]struct{}{},
 		registrations: map[dfs.ServerID]*registration{},
 		onHost:        map[string][]dfs.ServerID{},
+		noSnapshots:   map[dfs.ServerID]struct{}{},
 		excludedFrom:  map[dfs.ChunkID][]dfs.ServerID{},
 		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
 		changed:       make(chan struct{}),

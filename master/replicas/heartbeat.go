@@ -54,6 +54,9 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := rs.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
+	if err := rs.admitRelease(hello, first.GetKeepsSnapshots()); err != nil {
+		return err
+	}
 	if before, _ := rs.fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
 		// Clean up after the previous process before the new one can get any work: end its copies,
 		// and drop a connection that is waiting to be retried.

@@ -22,9 +22,14 @@ import (
 // write acknowledged under the lease. The reply does not say where appends may go; the caller adds
 // that, using the returned record.
 //
+// The lease is read-only while a snapshot holds the chunk or is being taken of it, unless forWrite
+// changes that (accessOf).
+//
 // AcquireLease reads the applied state, which has all that this term has acknowledged. The caller
 // must confirm the leadership afterwards, before it reveals a lease or a refusal.
-func (rs *Replicas) AcquireLease(ctx context.Context, server dfs.ServerID, id dfs.ChunkID) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
+func (rs *Replicas) AcquireLease(
+	ctx context.Context, server dfs.ServerID, id dfs.ChunkID, forWrite bool,
+) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
 	if err := rs.cfg.CheckCaller(ctx, server); err != nil {
 		return nil, chunks.Record{}, err
 	}
@@ -68,9 +73,16 @@ func (rs *Replicas) AcquireLease(ctx context.Context, server dfs.ServerID, id df
 			}
 			continue
 		}
+		may, err := rs.accessOf(ctx, id, &again, forWrite)
+		if err != nil {
+			return nil, rec, err
+		}
+		if may == askAgain {
+			continue
+		}
 		return &dfsv1.AcquireLeaseReply{
 			Config: rs.sealed(rs.config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
-			MinReplicas: uint32(rs.Settings().MinReplicas), First: first,
+			MinReplicas: uint32(rs.Settings().MinReplicas), First: first, ReadOnly: may == readOnly,
 		}, again, nil
 	}
 }
@@ -105,7 +117,12 @@ func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.fleet.mayOrder(id)
 // Unsynced returns the chunks of a file that may hold unsynced data, in any order. Only their
 // primaries may accept writes without requesting a lease, except early in a term
 // (AwaitFormerLeases).
-func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID { return rs.fleet.unsyncedOf(inode) }
+func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID {
+	return slices.DeleteFunc(rs.fleet.unsyncedOf(inode), func(id dfs.ChunkID) bool {
+		r, err := rs.chunkRecord(id)
+		return err == nil && r.Inode != inode // the file has lost it to a snapshot
+	})
+}
 
 // UnsyncedConfigs returns the configurations of a file's chunks that may hold unsynced data, in
 // order, starting at index first and limited to count. These are the chunks whose lease was not
@@ -148,7 +165,7 @@ func (rs *Replicas) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.In
 			rs.fleet.forgetLeases(c)
 			continue
 		}
-		if config.GetIndex() >= first {
+		if config.GetIndex() >= first && config.GetInode() == uint64(id) {
 			configs = append(configs, config)
 		}
 	}

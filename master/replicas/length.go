@@ -6,13 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file gets a chunk's length from its primary.
+// This file has the calls to a chunk's primary, such as the one for its length.
 
 const (
 	// lengthTimeout bounds how long Length tries before it tells the client to retry.
@@ -26,56 +27,83 @@ const (
 // it has asked the leader where the file ends. A chunk whose replicas are all missing has length 0.
 // Length returns ErrNotExist if the chunk was deleted.
 func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
+	length, _, err := rs.exactLength(ctx, id, hold, 0)
+	return length, err
+}
+
+// LengthAsOf is Length for the state of a chunk in a snapshot. That state was synced, so it returns
+// ErrStateLost if all replicas are missing.
+func (rs *Replicas) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs.Index) (int64, error) {
+	length, answered, err := rs.exactLength(ctx, id, false, snapshot)
+	if err == nil && !answered {
+		err = dfserr.Errorf(dfserr.ErrStateLost, "no chunkserver has a replica of chunk %s", id)
+	}
+	return length, err
+}
+
+// exactLength implements Length and LengthAsOf.
+func (rs *Replicas) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
+	record := rs.ownedRecord
+	if asOf != 0 {
+		record = rs.chunkRecord
+	}
+	err = rs.askPrimary(ctx, id, record, "get its length from", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
+			Chunk: uint64(id), Version: uint64(version), Exact: true, HoldAppends: hold, AsOf: uint64(asOf),
+		})
+		n := reply.GetReplica().GetLength()
+		if n < 0 || n > dfs.MaxChunkSize {
+			return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: its primary says it is %d bytes long", id, n)
+		}
+		length, answered = n, err == nil
+		return err
+	})
+	return length, answered, err
+}
+
+// primaryCall is a call that fails unless the server is the primary of that version or a newer one.
+type primaryCall func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error
+
+// askPrimary repeats a call to a chunk's primary until it succeeds, and treats a primary that does
+// not answer as the subject of a complaint. It returns nil if all replicas are missing, and any
+// error from record, with which it reads the chunk's record. what describes the call in an error.
+func (rs *Replicas) askPrimary(
+	ctx context.Context, id dfs.ChunkID, record func(dfs.ChunkID) (chunks.Record, error), what string, call primaryCall,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, lengthTimeout)
 	defer cancel()
 	wait := lengthRetryMin
 	for {
-		r, err := rs.chunkRecord(id)
+		r, err := record(id)
 		if err != nil {
-			return 0, err
+			return err
 		}
-		length, err := rs.exactLength(ctx, r.Replicas[0], id, r.Version, hold)
-		if err == nil {
-			return length, nil
+		if err = rs.callPrimary(ctx, id, &r, call); err == nil || rs.LostByAll(ctx, id, &r, err) {
+			return nil
 		}
-		if rs.LostByAll(ctx, id, &r, err) {
-			return 0, nil
+		if errors.Is(err, dfserr.ErrStateLost) {
+			return err
 		}
 		if ctx.Err() == nil {
 			rs.recoverFrom(ctx, id, r, err)
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return 0, dfserr.Errorf(dfserr.ErrBusy, "chunk %s: cannot get its length from server %s at the moment (%v)",
-				id, r.Replicas[0], err)
+		if async.Sleep(ctx, wait) != nil {
+			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s: cannot %s server %s at the moment (%v)", id, what, r.Replicas[0], err)
 		}
 		wait = min(2*wait, lengthRetryMax)
 	}
 }
 
-// exactLength asks a server for the committed length of a chunk. It fails when the server is not
-// the primary of that version or a newer one.
-func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, version dfs.Version, hold bool) (int64, error) {
-	c, err := rs.chunkClient(server)
+func (rs *Replicas) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.Record, call primaryCall) error {
+	c, err := rs.chunkClient(r.Replicas[0])
 	if err != nil {
-		return 0, err
+		return err
 	}
 	// Allow time for the primary to acquire its lease, which may have to wait for a serving lease
 	// to expire.
 	ctx, cancel := context.WithTimeout(ctx, statTimeout+rs.cfg.ServingLease+rs.cfg.ServingLease/4)
 	defer cancel()
-	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Version: uint64(version), Exact: true, HoldAppends: hold})
-	if err != nil {
-		return 0, err
-	}
-	length := reply.GetReplica().GetLength()
-	if length < 0 || length > dfs.MaxChunkSize {
-		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: server %s says it is %d bytes long", chunk, server, length)
-	}
-	return length, nil
+	return call(ctx, c, id, r.Version)
 }
 
 // LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as

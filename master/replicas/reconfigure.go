@@ -55,6 +55,14 @@ const reasonRepair = "repair: "
 // reconfigure replaces the configuration in r with the given servers, primary first, and starts
 // fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
 func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
+	return rs.reconfigureLosing(ctx, id, r, replicas, why, nil)
+}
+
+// reconfigureLosing is reconfigure to replicas that may lack the mutations from the version
+// revertedTo on, unless that is nil. Later snapshots then lose their state of the chunk.
+func (rs *Replicas) reconfigureLosing(
+	ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string, revertedTo *uint64,
+) (chunks.Record, error) {
 	var dropped []dfs.ServerID
 	for _, s := range r.Replicas {
 		if !slices.Contains(replicas, s) {
@@ -64,7 +72,7 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	replicas = upToDateFirst(replicas, &r)
 	rs.fleet.exclude(id, dropped)
 	rs.fleet.keepInherited(id, &r)
-	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas)}
+	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas), RevertedTo: revertedTo}
 	// Wait for the result even if the caller gives up.
 	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}})

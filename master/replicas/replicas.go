@@ -13,6 +13,8 @@
 //     fleet).
 //   - Replicas are not dropped in favour of worse ones while a better one may return (mayReduceTo),
 //     unless an administrator orders it (Revert).
+//   - A lease is read-only while a snapshot holds the chunk's present state or is being taken of
+//     it.
 //   - A server's replicas count as good only after its chunk report has been processed, or it
 //     has answered for the one chunk in question (askUnreported).
 //
@@ -23,6 +25,8 @@
 // ascending order of chunk id. The following locks come after it, in the order of indentation, and
 // are never held across anything that blocks:
 //
+//	pauses.mu (while a snapshot is being taken, it is held across reads of the state)
+//	  fleet.mu
 //	repairs.mu
 //	  fleet.ringMu
 //	    fleet.mu (also taken by Raft's goroutine, for each command that creates chunks)
@@ -137,6 +141,7 @@ type Replicas struct {
 	locks           keyed.Locks[dfs.ChunkID]
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
+	pauses          pauses
 	beganAt         dfs.Index     // the applied index at the start of the term
 	indexing        atomic.Bool   // buildIndex has not ended
 	reportSlots     chan struct{} // holds a token for each chunk report that is being compared
@@ -291,6 +296,16 @@ func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
 		return nil, err
 	}
 	return rs.meta.View()
+}
+
+// ownedRecord is chunkRecord for a caller that works on a live file. For it, a chunk that only
+// snapshots need does not exist.
+func (rs *Replicas) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
+	r, err := rs.chunkRecord(id)
+	if err == nil && r.Inode == 0 {
+		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
+	}
+	return r, err
 }
 
 // chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.

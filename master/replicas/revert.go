@@ -60,9 +60,13 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if refusal := rs.awaitedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
-	best, refusal := rs.bestOf(ctx, id, all)
+	best, end, refusal := rs.bestOf(ctx, id, all)
 	if refusal != "" || plan {
 		return best, refusal, nil
+	}
+	revertedTo, err := rs.revertedTo(best, end, &r)
+	if err != nil {
+		return nil, "", err
 	}
 	if !upToDate(best.ID, &r) {
 		if r, err = rs.enroll(ctx, id, r, best.ID); err != nil {
@@ -75,12 +79,28 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 				m.ID, m.Addr), nil
 		}
 	}
-	if _, err = rs.reconfigure(ctx, id, r, []dfs.ServerID{best.ID}, revertReason); err != nil {
+	if _, err = rs.reconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
 		return nil, "", err
 	}
 	rs.repairs.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
 	rs.repairs.changed(id)
 	return best, "", nil
+}
+
+// revertedTo returns the version from which a replica may lack mutations that a snapshot needs, or
+// nil if it lacks none. A member that has only lost unsynced writes lacks none, because snapshots
+// are synced.
+func (rs *Replicas) revertedTo(best *Remnant, end *dfsv1.ReplicaState, r *chunks.Record) (*uint64, error) {
+	v, err := rs.meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	totals, err := v.SnapshotTotals()
+	if totals.GetSnapshots() == 0 || upToDate(best.ID, r) && best.defect == defectUnsynced { // masters of earlier releases do not know the field
+		return nil, err
+	}
+	return new(end.GetLastVersion()), err
 }
 
 const revertReason = "an administrator reverted it to the best surviving replica"
@@ -122,9 +142,8 @@ func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 }
 
 // bestOf returns the best available replica: the one with the least defect, and then with the
-// longest log.
-func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (best *Remnant, refusal string) {
-	var end *dfsv1.ReplicaState
+// longest log. end is its state.
+func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (best *Remnant, end *dfsv1.ReplicaState, refusal string) {
 	var dead []string
 	for _, m := range all {
 		if !m.available() {
@@ -136,7 +155,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue
 		case err != nil:
-			return nil, fmt.Sprintf("cannot query the replica on chunkserver %s at %s: %s. Try again", m.ID, m.Addr, dfserr.Words(err))
+			return nil, nil, fmt.Sprintf("cannot query the replica on chunkserver %s at %s: %s. Try again", m.ID, m.Addr, dfserr.Words(err))
 		}
 		if best == nil || cmp.Or(cmp.Compare(best.defect, m.defect), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()),
 			cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
@@ -144,12 +163,12 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		}
 	}
 	if best != nil {
-		return best, ""
+		return best, end, ""
 	}
 	if len(dead) == 0 {
-		return nil, "no chunkserver has a replica of it. Restore the file from a copy elsewhere, or remove it"
+		return nil, nil, "no chunkserver has a replica of it. Restore the file from a copy elsewhere, or remove it"
 	}
-	return nil, fmt.Sprintf(
+	return nil, nil, fmt.Sprintf(
 		"no reachable chunkserver has a replica of it. Start %s again with the original disks, "+
 			"restore the file from a copy elsewhere, or remove it",
 		strings.Join(dead, ", "))

@@ -52,6 +52,7 @@ type Term struct {
 	MultiMaster atomic.Bool                // another master could become leader, so intents are refused
 
 	clock *Clock
+	moves moveGate
 	ctx   context.Context
 	wg    sync.WaitGroup
 	mu    sync.Mutex
@@ -145,6 +146,13 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 	if err := t.fitLevel(cmd); err != nil {
 		return nil, err
 	}
+	applied := false
+	if movesFile(cmd) {
+		if err := t.moves.enter(ctx); err != nil {
+			return nil, err
+		}
+		defer func() { t.moves.leave(applied) }()
+	}
 	cmd.TimeNs, cmd.TruncationsOver = t.Now().UnixNano(), t.Coherence.TakeFinishedTruncations()
 	b, err := fsm.Encode(cmd)
 	if err != nil {
@@ -155,6 +163,7 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 	if err != nil {
 		return nil, err
 	}
+	applied = true
 	t.Commits.Observe(time.Since(began))
 	switch r := answer.(type) {
 	case *dfsv1.Result:

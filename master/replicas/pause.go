@@ -1,0 +1,233 @@
+package replicas
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/planted"
+	"dfs/master/cluster"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A snapshot is one moment for all chunks below its directory. The leader therefore pauses their
+// writers: it grants only read-only leases there, and has each primary that may have a writable one
+// finish and sync its mutations (docs/design/snapshots.md).
+
+const (
+	// drainParallel bounds the concurrent calls to primaries. It is high because writers are
+	// waiting.
+	drainParallel = 256
+	// pauseWait is how long a request for a writable lease waits for a pause. It then gets a
+	// read-only one.
+	pauseWait = 2 * time.Second
+)
+
+// pauses holds the pauses in progress. Its lock orders the decision about each lease with the start
+// of a pause and with the search for writable leases. For that it is held across reads of the
+// state, but only while a pause is in progress.
+type pauses struct {
+	mu     sync.Mutex
+	active []*Pause // guarded by mu
+}
+
+// Pause keeps the chunks below a directory from being written.
+type Pause struct {
+	rs   *Replicas
+	dir  dfs.InodeID
+	over chan struct{} // closed by End
+
+	// writable has the chunks, anywhere, whose primaries may have a writable lease or unsynced
+	// data. pauses.mu guards it.
+	writable map[dfs.ChunkID]struct{}
+}
+
+// ChunkError says that the replicas of a file's chunk cannot be synced.
+type ChunkError struct {
+	Inode dfs.InodeID
+	Err   error
+}
+
+func (e *ChunkError) Error() string { return fmt.Sprintf("inode %d: %v", e.Inode, e.Err) }
+func (e *ChunkError) Unwrap() error { return e.Err }
+
+// SyncBelow syncs the chunks below a directory while their writers run, which leaves little to sync
+// during a pause. It also replaces primaries that do not answer. It may return a *ChunkError.
+func (rs *Replicas) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
+	if err := rs.awaitUnsyncedKnown(ctx); err != nil {
+		return err
+	}
+	below, err := rs.chunksBelow(dir, rs.fleet.unsyncedChunks())
+	if err != nil || planted.Bug("a snapshot is not synced") {
+		return err
+	}
+	return rs.forEachPrimary(ctx, below, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+		_, err := c.Sync(ctx, &dfsv1.SyncRequest{Chunk: uint64(id), Version: uint64(version)})
+		return err
+	})
+}
+
+// awaitUnsyncedKnown waits until no lease of the previous leader is in use, and the live servers
+// have reported their unsynced chunks. Every replica reports those, so a server that is away hides
+// none that can be read.
+func (rs *Replicas) awaitUnsyncedKnown(ctx context.Context) error {
+	if err := rs.AwaitFormerLeases(ctx); err != nil {
+		return err
+	}
+	for began := time.Now(); ; {
+		safe, settling := rs.fleet.safeMode(), rs.fleet.settling()
+		switch {
+		case !safe.On && settling == 0:
+			return nil
+		case time.Since(began) < lengthTimeout:
+		case safe.On:
+			return dfserr.Errorf(dfserr.ErrSafeMode, "only %d of %d chunkservers have registered", safe.Registered, safe.Known)
+		default:
+			return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s is still syncing its disks after a restart", settling)
+		}
+		if err := async.Sleep(ctx, 2*lengthRetryMin); err != nil {
+			return err
+		}
+	}
+}
+
+// settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
+func (f *fleet) settling() dfs.ServerID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	for id := range f.inherited.unreported {
+		if s, ok := f.state.Lookup(id, now); ok && s.State == cluster.Live && aliveNow(s, now) {
+			return id
+		}
+	}
+	return 0
+}
+
+// chunksBelow returns those of the chunks whose files are below a directory, with their files.
+func (rs *Replicas) chunksBelow(dir dfs.InodeID, ids []dfs.ChunkID) (map[dfs.ChunkID]dfs.InodeID, error) {
+	v, err := rs.meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	below := map[dfs.ChunkID]dfs.InodeID{}
+	for _, id := range ids {
+		r, ok, err := v.Chunk(id)
+		if ok && r.Inode != 0 {
+			if ok, err = v.IsBelow(r.Inode, dir); ok {
+				below[id] = r.Inode
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return below, nil
+}
+
+// forEachPrimary makes a call to the primary of each chunk, like askPrimary. It skips chunks that
+// have been deleted, or lost by all their replicas.
+func (rs *Replicas) forEachPrimary(ctx context.Context, files map[dfs.ChunkID]dfs.InodeID, call primaryCall) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(drainParallel)
+	for _, id := range slices.Sorted(maps.Keys(files)) {
+		g.Go(func() error {
+			if err := rs.askPrimary(ctx, id, rs.ownedRecord, "sync it at", call); err != nil && !isGone(err) {
+				return &ChunkError{Inode: files[id], Err: err}
+			}
+			return nil
+		})
+	}
+	return g.Wait()
+}
+
+// Pause stops granting writable leases below a directory, until the caller calls End. SyncBelow
+// must have succeeded in this term. Pause returns ErrUnsupported if a chunkserver does not support
+// snapshots.
+func (rs *Replicas) Pause(dir dfs.InodeID) (*Pause, error) {
+	rs.pauses.mu.Lock()
+	defer rs.pauses.mu.Unlock()
+	if err := rs.CheckSnapshotSupport(); err != nil {
+		return nil, err
+	}
+	p := &Pause{rs: rs, dir: dir, over: make(chan struct{}), writable: map[dfs.ChunkID]struct{}{}}
+	for _, id := range rs.fleet.unsyncedChunks() {
+		p.writable[id] = struct{}{}
+	}
+	rs.pauses.active = append(rs.pauses.active, p)
+	return p, nil
+}
+
+// End lets the writers continue. If the caller has proposed a snapshot, that command must have been
+// applied, or the term must be over.
+func (p *Pause) End() {
+	p.rs.pauses.mu.Lock()
+	defer p.rs.pauses.mu.Unlock()
+	p.rs.pauses.active = slices.DeleteFunc(p.rs.pauses.active, func(other *Pause) bool { return other == p })
+	close(p.over)
+}
+
+// Drain makes the leases below the directory read-only, and waits until all replicas have synced
+// the same mutations. It may return a *ChunkError.
+func (p *Pause) Drain(ctx context.Context) error {
+	mu := &p.rs.pauses.mu
+	mu.Lock()
+	ids := slices.Collect(maps.Keys(p.writable))
+	mu.Unlock()
+	below, err := p.rs.chunksBelow(p.dir, ids)
+	if err != nil {
+		return err
+	}
+	mu.Lock()
+	for id := range below { // a chunk returns to writable if its file is moved out and gets a lease there
+		delete(p.writable, id)
+	}
+	mu.Unlock()
+	return p.rs.forEachPrimary(ctx, below, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+		_, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), Version: uint64(version), Exact: true, HoldWrites: true})
+		return err
+	})
+}
+
+// Drained reports whether no chunk below the directory can be written. It is false if a file has
+// been moved in since Drain. A true result lasts for as long as the caller keeps files from moving.
+func (p *Pause) Drained() (bool, error) {
+	p.rs.pauses.mu.Lock()
+	ids := slices.Collect(maps.Keys(p.writable))
+	p.rs.pauses.mu.Unlock()
+	below, err := p.rs.chunksBelow(p.dir, ids)
+	return len(below) == 0 || planted.Bug("a file that is moved in is not paused"), err
+}
+
+// pauseOf returns a pause that keeps a chunk of a file from being written. If there is none, the
+// chunk counts as writable from now on.
+func (rs *Replicas) pauseOf(id dfs.ChunkID, inode dfs.InodeID) (*Pause, error) {
+	rs.pauses.mu.Lock()
+	defer rs.pauses.mu.Unlock()
+	if len(rs.pauses.active) == 0 || planted.Bug("leases are granted during a pause") {
+		return nil, nil
+	}
+	v, err := rs.meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	for _, p := range rs.pauses.active {
+		if below, err := v.IsBelow(inode, p.dir); below || err != nil {
+			return p, err
+		}
+	}
+	for _, p := range rs.pauses.active {
+		p.writable[id] = struct{}{}
+	}
+	return nil, nil
+}

@@ -1,0 +1,119 @@
+// Package snapshots is the leader's service for snapshots (docs/design/snapshots.md). It takes,
+// lists, compares and deletes them, and runs the schedules. It also stands in front of package meta
+// for the calls that read, and answers those that lead into a snapshot. It is implementation and
+// may change.
+//
+// Package fsm keeps what a snapshot needs, package replicas pauses the writers, and package snapdir
+// resolves paths. This package decides who may do what, and puts the steps in order.
+//
+// # Locks and goroutines
+//
+// lengths.mu and scheduler.mu are leaves. Start runs the scheduler and the purger with Term.Go.
+package snapshots
+
+import (
+	"context"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	"dfs/master/gc"
+	"dfs/master/meta"
+	"dfs/master/pki"
+	"dfs/master/replicas"
+	"dfs/master/term"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Config is what a Service needs besides its term. All fields are required.
+type Config struct {
+	Meta     *meta.Service
+	Replicas *replicas.Replicas
+	// Audit logs what a schedule has done, as if a client had sent the request.
+	Audit func(ctx context.Context, request, reply any)
+}
+
+// Service answers the calls about snapshots during one term. It is safe for concurrent use.
+type Service struct {
+	*term.Term
+	meta      *meta.Service
+	replicas  *replicas.Replicas
+	audit     func(ctx context.Context, request, reply any)
+	purger    *gc.Purger
+	scheduler scheduler
+	lengths   lengths
+}
+
+// New returns the service for a term.
+func New(t *term.Term, cfg Config) *Service {
+	s := &Service{Term: t, meta: cfg.Meta, replicas: cfg.Replicas, audit: cfg.Audit, purger: gc.NewPurger(t, cfg.Replicas.Changed)}
+	s.scheduler.wake = make(chan struct{}, 1)
+	return s
+}
+
+// Start starts the background loops, which end with the term.
+func (s *Service) Start() {
+	s.Go(s.purger.Run)
+	s.Go(s.runSchedules)
+}
+
+func (s *Service) checkLevel() error {
+	if s.Level < fsm.LevelSnapshots {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support snapshots: upgrade them")
+	}
+	return nil
+}
+
+// checkMutation checks a request's header, and clears what does not apply to snapshots.
+func (s *Service) checkMutation(h *dfsv1.MutationHeader) error {
+	if err := meta.CheckHeader(h); err != nil {
+		return err
+	}
+	h.Names, h.Covers = false, nil
+	return s.checkLevel()
+}
+
+// isAdmin reports whether a call comes from an administrator. A gateway with an administrator's
+// login acts for others. In a cluster without certificates everybody is one, as for every other
+// call.
+func isAdmin(ctx context.Context, c *dfsv1.Caller) bool {
+	peer := pki.PeerOf(ctx)
+	return (peer == nil || peer.Plain || peer.Identity.Role == auth.Admin) && len(c.GetWithin()) == 0 && (c.GetKey() == "" || c.GetUid() == 0)
+}
+
+// owns reports whether the caller is a directory's owner or root.
+func owns(c *dfsv1.Caller, dir *namespace.Inode) bool {
+	who := fsm.CallerOf(c)
+	return who.IsRoot() || who.UID == dir.UID
+}
+
+// liveDir resolves the directory whose snapshots a call concerns. An administrator needs no
+// permissions on the way.
+func liveDir(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref) (dfs.InodeID, namespace.Inode, error) {
+	if ref.GetSnapshot() != 0 {
+		return 0, namespace.Inode{}, dfserr.Errorf(dfserr.ErrInvalid, "the directory is itself in a snapshot: name the live one")
+	}
+	who := fsm.CallerOf(c)
+	if isAdmin(ctx, c) {
+		who = namespace.Root()
+	}
+	id, n, err := v.ResolveDir(who, fsm.RefOf(ref))
+	if err == nil {
+		_, _, err = namespace.ResolveToUse(v, who, namespace.Ref{Inode: id})
+	}
+	return id, n, err
+}
+
+// orEarlierReply is for a request that fails a check which its own success would make it fail. It
+// proposes nothing, a command that the state machine refuses, and so gets the reply to an earlier
+// attempt if there was one. Otherwise it returns refusal.
+func (s *Service) orEarlierReply(ctx context.Context, h *dfsv1.MutationHeader, refusal error) (*dfsv1.Result, error) {
+	nothing := &dfsv1.Command_DeleteSnapshot{DeleteSnapshot: &dfsv1.DeleteSnapshotCommand{}}
+	res, err := s.Propose(ctx, &dfsv1.Command{Header: h, Op: nothing})
+	if res != nil && dfserr.Sentinel(err) == dfserr.ErrNotExist {
+		return nil, refusal
+	}
+	return res, err
+}
