@@ -175,6 +175,9 @@ func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	if c.role != rolePrimary || !c.ready || c.promised != g.cfg.version {
 		return false
 	}
+	if g.cfg.ownerless { // the removal of a file does not change the version
+		c.cfg = g.cfg
+	}
 	c.leaseUntil, c.currentIn, c.minReplicas = g.until, period, g.minReplicas
 	c.touchedAt = c.srv.boot.Now()
 	c.end.update(g, c.touchedAt)

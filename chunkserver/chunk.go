@@ -47,7 +47,8 @@ type chunk struct {
 	cfg        *chunkConfig // the configuration of version promised; nil with roleNone
 	run                     // valid once the log has caught up; a primary is then active
 
-	currentIn uint64 // serving period in which the master confirmed that cfg is current; 0: none
+	currentIn uint64    // serving period in which the master confirmed that cfg is current; 0: none
+	finalUpTo dfs.Index // the log has every mutation of the snapshots up to this index (asof.go)
 
 	prefetched *prefetchedConfig // requested along with another chunk's, and not used yet; may be nil
 

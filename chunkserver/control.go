@@ -51,9 +51,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 	return &dfsv1.ChunkStatReply{Replica: state}, nil
 }
 
-// makeExact makes this server the active primary, and carries out the holds of a Stat request. The
-// mutations below a snapshot's index are then committed: the master has waited for them before it
-// took the snapshot, or the activation has.
+// makeExact makes this server the active primary, and carries out the holds of a Stat request.
 func (c *chunk) makeExact(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	version := dfs.Version(req.GetVersion())
 	if req.GetHoldWrites() {
@@ -69,18 +67,10 @@ func (c *chunk) makeExact(ctx context.Context, req *dfsv1.ChunkStatRequest) erro
 		return errOwnerless(c.id)
 	case req.GetHoldAppends():
 		return c.holdAppends(ctx, v)
+	case dfs.Index(req.GetAsOf()) > dfs.Index(v.version):
+		return c.confirmFinal(ctx, v, dfs.Index(req.GetAsOf()))
 	}
 	return nil
-}
-
-// lengthAsOf returns the length of the local replica in a snapshot.
-func (c *chunk) lengthAsOf(asOf dfs.Index) (int64, error) {
-	rep, err := c.open()
-	if err != nil {
-		return 0, err
-	}
-	length, err := rep.LengthAsOf(asOf)
-	return length, c.reportIfCorrupt(err)
 }
 
 // maxVerifies bounds the concurrent on-demand verifications.

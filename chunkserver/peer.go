@@ -200,7 +200,8 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	return &dfsv1.CatchUpReply{LastSeq: uint64(state.LastSeq)}, nil
 }
 
-// Committed waits until all mutations up to a seq are committed. Only the active primary answers.
+// Committed waits until all mutations up to a seq are committed. Only the active primary answers,
+// unless the request has as_of.
 func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (*dfsv1.CommittedReply, error) {
 	s := h.srv
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -208,6 +209,12 @@ func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (
 		return nil, err
 	}
 	defer s.chunks.release(c)
+	if asOf := dfs.Index(req.GetAsOf()); asOf != 0 {
+		if err := c.answerFinal(ctx, readState{dfs.Version(req.GetVersion()), asOf}); err != nil {
+			return nil, err
+		}
+		return &dfsv1.CommittedReply{}, nil
+	}
 	look := c.primaryView
 	from, unprepared := callingServer(ctx), dfs.ServerID(req.GetUnprepared())
 	if unprepared != 0 && (from == 0 || from == unprepared) {

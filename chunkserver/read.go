@@ -29,12 +29,7 @@ type view struct {
 	primaryID  dfs.ServerID
 	committed  dfs.Seq
 	ownerless  bool
-}
-
-// readState names the state of a chunk that a read wants.
-type readState struct {
-	version dfs.Version // the lowest acceptable version
-	asOf    dfs.Index   // the index of a snapshot; 0: the present
+	finalUpTo  dfs.Index
 }
 
 // viewValid reports whether the view's activation, serving period and lease are still current.
@@ -60,7 +55,7 @@ func (c *chunk) viewLocked(now boottime.Instant) (view, bool) {
 	if !ok {
 		return view{}, false
 	}
-	return view{c.rep, c.promised, c.activation, c.currentIn, c.role == rolePrimary, c.cfg.primary(), c.committed, c.cfg.ownerless}, true
+	return view{c.rep, c.promised, c.activation, c.currentIn, c.role == rolePrimary, c.cfg.primary(), c.committed, c.cfg.ownerless, c.finalUpTo}, true
 }
 
 // Read returns bytes of a chunk.
@@ -135,12 +130,9 @@ func (c *chunk) readFrame(ctx context.Context, want readState, off, n int64) (*s
 // returns the chunk's length in that state.
 func (c *chunk) readCommitted(ctx context.Context, want readState, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
-		v, err := c.readable(ctx, want.version)
+		v, err := c.viewFor(ctx, want)
 		if err != nil {
 			return 0, err
-		}
-		if v.ownerless && want.asOf == 0 {
-			return 0, errOwnerless(c.id)
 		}
 		if v.primary { // the store must see every write acknowledged before this read as committed
 			if err := v.rep.SetCommitted(v.committed); err != nil {

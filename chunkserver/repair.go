@@ -36,6 +36,11 @@ func (c *chunk) repair(ctx context.Context) error {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 	}
 	err = v.rep.Repair(ctx, func(asOf dfs.Index, off, n int64) ([]byte, error) {
+		// No version above the view's can have mutations while the view is valid. A read of the
+		// present is then the same, and does not depend on the primary.
+		if asOf > dfs.Index(cfg.version) && !cfg.ownerless {
+			asOf = 0
+		}
 		b, err := c.readFromPeers(ctx, cfg, asOf, off, n)
 		if err == nil && !c.viewValid(v) { // the peer may have committed mutations that this log will never get
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)

@@ -223,6 +223,41 @@ func TestSnapshotOfPendingOrders(t *testing.T) {
 	})
 }
 
+// TestMutationThatOnlyThePrimaryHas: the primary died before it could forward a mutation, and the
+// leader that takes the snapshot does not know of its lease. Whether or not the primary is back for
+// the first read, all later reads agree with that one.
+func TestMutationThatOnlyThePrimaryHas(t *testing.T) {
+	for _, back := range []bool{true, false} {
+		inBubble(t, 3, nil, func(w *world) {
+			v, primary := w.master.configure(testChunk, nil, w.nodes...).GetVersion(), w.nodes[0]
+			w.retry(0, text(1, 100), 9, 1)
+			time.Sleep(time.Second) // the secondaries learn that the write is committed
+			rep, err := primary.srv().store().Replica(testChunk)
+			if err == nil {
+				err = rep.Append(mutation(dfs.Version(v), 2, 0, text(2, 100), 9, 2))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.kill(primary)
+			want, members := text(1, 100), w.nodes[1:]
+			if back {
+				w.boot(primary)
+				time.Sleep(testInterval + time.Second)
+				want, members = text(2, 100), w.nodes
+			}
+			s := w.commitSnapshot()
+			if got, err := w.readAsOf(w.nodes[2], s); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("the primary is back: %v; the first read returns %.8x, %v", back, got, err)
+			}
+			if !back {
+				w.boot(primary)
+			}
+			w.mustReadAsOf(s, want, members...)
+		})
+	}
+}
+
 // TestOwnerlessChunk: only snapshots can use a chunk until a file adopts it.
 func TestOwnerlessChunk(t *testing.T) {
 	inBubble(t, 2, nil, func(w *world) {

@@ -2242,7 +2242,10 @@ type CommittedRequest struct {
 	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Seq     uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // the caller's seq; the primary waits until it is committed
 	// The caller's server id, if it has lost its prepared state. The primary then prepares its replicas again.
-	Unprepared    uint64 `protobuf:"varint,4,opt,name=unprepared,proto3" json:"unprepared,omitempty"`
+	Unprepared uint64 `protobuf:"varint,4,opt,name=unprepared,proto3" json:"unprepared,omitempty"`
+	// Instead of seq: the caller is about to answer for this snapshot. The primary's server waits until its whole log is
+	// committed, and returns an empty reply.
+	AsOf          uint64 `protobuf:"varint,5,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2301,6 +2304,13 @@ func (x *CommittedRequest) GetSeq() uint64 {
 func (x *CommittedRequest) GetUnprepared() uint64 {
 	if x != nil {
 		return x.Unprepared
+	}
+	return 0
+}
+
+func (x *CommittedRequest) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
 	}
 	return 0
 }
@@ -3007,14 +3017,15 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"size_bytes\x18\x06 \x01(\x03R\tsizeBytes\"I\n" +
 	"\bLogFrame\x12)\n" +
 	"\x06header\x18\x01 \x01(\v2\x11.dfs.v1.LogHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"t\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x89\x01\n" +
 	"\x10CommittedRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1e\n" +
 	"\n" +
 	"unprepared\x18\x04 \x01(\x04R\n" +
-	"unprepared\"U\n" +
+	"unprepared\x12\x13\n" +
+	"\x05as_of\x18\x05 \x01(\x04R\x04asOf\"U\n" +
 	"\x0eCommittedReply\x12#\n" +
 	"\rcommitted_seq\x18\x01 \x01(\x04R\fcommittedSeq\x12\x1e\n" +
 	"\n" +

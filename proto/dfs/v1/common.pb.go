@@ -661,7 +661,7 @@ type ChunkConfig struct {
 	// in the first version under which a later mutation is ordered. Only a higher version can release it.
 	Pins []uint64 `protobuf:"varint,12,rep,packed,name=pins,proto3" json:"pins,omitempty"`
 	// No file owns the chunk, and only snapshots need it. Its replicas refuse mutations, and reads without as_of, with
-	// NOT_EXIST. This changes only with the version.
+	// NOT_EXIST. If the version stays the same, they do so only once they have seen this configuration.
 	Ownerless bool `protobuf:"varint,13,opt,name=ownerless,proto3" json:"ownerless,omitempty"`
 	// Set only for a client, which reads the chunk in a snapshot: the snapshot's index. The client sends it as as_of in
 	// its requests, and the permits are valid only for that value.
