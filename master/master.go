@@ -335,6 +335,17 @@ func (m *Master) CheckSums() error {
 	return v.CheckSums()
 }
 
+// CheckSnapshots returns an error if the records of snapshots, old values and pins disagree. It
+// needs memory for every old value.
+func (m *Master) CheckSnapshots() error {
+	v, err := m.fsm.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	return v.CheckSnapshots()
+}
+
 // logFS returns the disk with the Raft log.
 func (m *Master) logFS() (vfs.FS, error) {
 	if m.cfg.LogFS != nil {

@@ -300,7 +300,7 @@ func (cl *Cluster) checkDerivedState(t *testing.T) {
 		if m.running == nil || m.running.Err() != nil {
 			continue
 		}
-		if err := errors.Join(m.running.CheckServerIndex(), m.running.CheckSums()); err != nil {
+		if err := errors.Join(m.running.CheckServerIndex(), m.running.CheckSums(), m.running.CheckSnapshots()); err != nil {
 			t.Errorf("master %d: %v", i, err)
 		}
 	}

@@ -43,8 +43,9 @@ func (o op) adopt(r *dfsv1.AdoptCommand) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	past := o.t.pastReader(s)
+	past.cache = nil // it may remember an inode outside the snapshot that other replicas no longer find
 	source, err := namespace.GetFile(&past, sourceID)
-	if err != nil {
+	if o.t.err = cmp.Or(o.t.err, past.err); err != nil {
 		return nil, err
 	}
 	res, c := attrs(id, &n), o.env.Caller

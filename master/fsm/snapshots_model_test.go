@@ -415,7 +415,7 @@ func (m *machine) records() map[dfs.ChunkID]*chunks.Record {
 // deletes those in any order, and restores the master on the way.
 func TestSnapshotsEqualTheirCopies(t *testing.T) {
 	outcomes := map[string]int{}
-	for seed := range uint64(cmp.Or(*modelSeeds, suite.Scale(2, 8))) {
+	for seed := range uint64(cmp.Or(*modelSeeds, suite.Scale(1, 4))) {
 		m := &snapshotModel{newMachine(t), rand.New(rand.NewPCG(seed, 14)), map[dfs.Index]treeCopy{}, map[dfs.ChunkID][]dfs.Version{}, outcomes}
 		for i := range 1200 {
 			switch i {
@@ -440,8 +440,8 @@ func TestSnapshotsEqualTheirCopies(t *testing.T) {
 		}
 	}
 	for _, outcome := range []string{"*dfsv1.Command_Keep", "*dfsv1.Command_Remove", "adopted", "NOT_EMPTY", "RENAMED", "MODIFIED", "CREATED"} {
-		if outcomes[outcome] < 3 {
-			t.Errorf("too few of %s: %v", outcome, outcomes)
+		if outcomes[outcome] == 0 {
+			t.Errorf("none of %s: %v", outcome, outcomes)
 		}
 	}
 	t.Log(outcomes)

@@ -258,6 +258,48 @@ func TestSpaceReturnsWithTheLastSnapshot(t *testing.T) {
 	}
 }
 
+func TestChunkOutlivesItsFirstSnapshot(t *testing.T) {
+	m := newMachine(t)
+	_, ids := m.chunkedFile("/", "f", 1)
+	first := m.take(1)
+	m.must(keepCmd(ids[0]))
+	second := m.take(1)
+	m.must(removeCmd("/", "f", dfsv1.RemoveRequest_ANY))
+	m.reclaimAll()
+	m.must(deleteSnapshotCmd(first))
+	res := m.must(purgeCmd(maxReclaimKeys))
+	m.inView(func(v *View) {
+		if err := v.CheckSnapshots(); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if c := res.GetChunks(); len(c) != 1 || c[0].GetVersion() != res.GetIndex() || !slices.Equal(c[0].GetPins(), []uint64{uint64(second)}) {
+		t.Errorf("got %v", c)
+	}
+}
+
+func TestRestorePinsWrittenChunks(t *testing.T) {
+	m := newMachine(t)
+	dir := m.mkdir("/", "d")
+	_, inside := m.chunkedFile("/d", "f", 3)
+	_, outside := m.chunkedFile("/", "g", 1)
+	s := m.take(dir)
+	r := restorationOf(t, m)
+	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
+		f := Found{Replicas: []dfs.ServerID{7}, Written: true, WrittenAt: dfs.Version(r.Backup + 1)}
+		if id == inside[0] {
+			f.WrittenAt = dfs.Version(s - 1)
+		}
+		return f, id != inside[2], nil
+	}
+	records := restoredFrom(t, m, r).records()
+	for id, want := range map[dfs.ChunkID][]dfs.Index{inside[0]: nil, inside[1]: {s}, inside[2]: {s}, outside[0]: nil} {
+		if got := records[id].Pins; !slices.Equal(got, want) {
+			t.Errorf("chunk %d has the pins %v, want %v", id, got, want)
+		}
+	}
+}
+
 // A backup can bring a deleted snapshot back, so later writes must not have a version below it.
 func TestChunksOfADeletedSnapshotGetANewVersion(t *testing.T) {
 	m := newMachine(t)
@@ -437,5 +479,42 @@ func BenchmarkCreateUnderSnapshots(b *testing.B) {
 				m.mkfile("/a/b/c", fmt.Sprint(m.index))
 			}
 		})
+	}
+}
+
+// BenchmarkListSnapshot lists a directory of 1,000 files with their attributes: live, in a snapshot
+// that shares them all, and in one that alone has them. Without the cache, every listing is a
+// first.
+func BenchmarkListSnapshot(b *testing.B) {
+	m := newMachine(b)
+	kept, gone := m.mkdir("/", "kept"), m.mkdir("/", "gone")
+	for i := range 1000 {
+		m.mkfile("/kept", fmt.Sprint(i))
+		m.mkfile("/gone", fmt.Sprint(i))
+	}
+	s := m.take(1)
+	m.must(removeCmd("/", "gone", dfsv1.RemoveRequest_TREE))
+	m.reclaimAll()
+	for _, cached := range []bool{true, false} {
+		for _, c := range []struct {
+			name string
+			dir  uint64
+		}{{"live", kept}, {"shared", kept}, {"removed", gone}} {
+			b.Run(fmt.Sprintf("%s/cached=%v", c.name, cached), func(b *testing.B) {
+				v := m.view()
+				defer v.Close()
+				if !cached {
+					v.cache = nil
+				}
+				if c.name != "live" {
+					v, _ = v.AsOf(s)
+				}
+				for b.Loop() {
+					if page, err := v.ReadDir(&dfsv1.Caller{}, &dfsv1.Ref{Inode: c.dir}, nil, 0, false); err != nil || len(page.Entries.GetInode()) != 1000 {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
 	}
 }
