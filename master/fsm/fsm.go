@@ -32,6 +32,11 @@
 // A View is the state as of the latest applied index. A size-bounded cache serves hot values in
 // decoded form; the comment on type cache explains why a view never sees a value of another index.
 //
+// # Snapshots
+//
+// Raft's snapshots (FSM.Snapshot) are copies of the whole state. Everywhere else in this package, a
+// snapshot is one of a directory (docs/design/snapshots.md), and View.AsOf reads it.
+//
 // # Concurrency
 //
 // Only Raft's FSM goroutine may call ApplyBatch, Apply, Snapshot and Restore. Everything else is

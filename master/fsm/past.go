@@ -17,9 +17,10 @@ import (
 // and all other keys as they are. A key outside the snapshot has either the value that it had then,
 // or none.
 type past struct {
-	present backend
-	index   dfs.Index
-	outside dfs.InodeID // the parent of the snapshot's directory, if paths must not lead there; else 0
+	present  backend
+	index    dfs.Index
+	outside  dfs.InodeID // the parent of the snapshot's directory, if paths must not lead there; else 0
+	cacheKey []byte      // a buffer
 }
 
 // AsOf returns a view of a snapshot, which is valid until v is closed and needs no Close of its
@@ -59,46 +60,62 @@ func preserved(key []byte) bool {
 }
 
 // loadPast is reader.stored for a snapshot.
-func (r *reader) loadPast(key []byte) (any, error) {
+func (r *reader) loadPast(key []byte) (v any, err error) {
 	p := r.past
 	present := reader{kv: p.present, cache: r.cache, at: r.at}
-	if key[0] == kindInode && p.outside != 0 && (inodeOfKey(key) == p.outside || inodeOfKey(key) == dfs.RootInode) {
+	switch {
+	case !preserved(key):
+		v, err = present.stored(key)
+	case key[0] != kindInode:
+		v, err = r.cachedPast(key, p.Get)
+	case p.outside != 0 && (inodeOfKey(key) == p.outside || inodeOfKey(key) == dfs.RootInode):
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "the path leads out of the snapshot")
-	}
-	if !preserved(key) || key[0] == kindInode { // most inodes have not changed, and share the live tree's cache
-		v, err := present.stored(key)
-		if err != nil {
-			return nil, r.fail(err)
+	default: // most inodes have not changed, and share the live tree's cache
+		v, err = present.stored(key)
+		if n, _ := v.(*namespace.Inode); err == nil && (n == nil || n.Version > p.index) {
+			v, err = r.cachedPast(key, p.getOld)
 		}
-		if n, _ := v.(*namespace.Inode); !preserved(key) || n != nil && n.Version <= p.index && n.DelegatedTo == 0 && n.Nlink > 0 {
-			return v, nil
-		}
-	}
-	// A snapshot's values never change, so the cache can hold them under keys that no command
-	// writes.
-	cacheKey, keep := append(appendSnapshotKey(nil, p.index), key...), r.cache != nil && cached(key)
-	if keep {
-		if v, ok := r.cache.get(cacheKey, r.at); ok {
-			return v, nil
-		}
-	}
-	value, ok, err := p.Get(key)
-	var v any
-	if ok {
-		v, err = decode(key, value)
+		v = inSnapshot(v)
 	}
 	if err != nil {
 		return nil, r.fail(err)
 	}
-	if n, ok := v.(*namespace.Inode); ok {
-		if n.DelegatedTo, n.DelegationIndex = 0, 0; n.Nlink == 0 {
-			v = nil
+	return v, nil
+}
+
+// inSnapshot returns an inode as a snapshot shows it: without a delegation, and only if it had a
+// name.
+func inSnapshot(v any) any {
+	n, _ := v.(*namespace.Inode)
+	switch {
+	case n == nil || n.Nlink == 0:
+		return nil
+	case n.DelegatedTo != 0:
+		shown := *n
+		shown.DelegatedTo, shown.DelegationIndex = 0, 0
+		return &shown
+	}
+	return n
+}
+
+// cachedPast returns the decoded value that get finds. A snapshot's values never change, so the
+// cache can hold them under keys that no command writes.
+func (r *reader) cachedPast(key []byte, get func(key []byte) ([]byte, bool, error)) (v any, err error) {
+	p, keep := r.past, r.cache != nil && cached(key)
+	if keep {
+		p.cacheKey = append(appendSnapshotKey(p.cacheKey[:0], p.index), key...)
+		if v, ok := r.cache.get(p.cacheKey, r.at); ok {
+			return v, nil
 		}
 	}
-	if keep {
-		r.cache.fill(cacheKey, v, r.at)
+	value, ok, err := get(key)
+	if ok {
+		v, err = decode(key, value)
 	}
-	return v, nil
+	if keep && err == nil {
+		r.cache.fill(p.cacheKey, v, r.at)
+	}
+	return v, err
 }
 
 // Get returns the value that a key had in the snapshot.
@@ -112,6 +129,11 @@ func (p *past) Get(key []byte) ([]byte, bool, error) {
 			return value, err == nil, err
 		}
 	}
+	return p.getOld(key)
+}
+
+// getOld is Get for a key whose present value is known not to be in the snapshot.
+func (p *past) getOld(key []byte) ([]byte, bool, error) {
 	old, err := p.oldValue(key)
 	return old.GetValue(), old != nil, err
 }
