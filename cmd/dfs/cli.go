@@ -23,6 +23,7 @@ import (
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/snapcmd"
 	"dfs/internal/accounts"
 	"dfs/internal/join"
 )
@@ -117,7 +118,7 @@ func normalize(args []string) ([]string, error) {
 		}
 		return []string{"admin"}, nil
 	}
-	if (name == "key" || name == "keys" || name == "quota") && len(rest) > 1 {
+	if slices.Contains([]string{"key", "keys", "quota", "snapshot", "snapshots"}, name) && len(rest) > 1 {
 		return slices.Concat(rest[:2], generic, rest[2:]), nil
 	}
 	if name == "--version" {
@@ -204,7 +205,12 @@ File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs 
 	for _, v := range admin.QuotaVerbs() {
 		quota.AddCommand(verbCommand(env, v, ""))
 	}
-	root.AddCommand(quota, key, verbCommand(env, admin.WebVerb(), "web"))
+	snapshot := &cobra.Command{Use: "snapshot", Aliases: []string{"snapshots"}, Short: "Take, list, compare, restore and schedule snapshots", GroupID: "files"}
+	cli.OnlySubcommands(env, snapshot)
+	for _, v := range snapcmd.Verbs() {
+		snapshot.AddCommand(verbCommand(env, v, ""))
+	}
+	root.AddCommand(quota, snapshot, key, verbCommand(env, admin.WebVerb(), "web"))
 	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
@@ -318,7 +324,7 @@ func verbCommand(env *cli.Env, v *shell.Verb, group string) *cobra.Command {
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
-			if v.Parent == "key" || v.Parent == "quota" { // "new" and "list" alone say little
+			if v.Parent != "" && v.Parent != "admin" { // "new" and "list" alone say little
 				as = v.Parent + " " + as
 			}
 			if code := shell.Run(cmd.Context(), env, v, as, args); code != cli.ExitDone {

@@ -49,6 +49,7 @@ func TestRunbook(t *testing.T) {
 		{"restore with three masters", 0, following, (*runbook).restore},
 		{"two of three masters are gone", 0, off, (*runbook).salvage},
 		{"administer", 1, off, (*runbook).administer},
+		{"get files back from snapshots", 0, following, (*runbook).getFilesBack},
 		{"hand the lead over", 0, leading, (*runbook).handOver},
 		{"replace a disk", 0, following, (*runbook).replaceDisk},
 		{"add and drain a chunkserver", 1, following, (*runbook).addAndDrain},

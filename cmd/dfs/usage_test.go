@@ -11,6 +11,7 @@ import (
 	"dfs/cmd/dfs/internal/admin"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/snapcmd"
 )
 
 // eachCommand calls do for every command of the table, with the words that call it.
@@ -46,6 +47,9 @@ func TestWrongUsage(t *testing.T) {
 	}
 	for _, v := range admin.QuotaVerbs() {
 		verbs["quota "+v.Name] = v
+	}
+	for _, v := range snapcmd.Verbs() {
+		verbs["snapshot "+v.Name] = v
 	}
 	for _, v := range verbsOfAdmin() {
 		verbs["admin "+v.Name] = v

@@ -13,11 +13,12 @@ import (
 	"dfs/cmd/dfs/internal/local"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/snapcmd"
 )
 
 // verbsOfAdmin returns the verbs of `dfs admin`.
 func verbsOfAdmin() []*shell.Verb {
-	return slices.Concat(admin.Verbs(), admin.HadoopQuotaVerbs(), []*shell.Verb{shell.VerbNamed(admin.InspectVerbs(), "fsck")})
+	return slices.Concat(admin.Verbs(), admin.HadoopQuotaVerbs(), snapcmd.AdminVerbs(), []*shell.Verb{shell.VerbNamed(admin.InspectVerbs(), "fsck")})
 }
 
 // verbOf returns the verb that a command runs, or nil if the command is not a verb.
@@ -29,6 +30,8 @@ func verbOf(c *cobra.Command) *shell.Verb {
 		return shell.VerbNamed(admin.KeyVerbs(), c.Name())
 	case "dfs quota":
 		return shell.VerbNamed(admin.QuotaVerbs(), c.Name())
+	case "dfs snapshot":
+		return shell.VerbNamed(snapcmd.Verbs(), c.Name())
 	case "dfs admin":
 		return shell.VerbNamed(verbsOfAdmin(), c.Name())
 	}
@@ -45,5 +48,5 @@ func daemonCommands(env *cli.Env) []*cobra.Command {
 
 // shellVerbs returns the file verbs, in the order of the help.
 func shellVerbs() []*shell.Verb {
-	return slices.Concat(fscmd.Verbs(), admin.InspectVerbs())
+	return slices.Concat(fscmd.Verbs(), snapcmd.FileVerbs(), admin.InspectVerbs())
 }

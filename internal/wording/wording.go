@@ -44,6 +44,18 @@ func Rate(bytesPerSecond float64) string { return Size(int64(math.Round(bytesPer
 // Takes formats a latency.
 func Takes(d time.Duration) string { return scaled(float64(d.Microseconds()), 1000, "µs", "ms", "s") }
 
+// Interval formats whole seconds in the largest unit that divides them, such as 90m or 7d.
+func Interval(d time.Duration) string {
+	n, unit := int64(d/time.Second), "s"
+	for i, step := range []int64{60, 60, 24} {
+		if n == 0 || n%step != 0 {
+			break
+		}
+		n, unit = n/step, "mhd"[i:i+1]
+	}
+	return fmt.Sprint(n) + unit
+}
+
 // Capital capitalizes the first letter of s.
 func Capital(s string) string {
 	if r, n := utf8.DecodeRuneInString(s); unicode.IsLower(r) {

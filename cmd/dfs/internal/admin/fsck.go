@@ -36,7 +36,7 @@ func share(n, all int64) string {
 // fsckOptions have their own parser, because HDFS accepts them before and after the path.
 type fsckOptions struct {
 	files, blocks, locations, listCorrupt bool
-	racks, openForWrite                   bool
+	racks, openForWrite, snapshots        bool
 	resume                                string // the cursor of an earlier run
 }
 
@@ -60,6 +60,8 @@ func parseFsck(args []string) (fsckOptions, string, error) {
 			o.locations, o.racks = true, true
 		case "-openforwrite":
 			o.openForWrite = true
+		case "-includeSnapshots", "--include-snapshots":
+			o.snapshots = true
 		case "-showprogress": // a terminal always shows it
 		case "-list-corruptfileblocks":
 			o.listCorrupt = true

@@ -20,8 +20,9 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 	cursor := opts.resume
 	progress := fsckProgress{sh: sh}
 	totals, err := sh.FS.Fsck(ctx, o.Path, client.FsckOptions{
-		Resume:   opts.resume,
-		ListOpen: opts.openForWrite,
+		Resume:           opts.resume,
+		ListOpen:         opts.openForWrite,
+		IncludeSnapshots: opts.snapshots,
 		Progress: func(sofar *client.FsckTotals, next string) {
 			cursor = next
 			progress.show(sofar.Files)
@@ -45,7 +46,11 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 		fsckFindings(sh, found)
 	}
 	if !errors.Is(err, dfserr.ErrInvalid) && !errors.Is(err, dfserr.ErrUnsupported) { // otherwise the cursor is of no use
-		sh.Notify("fsck: the check is incomplete; to continue it, run: dfs fsck %s -resume %s", quote.Shell(o.Shown), cursor)
+		operands := quote.Shell(o.Shown)
+		if opts.snapshots {
+			operands += " -includeSnapshots"
+		}
+		sh.Notify("fsck: the check is incomplete; to continue it, run: dfs fsck %s -resume %s", operands, cursor)
 	}
 	return nil, nil, err
 }

@@ -106,9 +106,9 @@ Example:
 func InspectVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		{
-			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-resume <cursor>]",
+			Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-includeSnapshots] [-resume <cursor>]",
 			Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
-			Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt. Files that are open for writing are always checked; -openforwrite also lists them.
+			Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt. Files that are open for writing are always checked; -openforwrite also lists them. -includeSnapshots also checks the chunks that only snapshots hold.
 
 The check continues by itself after a change of leader. If it is interrupted or fails, it prints the problems found so far, and a cursor. Run it again with the same path and -resume to continue there; the totals and the exit status then cover both runs. A file that is renamed during the check may be skipped or counted twice.`,
 			Raw: true, ForAnyUser: true, PrintsJSON: true, Report: true, Run: runFsck,

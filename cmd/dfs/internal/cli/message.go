@@ -104,6 +104,9 @@ func Describe(err error) string {
 	case errors.Is(err, dfserr.ErrIsDir):
 		return "Is a directory"
 	case errors.Is(err, dfserr.ErrNotEmpty):
+		if words := dfserr.Words(Cause(err)); words != "" && words[0] != '"' { // more than the directory's quoted name
+			return "Directory is not empty: " + words
+		}
 		return "Directory is not empty"
 	case errors.Is(err, dfserr.ErrNameTooLong):
 		return "File name too long"

@@ -51,7 +51,7 @@ func (v *Verb) Completion(ctx context.Context, env *cli.Env, args []string, word
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	defer sh.FS.Close() // nothing was written
-	if v.Parent == "" || strings.Contains(v.Usage, "<path>") {
+	if v.Parent == "" || v.PrefersAdmin || strings.Contains(v.Usage, "<path>") {
 		return sh.pathsFor(ctx, word)
 	}
 	all, directive := sh.operandsFor(ctx, operands)

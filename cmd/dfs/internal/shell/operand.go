@@ -126,18 +126,24 @@ func CleanPath(p string) string {
 	return b.String()
 }
 
+// Literal checks an argument and converts it to an operand. It expands no pattern, and does not
+// contact the cluster.
+func Literal(env *cli.Env, arg string) (Operand, error) {
+	if arg == "" {
+		return Operand{}, &cli.OperandError{Path: arg, Text: "Can not create a Path from an empty string", Err: dfserr.ErrInvalid}
+	}
+	return Locate(env, unescape(arg)), RefuseScheme(arg)
+}
+
 // Expand turns one argument into the paths that it matches. A pattern that matches nothing is an
 // error; a plain path that does not exist yields an operand without info. With follow, a final
 // symbolic link is followed.
 func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand, error) {
-	if arg == "" {
-		return nil, &cli.OperandError{Path: arg, Text: "Can not create a Path from an empty string", Err: dfserr.ErrInvalid}
-	}
-	if err := RefuseScheme(arg); err != nil {
+	o, err := Literal(sh.Env, arg)
+	if err != nil {
 		return nil, err
 	}
 	if !HasMeta(arg) {
-		o := Locate(sh.Env, unescape(arg))
 		err := sh.Fill(ctx, &o, follow)
 		return []Operand{o}, err
 	}

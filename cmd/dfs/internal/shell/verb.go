@@ -43,6 +43,9 @@ type Verb struct {
 	Report bool
 	// ForAnyUser exempts a verb of `dfs admin` from Shell.RequireSuperuser.
 	ForAnyUser bool
+	// PrefersAdmin means that the verb, like those of `dfs admin`, runs as an administrator if the
+	// user can read the key of this machine's master.
+	PrefersAdmin bool
 	// NoSession means that the verb contacts the masters by itself, and Shell.FS stays nil.
 	NoSession bool
 	// Timeout bounds the whole verb. Zero means no limit.
@@ -340,7 +343,7 @@ func (sh *Shell) connect(ctx context.Context, operands []string) (err error) {
 		}
 	}
 	sh.At, err = sh.Properties.FindCluster(sh.Env, sh.Opts, operands)
-	if err = asMachineAdmin(ctx, sh.Env, &sh.At, err, admin); err != nil {
+	if err = asMachineAdmin(ctx, sh.Env, &sh.At, err, admin || sh.Verb.PrefersAdmin && !sh.namedUser); err != nil {
 		return err
 	}
 	if sh.At.LoginDir == "" {

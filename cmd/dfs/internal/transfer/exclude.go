@@ -59,6 +59,17 @@ func (all exclusions) match(dir []string, name string, isDir bool) bool {
 	return slices.ContainsFunc(all, func(e exclusion) bool { return (isDir || !e.dirsOnly) && matchNames(e.names, path) })
 }
 
+// matchPath reports whether an entry, or a directory above it, is excluded.
+func (all exclusions) matchPath(path string, isDir bool) bool {
+	names := strings.Split(path, "/")
+	for i, name := range names {
+		if all.match(names[:i], name, isDir || i < len(names)-1) {
+			return true
+		}
+	}
+	return false
+}
+
 func matchNames(patterns, names []string) bool {
 	switch {
 	case len(patterns) == 0 || len(names) == 0:

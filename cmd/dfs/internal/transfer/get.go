@@ -142,7 +142,7 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 	}
 	for _, item := range items {
 		err := c.download(ctx, item, dir.within(item.Base()))
-		if err != nil && (fatal(err) || ctx.Err() != nil) {
+		if err != nil && (Fatal(err) || ctx.Err() != nil) {
 			return err
 		}
 		c.sh.Fail(err)

@@ -52,7 +52,7 @@ func (c *copyJob) addAttributes(b *client.Batch, info sourceInfo, path string) {
 // that the caller uses separate requests, which every master supports and whose errors explain
 // more.
 func doneOrFatal(err error) (bool, error) {
-	if err != nil && !fatal(err) {
+	if err != nil && !Fatal(err) {
 		return false, nil
 	}
 	return err == nil, err

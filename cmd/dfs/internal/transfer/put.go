@@ -64,7 +64,7 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 	var walkErr error
 	for _, src := range sources {
 		err := c.putOne(work, src, dst)
-		if err != nil && (fatal(err) || work.Err() != nil) {
+		if err != nil && (Fatal(err) || work.Err() != nil) {
 			walkErr = err
 			break
 		}

@@ -13,8 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -31,6 +33,18 @@ type syncJob struct {
 	window        time.Duration // modification times that differ by no more than this are equal
 	excluded      exclusions
 	bareSource    bool // SRC was written without a trailing slash
+	incremental   bool // --since or --incremental
+
+	// These describe a source that is a snapshot. They do not change during the walk.
+	goal     record  // of a complete copy; zero for any other source
+	recorded record  // what the destination has
+	mirrors  bool    // an incremental run has found that the destination is a copy of the same directory
+	trusted  bool    // the record vouches for the files whose size and time are equal
+	changes  *change // of the root; nil unless the run follows a diff
+	renames  []*move
+	root     destEntry
+	lot      destDir          // holds the parked entries; nil if there are none
+	hidden   map[entryID]bool // the names that listings of the destination omit
 
 	// Each side's root and the directories above it. A mount can lead the walk of one side there.
 	aroundSrc, aroundDst map[fileID]bool
@@ -60,10 +74,13 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cmp.Or(c.wait(ctx), err)
 	}
 	defer closeDst()
+	if err := s.prepare(work, src, dst); err != nil {
+		return cmp.Or(c.wait(ctx), err)
+	}
 
 	stop := s.showSyncProgress(work, src)
 	if src.Info().mode.IsDir() {
-		s.fail(work, s.syncDir(work, nil, src, dst))
+		s.fail(work, s.syncTree(work, src, dst))
 	} else {
 		s.fail(work, s.syncFile(work, nil, src, dst))
 	}
@@ -75,6 +92,9 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 	sh.Fail(aborted)
 	if !toCluster && !s.plan && s.totals.changed.Load() {
 		sh.Fail(syncLocalDestination(cli.LocalPath(args[1])))
+	}
+	if !sh.Failed {
+		sh.Fail(s.closeRecord(ctx, dst))
 	}
 	s.printTotals()
 	return nil
@@ -93,6 +113,10 @@ func parseSync(opts cli.Options, args []string) (*syncJob, error) {
 	s := &syncJob{
 		plan: opts.On("plan") || opts.On("n"), verbose: opts.On("v"), deletes: opts.On("delete"), byChecksum: opts.On("c"),
 		excluded: excluded, bareSource: !strings.HasSuffix(args[0], "/"),
+		incremental: opts.On("since") || opts.On("incremental"), hidden: map[entryID]bool{},
+	}
+	if name, ok := opts["since"]; ok && dfs.CheckName([]byte(name)) != nil {
+		return nil, cli.Usagef("Option --since needs the name of a snapshot, not %q", name)
 	}
 	if text, ok := opts["modify-window"]; ok {
 		seconds, err := strconv.ParseFloat(text, 64)
@@ -191,6 +215,9 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (source, map[fileI
 	if !o.Exists() {
 		return nil, nil, missingInCluster(o.Shown, arg)
 	}
+	if client.InSnapshot(o.Info.Inode) { // no destination can change it, not even its live directory
+		return remoteSource{s.sh, o}, nil, nil
+	}
 	around, err := s.clusterLineage(ctx, o)
 	return remoteSource{s.sh, o}, around, err
 }
@@ -253,16 +280,7 @@ func (s *syncJob) entryIn(ctx context.Context, parent destEntry, name string) (d
 	if err != nil {
 		return nil, nil, cli.WithPath(parent.Shown(), err)
 	}
-	switch d := dir.within(name).(type) {
-	case remoteDest:
-		err = s.sh.Fill(ctx, &d.o, false)
-		dst = d
-	case localDest:
-		if d.info, err = d.at.lstat(); errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
-		dst = d
-	}
+	dst, err = dir.within(name).refreshed(ctx)
 	if err == nil && isDir(dst) {
 		err = dfserr.ErrIsDir
 	}
@@ -299,6 +317,9 @@ func (s *syncJob) showSyncProgress(ctx context.Context, src source) (stop func()
 		return func() {}
 	}
 	return s.showProgressOf(ctx, func(ctx context.Context) int64 {
+		if s.changes != nil { // a survey would list the whole source
+			return 0
+		}
 		select {
 		case <-copying:
 			return sizeOf(ctx, src, nil, s.excluded)

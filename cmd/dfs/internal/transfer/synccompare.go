@@ -25,7 +25,7 @@ type inspected interface {
 }
 
 // sameContents reports whether dst needs no copy of src, which is a file or a symbolic link.
-func (s *syncJob) sameContents(ctx context.Context, src source, dst destEntry) (bool, error) {
+func (s *syncJob) sameContents(ctx context.Context, dir *syncedDir, src source, dst destEntry) (bool, error) {
 	if !dst.exists() {
 		return false, nil
 	}
@@ -39,8 +39,12 @@ func (s *syncJob) sameContents(ctx context.Context, src source, dst destEntry) (
 		return want == have, cmp.Or(cli.WithPath(src.Shown(), srcErr), cli.WithPath(dst.Shown(), dstErr))
 	case from.size != to.size || from.sizeIsBound || to.sizeIsBound:
 		return false, nil
-	case !s.byChecksum:
-		return s.sameTime(from.mtime, dst), nil
+	case s.byChecksum:
+	case !s.sameTime(from.mtime, dst):
+		return false, nil
+	case !s.suspect(dir, src):
+		s.totals.assumed.Store(true)
+		return true, nil
 	}
 	want, err := src.(inspected).checksum(ctx)
 	if err != nil {
@@ -48,6 +52,15 @@ func (s *syncJob) sameContents(ctx context.Context, src source, dst destEntry) (
 	}
 	have, err := dst.checksum(ctx)
 	return err == nil && want == have, ctx.Err() // a new copy replaces one that is unreadable
+}
+
+// suspect reports whether the diff says that a file of dir may differ whatever its size and time.
+func (s *syncJob) suspect(dir *syncedDir, src source) bool {
+	if s.changes == nil {
+		return false
+	}
+	c := dir.changes.entry(src.Base())
+	return c != nil && (c.modified || c.whole)
 }
 
 // sameAttributes reports whether dst has the attributes that a copy of src would get.

@@ -11,7 +11,7 @@ import (
 // checkDeletion refuses --delete where it is probably a mistake. items and there are the entries of
 // the two roots.
 func (s *syncJob) checkDeletion(src source, items []source, there []destEntry) error {
-	if !s.deletes || s.sh.Opts.On("f") {
+	if !s.deletes || s.mirrors || s.sh.Opts.On("f") {
 		return nil
 	}
 	if !slices.ContainsFunc(items, func(i source) bool { return !s.excluded.match(nil, i.Base(), i.Info().mode.IsDir()) }) {

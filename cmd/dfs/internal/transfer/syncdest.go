@@ -40,6 +40,12 @@ type destEntry interface {
 	remove(ctx context.Context) error
 	// removed returns the entry as it is after remove.
 	removed() destEntry
+	// refreshed returns the entry as it is now. After an error, only its name is valid.
+	refreshed(ctx context.Context) (destEntry, error)
+	// moveTo renames the entry to a free name in the same destination.
+	moveTo(ctx context.Context, to destEntry) error
+	// shownAs returns the same entry with another path for messages.
+	shownAs(path string) destEntry
 
 	openDir() (destDir, error)
 	makeDir(ctx context.Context, perm fs.FileMode) (destDir, error)
@@ -113,6 +119,25 @@ func (d remoteDest) remove(ctx context.Context) error {
 
 func (d remoteDest) removed() destEntry {
 	d.o.Info = nil
+	return d
+}
+
+func (d remoteDest) refreshed(ctx context.Context) (destEntry, error) {
+	if !d.o.IsDir() { // a directory stays pinned
+		d.o.Info = nil
+	}
+	err := d.sh.Fill(ctx, &d.o, false)
+	return d, err
+}
+
+func (d remoteDest) moveTo(ctx context.Context, to destEntry) error {
+	d.o.Info = nil // only the two parents are pinned
+	target := to.(remoteDest).o
+	return d.sh.FS.Rename(d.sh.PinnedContext(d.sh.PinnedContext(ctx, d.o), target), d.o.Path, target.Path, false)
+}
+
+func (d remoteDest) shownAs(path string) destEntry {
+	d.o.Shown = path
 	return d
 }
 
@@ -202,6 +227,22 @@ func (d localDest) remove(context.Context) error {
 }
 
 func (d localDest) removed() destEntry { return localDest{at: d.at, c: d.c} }
+
+func (d localDest) refreshed(context.Context) (_ destEntry, err error) {
+	if d.info, err = d.at.stat(); errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return d, err
+}
+
+func (d localDest) moveTo(_ context.Context, to destEntry) error {
+	return d.at.rename(to.(localDest).at, false)
+}
+
+func (d localDest) shownAs(path string) destEntry {
+	d.at.shown = path
+	return d
+}
 
 func (d localDest) openDir() (destDir, error) { return d.opened(d.at.openDir()) }
 

@@ -23,6 +23,7 @@ type syncedDir struct {
 	destDir
 	path    []string       // the names that lead to it from the root
 	pending sync.WaitGroup // the work on its entries
+	changes *change        // if the run follows a diff
 	unlock  sync.Once
 	changed bool // its entries have changed; valid once pending is done
 }
@@ -46,9 +47,7 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 		if dir != nil {
 			dir.unlock.Do(func() {
 				dir.changed = true
-				if mode := dir.self().Info().mode; mode&ownerAccess != ownerAccess {
-					_ = dir.self().chmod(ctx, mode|ownerAccess) // if it matters, the change fails and says why
-				}
+				makeWritable(ctx, dir.self())
 			})
 		}
 		if err := do(); err != nil {
@@ -57,6 +56,13 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 	}
 	s.report(a)
 	return nil
+}
+
+// makeWritable lets the owner change a directory, and reports whether that took a new mode. If it
+// fails and that matters, the change fails and says why.
+func makeWritable(ctx context.Context, e destEntry) bool {
+	mode := e.Info().mode
+	return mode.IsDir() && mode&ownerAccess != ownerAccess && e.chmod(ctx, mode|ownerAccess) == nil
 }
 
 // start runs the work on one entry of dir concurrently. A plan is sequential, so that it prints in
@@ -96,7 +102,7 @@ func (s *syncJob) fail(ctx context.Context, err error) {
 		return
 	}
 	s.totals.failed.Add(1)
-	if fatal(err) {
+	if Fatal(err) {
 		s.abort(err)
 		return
 	}
@@ -122,7 +128,24 @@ func (s *syncJob) open(ctx context.Context, parent *syncedDir, dst destEntry) (*
 		dir.close()
 		return nil, nil, cli.WithPath(dst.Shown(), err)
 	}
+	if len(s.hidden) > 0 {
+		entries = slices.DeleteFunc(entries, func(e destEntry) bool { return s.hidden[entryID{dst.id(), e.Base()}] })
+	}
 	return &syncedDir{destDir: dir, path: parent.pathOf(dst.Base())}, entries, nil
+}
+
+// syncTree makes the root dst a copy of the directory src.
+func (s *syncJob) syncTree(ctx context.Context, src source, dst destEntry) (err error) {
+	if s.root = dst; len(s.renames) > 0 {
+		defer func() { err = cmp.Or(err, s.removeLot(ctx, src, s.root)) }()
+		if err := s.park(ctx, dst); err != nil {
+			return cli.WithPath(dst.Shown(), err)
+		}
+		if dst, err = dst.refreshed(ctx); err != nil {
+			return cli.WithPath(dst.Shown(), err)
+		}
+	}
+	return s.syncDir(ctx, nil, src, dst)
 }
 
 // syncDir makes dst, which is an entry of parent, a copy of the directory src.
@@ -159,10 +182,13 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, ds
 	if err != nil {
 		return err
 	}
+	if dir.changes = s.changes; s.changes != nil && parent != nil {
+		dir.changes = parent.changes.entry(src.Base())
+	}
 	pairs, extra := s.merge(dir, items, there)
 	switch {
 	case !s.deletes:
-		s.noteLeftovers(extra)
+		s.noteLeftovers(dir, extra)
 	case complete:
 		s.deleteEntries(ctx, dir, extra)
 	case len(extra) > 0:
@@ -233,6 +259,20 @@ func (s *syncJob) merge(dir *syncedDir, items []source, there []destEntry) (pair
 
 // syncEntry starts the work on one entry of dir.
 func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst destEntry) {
+	if s.changes != nil {
+		switch c := dir.changes.entry(src.Base()); {
+		case c == nil && src.Info().mode.IsDir() && isDir(dst):
+			return
+		case c != nil && c.move != nil:
+			arrived, done, err := s.arrive(ctx, dir, c.move, dst)
+			if err != nil {
+				s.fail(ctx, err)
+				return
+			}
+			defer done()
+			dst = arrived
+		}
+	}
 	switch mode := src.Info().mode; {
 	case mode.IsDir():
 		s.descend(ctx, dir, func() error { return s.syncDir(ctx, dir, src, dst) })
@@ -256,7 +296,7 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src source, dst 
 	if info := src.Info(); info.mode.IsRegular() {
 		a.Action, a.Bytes = "copy", info.size
 	}
-	same, err := s.sameContents(ctx, src, dst)
+	same, err := s.sameContents(ctx, dir, src, dst)
 	if err != nil {
 		return err
 	}
@@ -288,10 +328,13 @@ func (s *syncJob) syncAttributes(ctx context.Context, src source, dst destEntry)
 // temporaryEnd matches the end of a name from TemporaryName.
 var temporaryEnd = regexp.MustCompile(regexp.QuoteMeta(TemporaryMark) + `[0-9a-f]{12}$`)
 
-// noteLeftovers points out the temporary files among entries. It leaves them, because another
-// process may still be writing them.
-func (s *syncJob) noteLeftovers(entries []destEntry) {
+// noteLeftovers notes the entries of dir that have no source, and points out the temporary files
+// among them. It leaves those, because another process may still be writing them.
+func (s *syncJob) noteLeftovers(dir *syncedDir, entries []destEntry) {
 	for _, e := range entries {
+		if !s.excluded.match(dir.path, e.Base(), isDir(e)) {
+			s.totals.extra.Store(true)
+		}
 		if temporaryEnd.MatchString(e.Base()) {
 			s.sh.Notify("%s: `%s': is an incomplete copy from another run; --delete removes it", s.sh.As, e.Shown())
 		}

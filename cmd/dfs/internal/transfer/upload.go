@@ -54,6 +54,7 @@ type copyJob struct {
 	// targetDirs holds the inodes of destination directories, other than the subdirectories that an
 	// upload creates. The walk may meet them as sources.
 	targetDirs map[uint64]bool
+	durable    bool       // an upload is on stable storage before it gets its name
 	moves      bool       // the local sources are removed after they are stored
 	mu         sync.Mutex // guards finalizers, targetDirs and stored
 	finalizers []func(context.Context) error
@@ -115,7 +116,7 @@ func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload b
 func (c *copyJob) spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
-		if err != nil && fatal(err) {
+		if err != nil && Fatal(err) {
 			return err
 		}
 		c.sh.Fail(err)
@@ -123,8 +124,8 @@ func (c *copyJob) spawn(one func() error) {
 	})
 }
 
-// fatal reports whether err makes it pointless to continue with other files.
-func fatal(err error) bool {
+// Fatal reports whether err makes it pointless to continue with other files.
+func Fatal(err error) bool {
 	for _, s := range []error{dfserr.ErrUnavailable, dfserr.ErrTooFewReplicas, dfserr.ErrUnknownSession, dfserr.ErrNoSpace, dfserr.ErrReadOnly} {
 		if errors.Is(err, s) {
 			return true
@@ -329,7 +330,7 @@ func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error
 		default:
 			err = c.fillDir(ctx, item, dirs[i])
 		}
-		if err != nil && (fatal(err) || ctx.Err() != nil) {
+		if err != nil && (Fatal(err) || ctx.Err() != nil) {
 			return err
 		}
 		c.sh.Fail(err)
@@ -493,8 +494,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
-	if c.moves {
-		// The local source is about to be removed, which leaves this as the only copy.
+	if c.moves || c.durable { // the source is about to be removed, or a record will vouch for the copy
 		if err := w.Sync(); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}

@@ -63,14 +63,16 @@ func Verbs() []*shell.Verb {
 const syncHelp = `Write a local path as file://<path>; any other path is in the cluster. <dst> becomes a copy of <src>, with or without a trailing slash, as in rsync -rlpt <src>/ <dst>.
 A file is copied if its size or modification time differs. Modification times, permissions and symbolic links are kept. A file appears under its name only when it is complete, and a run that follows an interrupted one skips the finished files.
 Nothing is deleted without --delete, which does not use the trash.
+With --since or --incremental, <src> is a snapshot, and <dst> a copy of an earlier one. The command then reads only what has changed, repeats renames, and deletes what was deleted. If <dst> is not a complete copy of that earlier snapshot, it compares all files by checksum.
 
 Examples:
   dfs sync file:///home/ann/photos /backup/photos
-  dfs sync --plan --delete --exclude '*.tmp' /projects/site file://site`
+  dfs sync --plan --delete --exclude '*.tmp' /projects/site file://site
+  dfs sync --since monday /projects/.snapshot/tuesday file:///mnt/offsite/projects`
 
 func syncVerb(threads shell.Flag) *shell.Verb {
 	return &shell.Verb{
-		Name: "sync", Usage: "[--plan] [--delete [-f]] [--checksum] [--exclude <pattern>] ... [-p] [-v] <src> <dst>",
+		Name: "sync", Usage: "[--plan] [--delete [-f]] [--checksum] [--since <snapshot> | --incremental] [--exclude <pattern>] ... [-p] [-v] <src> <dst>",
 		Short: "Copy only what differs between two trees", Long: syncHelp,
 		Flags: []shell.Flag{
 			{Name: "plan", Help: "print the actions and their bytes, and change nothing"},
@@ -78,6 +80,8 @@ func syncVerb(threads shell.Flag) *shell.Verb {
 			{Name: "delete", Help: "delete what the source does not have, except excluded files"},
 			{Name: "f", Long: "force", Help: "with --delete, accept an empty source"},
 			{Name: "c", Long: "checksum", Help: "compare files of equal size by CRC32C instead of by modification time"},
+			{Name: "since", Value: "snapshot", Help: "apply only the changes since this snapshot, of which <dst> is a copy"},
+			{Name: "incremental", Help: "like --since, with the snapshot that the last run has copied to <dst>"},
 			{Name: "exclude", Value: "pattern", Repeats: true, Help: "neither copy nor delete what matches, such as '*.o', 'cache/' or '/build'; may be repeated"},
 			{Name: "modify-window", Value: "seconds", Help: "treat modification times as equal if they differ by at most this much; use 2 for FAT"},
 			{Name: "p", Long: "preserve", Help: "also keep owners, groups, setuid and setgid bits, ACLs and extended attributes"},

@@ -27,6 +27,9 @@ func (c *copyJob) keepsXattr(name string) bool {
 	if namespace.IsACLName(name) {
 		return c.keep.acl
 	}
+	if name == recordXattr { // it describes only the tree that has it
+		return false
+	}
 	space, _, _ := strings.Cut(name, ".")
 	privileged := space == "trusted" || space == "security" && name != "security.selinux"
 	return c.keep.xattrs && (space == "user" || privileged && c.sh.FS.IDs.UID == 0)

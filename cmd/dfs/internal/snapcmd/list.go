@@ -1,0 +1,114 @@
+package snapcmd
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
+)
+
+func runList(ctx context.Context, sh *shell.Shell, args []string) error {
+	if len(args) == 0 {
+		return listDirectories(ctx, sh)
+	}
+	t := cli.Table{Right: []bool{false, true}}
+	t.Add("TAKEN", "RETAINS", "BY", "OF", "PATH")
+	err := sh.EachOperand(ctx, args, true, nil, func(dir shell.Operand) error {
+		if err := checkLiveDir(dir); err != nil {
+			return err
+		}
+		all, about, err := sh.FS.Snapshots(ctx, dir.Path)
+		switch {
+		case err != nil:
+			return explain(dir.Shown, err)
+		case len(all) == 0 && !sh.JSON:
+			sh.Notify("No snapshot contains %s. Take one with 'dfs snapshot create'.", dir.Shown)
+		case len(all) > 0 && about.Shadowed:
+			warnOfShadow(sh, dir)
+		}
+		for _, s := range all {
+			if sh.JSON {
+				sh.PrintJSON(snapshotJSON(sh, dir, s))
+				continue
+			}
+			by := sh.Env.Names.User(s.Creator)
+			if s.Every > 0 {
+				by = "every " + wording.Interval(s.Every)
+			}
+			t.Add(localTime(sh, s.Time), wording.Size(s.Retained), sh.Text(by), sh.Text(cmp.Or(s.Dir, "-")), sh.Text(pathOf(dir.Shown, s.Name)))
+		}
+		return nil
+	})
+	if len(t.Rows) > 1 {
+		t.Print(sh.Out)
+	}
+	return err
+}
+
+func localTime(sh *shell.Shell, t time.Time) string { return t.In(sh.Env.Zone).Format(time.DateTime) }
+
+func warnOfShadow(sh *shell.Shell, dir shell.Operand) {
+	sh.Notify("%s: warning: %s is a real entry and hides the snapshots; rename it to reach them", sh.As, dir.Within(client.SnapshotDirName).Shown)
+}
+
+// snapshotJSON returns what --json prints about a snapshot that contains dir; a documented format.
+func snapshotJSON(sh *shell.Shell, dir shell.Operand, s client.Snapshot) object {
+	return object{
+		"name": s.Name, "id": s.ID, "time": s.Time.UTC().Format(time.RFC3339Nano), "creator": sh.Env.Names.User(s.Creator),
+		"every_seconds": int64(s.Every / time.Second), "protected": s.Protected, "retained_bytes": s.Retained,
+	}.withPath("path", pathOf(dir.Path, s.Name)).withPath("directory", s.Dir)
+}
+
+// sortedDirectories returns the directories with snapshots that the user may see, by path.
+func sortedDirectories(ctx context.Context, sh *shell.Shell) ([]client.SnapshotDir, error) {
+	dirs, err := sh.FS.SnapshotDirs(ctx)
+	slices.SortFunc(dirs, func(a, b client.SnapshotDir) int { return strings.Compare(a.Path, b.Path) })
+	return dirs, err
+}
+
+func listDirectories(ctx context.Context, sh *shell.Shell) error {
+	dirs, err := sortedDirectories(ctx, sh)
+	if err != nil {
+		return err
+	}
+	t := cli.Table{Right: []bool{true}}
+	t.Add("SNAPSHOTS", "OWNER MAY", "SCHEDULES", "PATH")
+	for _, d := range dirs {
+		if d.Shadowed {
+			warnOfShadow(sh, shell.Operand{Shown: d.Path, Path: d.Path})
+		}
+		var texts []string
+		var rules []object
+		for _, r := range d.Rules {
+			text := strconv.Itoa(r.Keep) + " × " + wording.Interval(r.Every)
+			if r.Failure != "" {
+				text += " (failing)"
+			}
+			texts, rules = append(texts, text), append(rules, ruleJSON(r))
+		}
+		if sh.JSON {
+			sh.PrintJSON(object{"snapshots": d.Snapshots, "allowed": d.Allowed, "schedules": rules}.withPath("path", d.Path))
+			continue
+		}
+		may := "no"
+		if d.Allowed {
+			may = "yes"
+		}
+		t.Add(strconv.Itoa(d.Snapshots), may, cmp.Or(strings.Join(texts, ", "), "-"), sh.Text(d.Path))
+	}
+	switch {
+	case sh.JSON:
+	case len(dirs) == 0:
+		sh.Notify("No directory of yours has snapshots. To list the snapshots that contain a directory, give its path.")
+	default:
+		t.Print(sh.Out)
+	}
+	return nil
+}

@@ -1,0 +1,103 @@
+package snapcmd
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
+)
+
+func runSchedule(ctx context.Context, sh *shell.Shell, args []string) error {
+	change, err := parseRule(sh.Opts)
+	if err != nil {
+		return err
+	}
+	dir, err := directory(ctx, sh, args[0])
+	if err != nil {
+		return err
+	}
+	if change != nil {
+		if err := setRule(ctx, sh, dir, *change); err != nil {
+			return err
+		}
+	}
+	_, about, err := sh.FS.Snapshots(ctx, dir.Path)
+	if err != nil {
+		return explain(dir.Shown, err)
+	}
+	printRules(sh, dir, about.Rules)
+	return nil
+}
+
+// parseRule returns the rule that the options set, or nil. A rule that keeps nothing is removed.
+func parseRule(opts cli.Options) (*client.SnapshotRule, error) {
+	switch {
+	case !opts.On("every") && !opts.On("keep") && !opts.On("remove"):
+		return nil, nil
+	case !opts.On("every"):
+		return nil, cli.Usagef("Specify the schedule's interval with --every")
+	case opts.On("keep") == opts.On("remove"):
+		return nil, cli.Usagef("Specify either --keep or --remove")
+	}
+	every, ok := parseInterval(opts["every"])
+	if !ok || every < time.Second || every%time.Second != 0 {
+		return nil, cli.Usagef("Option --every needs an interval of whole seconds, such as 15m, 1h, 1d or 1w, not %q", opts["every"])
+	}
+	if opts.On("remove") {
+		return &client.SnapshotRule{Every: every}, nil
+	}
+	keep, err := strconv.Atoi(strings.TrimSpace(opts["keep"]))
+	if err != nil || keep < 1 {
+		return nil, cli.Usagef("Option --keep needs a number of at least 1, not %q; --remove ends a schedule", opts["keep"])
+	}
+	return &client.SnapshotRule{Every: every, Keep: keep}, nil
+}
+
+func setRule(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule client.SnapshotRule) error {
+	if err := sh.RequireSuperuser(); err != nil {
+		return err
+	}
+	if rule.Keep == 0 { // the master accepts the removal of a rule that does not exist
+		_, about, err := sh.FS.Snapshots(ctx, dir.Path)
+		if err == nil && !slices.ContainsFunc(about.Rules, func(r client.SnapshotRule) bool { return r.Every == rule.Every }) {
+			return cli.Failuref(dir.Shown, "has no schedule with the interval %s", wording.Interval(rule.Every))
+		}
+	}
+	return explain(dir.Shown, sh.FS.ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
+}
+
+func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule) {
+	t := cli.Table{Right: []bool{true, true}}
+	t.Add("EVERY", "KEEP", "STATE")
+	for _, r := range rules {
+		state := "ok"
+		if r.Failure != "" {
+			state = "failing since " + localTime(sh, r.FailingSince) + ": " + sh.Text(r.Failure)
+		}
+		if t.Add(wording.Interval(r.Every), strconv.Itoa(r.Keep), state); sh.JSON {
+			sh.PrintJSON(ruleJSON(r).withPath("path", dir.Path))
+		}
+	}
+	switch {
+	case sh.JSON:
+	case len(rules) == 0:
+		sh.Notify("%s has no schedule.", dir.Shown)
+	default:
+		t.Print(sh.Out)
+	}
+}
+
+// ruleJSON returns what --json prints about a schedule; a documented format.
+func ruleJSON(r client.SnapshotRule) object {
+	line := object{"every_seconds": int64(r.Every / time.Second), "keep": r.Keep}
+	if r.Failure != "" {
+		line["failure"], line["failing_since"] = r.Failure, r.FailingSince.UTC().Format(time.RFC3339Nano)
+	}
+	return line
+}

@@ -1,0 +1,130 @@
+package snapcmd
+
+import (
+	"context"
+
+	"dfs/cmd/dfs/internal/shell"
+)
+
+const createHelp = `The snapshot is a read-only image of the whole tree, and appears as <dir>/.snapshot/<name>. It is a state that a power failure could have left, and contains everything that was synced or closed before the command began. Taking it copies no data. The default name is the time in UTC.
+Administrators may take snapshots anywhere, and a directory's owner may after 'dfs snapshot allow'.
+
+Example:
+  dfs snapshot create /projects before-upgrade`
+
+const listHelp = `The list includes the snapshots of the directories above, because they contain this one. RETAINS is an upper bound on the data that a snapshot keeps and the live tree no longer has; several snapshots can retain the same data.
+Without a path, the command lists the directories that have snapshots or schedules. Users other than administrators see only their own.`
+
+const scheduleHelp = `The leader takes a snapshot at each interval, unless nothing has changed, and then deletes the schedule's oldest ones beyond the number to keep. A directory can have one schedule for each interval. Only administrators can change schedules, or delete their snapshots.
+Without options, the command prints the directory's schedules.
+
+Examples:
+  dfs snapshot schedule /home --every 1h --keep 24
+  dfs snapshot schedule /home --every 1d --keep 30
+  dfs snapshot schedule /home --every 1h --remove`
+
+const diffHelp = `Each line has a letter and a path: + for created, - for deleted, M for modified and R for renamed. A directory that was created, deleted or renamed stands for everything in it. Without <to>, or with a dot in the place of a name, the command compares with the live tree.
+
+Example:
+  dfs snapshot diff /projects monday tuesday`
+
+const restoreHelp = `Without <dst>, the file or tree returns to where it was. It keeps its owners, permissions, times, ACLs, extended attributes and hard links. A deleted file gets its chunks back without copying, if you are its owner or root.
+A directory that exists is filled with what it lacks, and nothing is removed from it. Run the command again to complete an interrupted restore.
+
+Examples:
+  dfs snapshot restore /projects/.snapshot/monday/site /projects/site.monday
+  dfs snapshot restore -f '/projects/.snapshot/monday/*.db'`
+
+const undeleteHelp = `The command restores each path from the newest snapshot that has it, as 'dfs snapshot restore' does. Without a snapshot, a deleted file cannot be recovered.
+Write the time of --at in your time zone as 2026-03-31, '2026-03-31 14:30' or 14:30, in RFC 3339, or as an age such as 2h or 3d.
+
+Examples:
+  dfs undelete /projects/site
+  dfs undelete -f --at '2026-03-31 09:00' /projects/orders.db`
+
+// Verbs returns the verbs of `dfs snapshot`.
+func Verbs() []*shell.Verb {
+	return below("snapshot", []*shell.Verb{
+		{
+			Name: "create", Usage: "<dir> [<name>]", Short: "Take a snapshot of a directory", Long: createHelp,
+			Min: 1, Max: 2, PrintsJSON: true, Run: runCreate,
+		},
+		{
+			Name: "ls", Aliases: []string{"list"}, Usage: "[<dir> ...]", Short: "List snapshots and the data that they retain", Long: listHelp,
+			Max: shell.NoLimit, PrintsJSON: true, Report: true, Run: runList,
+		},
+		{
+			Name: "rm", Aliases: []string{"delete"}, Usage: "[--plan] <dir> <name> ... | <dir>/.snapshot/<name> ...", Short: "Delete snapshots",
+			Long:  "A snapshot disappears immediately, and its space returns in the background. Only administrators can delete the snapshots of administrators and schedules.",
+			Flags: []shell.Flag{{Name: "plan", Help: "print how much deleting each snapshot alone would free at most, and change nothing"}},
+			Min:   1, PrintsJSON: true, Run: runRemove,
+		},
+		{Name: "rename", Usage: "<dir> <old> <new>", Short: "Rename a snapshot", Min: 3, Max: 3, Run: runRename},
+		{
+			Name: "diff", Usage: "<dir> <from> [<to>]", Short: "List what differs between two snapshots", Long: diffHelp,
+			Min: 2, Max: 3, PrintsJSON: true, Report: true, Run: runDiff,
+		},
+		{
+			Name: "restore", Usage: "[-f] <dir>/.snapshot/<name>/<path> [<dst>]", Short: "Restore a file or tree from a snapshot", Long: restoreHelp,
+			Flags: []shell.Flag{replaceFlag()}, Min: 1, Max: 2, PrintsJSON: true, Run: runRestore,
+		},
+		{
+			Name: "schedule", Usage: "<dir> [--every <interval> --keep <n> | --every <interval> --remove]",
+			Short: "Make the leader take snapshots regularly", Long: scheduleHelp,
+			Flags: []shell.Flag{
+				{Name: "every", Value: "interval", Help: "time between snapshots, such as 15m, 1h, 1d or 1w"},
+				{Name: "keep", Value: "n", Help: "number of this schedule's snapshots to keep"},
+				{Name: "remove", Help: "remove the schedule with that interval; its snapshots stay"},
+			},
+			Min: 1, Max: 1, PrintsJSON: true, Report: true, Run: runSchedule,
+		},
+		{Name: "allow", Usage: "<dir>", Short: "Let a directory's owner take snapshots of it", Min: 1, Max: 1, Run: runAllow(true)},
+		{
+			Name: "disallow", Usage: "<dir>", Short: "Withdraw the permission of a directory's owner to take snapshots",
+			Long: "The directory keeps its snapshots and schedules.", Min: 1, Max: 1, Run: runAllow(false),
+		},
+	})
+}
+
+// FileVerbs returns the top-level verbs: undelete, and the snapshot commands of `hdfs dfs` and
+// `hdfs`.
+func FileVerbs() []*shell.Verb {
+	return below("", []*shell.Verb{
+		{
+			Name: "undelete", Usage: "[-f] [--at <time>] <path> ...", Short: "Get deleted files and directories back from snapshots", Long: undeleteHelp,
+			Flags: []shell.Flag{replaceFlag(), {Name: "at", Value: "time", Help: "ignore the snapshots that were taken after this time"}},
+			Min:   1, PrintsJSON: true, Run: runUndelete,
+		},
+		{Name: "createSnapshot", Usage: "<snapshotDir> [<snapshotName>]", Short: like("create"), Min: 1, Max: 2, Run: runCreate},
+		{Name: "deleteSnapshot", Usage: "<snapshotDir> <snapshotName>", Short: like("rm"), Min: 2, Max: 2, Run: runDeleteSnapshot},
+		{Name: "renameSnapshot", Usage: "<snapshotDir> <oldName> <newName>", Short: like("rename"), Min: 3, Max: 3, Run: runRename},
+		{Name: "snapshotDiff", Usage: "<snapshotDir> <from> <to>", Short: like("diff"), Min: 3, Max: 3, Run: runSnapshotDiff},
+		{Name: "lsSnapshot", Usage: "<snapshotDir>", Short: "List the snapshots of a directory, in HDFS's format", Min: 1, Max: 1, Run: runLsSnapshot},
+		{Name: "lsSnapshottableDir", Short: "List the directories with snapshots, in HDFS's format", Max: shell.NoLimit, Run: runLsSnapshottableDir},
+	})
+}
+
+// AdminVerbs returns the snapshot commands of HDFS's dfsadmin.
+func AdminVerbs() []*shell.Verb {
+	return below("admin", []*shell.Verb{
+		{Name: "allowSnapshot", Usage: "<snapshotDir>", Short: like("allow"), Min: 1, Max: 1, Run: runAllow(true)},
+		{Name: "disallowSnapshot", Usage: "<snapshotDir>", Short: like("disallow"), Min: 1, Max: 1, Run: runAllow(false)},
+	})
+}
+
+// below sets what all verbs of this package have in common.
+func below(parent string, verbs []*shell.Verb) []*shell.Verb {
+	for _, v := range verbs {
+		v.Parent, v.PrefersAdmin = parent, true
+	}
+	return verbs
+}
+
+func like(verb string) string { return "Do what 'dfs snapshot " + verb + "' does, in HDFS's syntax" }
+
+func replaceFlag() shell.Flag {
+	return shell.Flag{Name: "f", Long: "force", Help: "replace existing files that differ from the snapshot"}
+}
+
+// runner is the type of shell.Verb.Run.
+type runner = func(ctx context.Context, sh *shell.Shell, args []string) error

@@ -1,0 +1,165 @@
+package transfer
+
+import (
+	"context"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+)
+
+// Renames can form cycles, and can lead out of deleted directories or into new ones. An incremental
+// sync therefore first parks everything that was renamed in a temporary directory, and the walk
+// takes each entry from there when it reaches the new name. What cannot be parked is copied.
+
+// move is one rename in the source. Its paths are relative to the roots.
+type move struct {
+	from, to string
+	kind     fs.FileMode
+	change   *change // of the new name
+	shown    string  // the old name in the destination
+	parked   string  // its name in the temporary directory
+}
+
+// entryID identifies a name in the destination.
+type entryID struct {
+	dir  fileID
+	name string
+}
+
+// park moves the renamed entries of the destination out of the way, deepest first. A plan only
+// hides them.
+func (s *syncJob) park(ctx context.Context, root destEntry) error {
+	slices.SortFunc(s.renames, func(a, b *move) int { return strings.Compare(b.from, a.from) })
+	for i, m := range s.renames {
+		if s.excluded.matchPath(m.from, m.kind.IsDir()) || s.excluded.matchPath(m.to, m.kind.IsDir()) {
+			continue
+		}
+		m.parked = strconv.Itoa(i)
+		switch parked, err := s.parkOne(ctx, root, m); {
+		case ctx.Err() != nil || Fatal(err):
+			return err
+		case parked:
+			// Patterns can exclude other entries of a directory under its new path.
+			m.change.move, m.change.whole = m, m.kind.IsDir() && len(s.excluded) > 0
+		case err != nil:
+			s.sh.Env.Debugf("cannot rename %s: %v", m.from, err)
+		}
+	}
+	return nil
+}
+
+func (s *syncJob) parkOne(ctx context.Context, root destEntry, m *move) (parked bool, err error) {
+	dir, e, err := reach(ctx, root, m.from)
+	if err != nil {
+		return false, err
+	}
+	defer dir.close()
+	if !e.exists() || e.Info().mode.Type() != m.kind {
+		return false, nil
+	}
+	if m.shown = e.Shown(); s.plan {
+		s.hidden[entryID{dir.self().id(), e.Base()}] = true
+		return true, nil
+	}
+	s.totals.changed.Store(true)
+	if s.lot == nil {
+		if err := s.createLot(ctx, root); err != nil {
+			return false, err
+		}
+	}
+	// The walk visits both directories, and restores their modes.
+	makeWritable(ctx, dir.self())
+	makeWritable(ctx, e)
+	err = e.moveTo(ctx, s.lot.within(m.parked))
+	return err == nil, err
+}
+
+// reach looks up a path below root without following symbolic links. The caller must close dir, the
+// entry's directory, unless there is an error.
+func reach(ctx context.Context, root destEntry, rel string) (dir destDir, e destEntry, err error) {
+	e = root
+	for name := range strings.SplitSeq(rel, "/") {
+		parent := dir
+		if err = fs.ErrNotExist; isDir(e) {
+			dir, err = e.openDir()
+		}
+		if parent != nil {
+			parent.close()
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		if e, err = dir.within(name).refreshed(ctx); err != nil {
+			dir.close()
+			return nil, nil, err
+		}
+	}
+	return dir, e, nil
+}
+
+// createLot creates the temporary directory in the root, and hides it from the walk.
+func (s *syncJob) createLot(ctx context.Context, root destEntry) error {
+	dir, e, err := reach(ctx, root, TemporaryName(".renamed"))
+	if err != nil {
+		return err
+	}
+	defer dir.close()
+	makeWritable(ctx, dir.self())
+	lot, err := e.makeDir(ctx, ownerAccess)
+	if err == nil {
+		s.lot, s.hidden[entryID{root.id(), e.Base()}] = lot, true
+	}
+	return err
+}
+
+// removeLot removes the temporary directory. After a failure it may have entries; it then stays,
+// and the next run deletes it.
+func (s *syncJob) removeLot(ctx context.Context, src source, root destEntry) error {
+	if s.lot == nil {
+		return nil
+	}
+	defer s.lot.close()
+	if ctx.Err() != nil || s.totals.failed.Load() > 0 {
+		return nil
+	}
+	dir, e, err := reach(ctx, root, path.Base(s.lot.self().Shown()))
+	if err != nil {
+		return cli.WithPath(root.Shown(), err)
+	}
+	defer dir.close()
+	makeWritable(ctx, dir.self())
+	if err := e.remove(ctx); err != nil {
+		return cli.WithPath(e.Shown(), err)
+	}
+	return cli.WithPath(root.Shown(), dir.self().update(ctx, src))
+}
+
+// arrive gives a parked entry its new name dst, in place of what is there, and returns the result.
+// The caller must call done when it has started the work on that.
+func (s *syncJob) arrive(ctx context.Context, dir *syncedDir, m *move, dst destEntry) (_ destEntry, done func(), err error) {
+	switch {
+	case isDir(dst):
+		err = s.clearDir(ctx, dir, dst)
+	case dst.exists():
+		err = s.deleteOne(ctx, dir, dst)
+	}
+	if dst = dst.removed(); err == nil {
+		err = s.change(ctx, dir, action{Action: "rename", Path: dst.Shown(), From: m.shown}, func() error { return s.lot.within(m.parked).moveTo(ctx, dst) })
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if !s.plan {
+		arrived, err := dst.refreshed(ctx)
+		return arrived, func() {}, cli.WithPath(dst.Shown(), err)
+	}
+	old, e, err := reach(ctx, s.root, m.from) // a plan is sequential, so the work is done before old closes
+	if err != nil {
+		return nil, nil, cli.WithPath(m.shown, err)
+	}
+	return e.shownAs(dst.Shown()), old.close, nil
+}

@@ -1,0 +1,153 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+)
+
+// An incremental sync is the ordinary walk, guided by the diff of two snapshots. It enters only the
+// directories that lead to a change, and finds what to delete there by merging the listings.
+
+// change is a name in the source at or below which something has changed.
+type change struct {
+	entries  map[string]*change
+	modified bool // its data may differ even if its size and time are equal
+	whole    bool // the destination has nothing below this name that can be trusted
+	move     *move
+}
+
+// at returns the change for a path below c, and adds it if it is missing.
+func (c *change) at(path string) *change {
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if c.entries == nil {
+			c.entries = map[string]*change{}
+		}
+		if c.entries[name] == nil {
+			c.entries[name] = &change{}
+		}
+		c = c.entries[name]
+	}
+	return c
+}
+
+// entry returns the change for an entry of the directory c, or nil if it is unchanged. A nil c is a
+// directory that the destination lacks although the diff does not have it.
+func (c *change) entry(name string) *change {
+	if c == nil {
+		return &change{whole: true}
+	}
+	e := c.entries[name]
+	switch {
+	case !c.whole || e != nil && e.move != nil:
+		return e
+	case e == nil:
+		return &change{whole: true}
+	}
+	return &change{entries: e.entries, whole: true}
+}
+
+// prepare reads the record of dst, and decides how much of the trees the run must compare.
+func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err error) {
+	if !src.Info().mode.IsDir() && !s.incremental {
+		return nil
+	}
+	dir, snapshots, at, err := s.findSnapshot(ctx, src)
+	switch {
+	case err != nil:
+		return cli.WithPath(src.Shown(), err)
+	case at >= 0 && dst.exists() && dst.id() == fileID{inode: uint64(s.sh.FS.LiveInode(snapshots[at].Info.Attr.Inode))}:
+		if s.incremental {
+			return cli.Failuref(dst.Shown(), "is the live directory of the source; to roll it back, use --delete --checksum instead")
+		}
+		at = -1 // a live directory gets no record
+	case at >= 0:
+		s.goal, s.durable = s.recordFor(snapshots[at]), true
+	case s.incremental:
+		return cli.Failuref(src.Shown(), "is not a snapshot; an incremental copy needs a source of the form DIR/%s/NAME", client.SnapshotDirName)
+	}
+	if s.recorded, err = readRecord(ctx, dst); err != nil && s.incremental {
+		return err
+	}
+	s.trusted = at >= 0 && s.recorded == s.goal
+	if s.incremental {
+		s.mirrors = s.recorded.Source == s.goal.Source
+		s.deletes = s.deletes || s.mirrors
+		if err := s.loadChanges(ctx, dir, snapshots, snapshots[at], dst); err != nil {
+			return err
+		}
+	}
+	return s.openRecord(ctx, dst)
+}
+
+// findSnapshot returns the directory of which src is a snapshot, its snapshots, and the position of
+// src among them. The position is -1 if src is anything else.
+func (s *syncJob) findSnapshot(ctx context.Context, src source) (dir string, all []client.Snapshot, at int, err error) {
+	remote, ok := src.(remoteSource)
+	if !ok || !client.InSnapshot(remote.o.Info.Inode) {
+		return "", nil, -1, nil
+	}
+	dir, _, rest, ok := client.SplitSnapshotPath(remote.o.Path)
+	if !ok || rest != "" {
+		return "", nil, -1, nil
+	}
+	all, _, err = s.sh.FS.Snapshots(ctx, dir)
+	return dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.o.Info.Inode }), err
+}
+
+// loadChanges fetches the diff from the snapshot that dst equals. If there is no such snapshot, it
+// makes the run compare all files by checksum.
+func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snapshot, to client.Snapshot, dst destEntry) error {
+	base := slices.IndexFunc(all, func(one client.Snapshot) bool { return s.recordFor(one).Snapshot == s.recorded.Snapshot })
+	var why string
+	switch since := s.sh.Opts["since"]; {
+	case s.byChecksum || !dst.exists():
+		return nil
+	case !s.mirrors:
+		why = "has no record of an earlier copy of this directory"
+	case s.recorded.Snapshot == "":
+		why = "is not known to equal any snapshot"
+	case s.recorded.Options != s.goal.Options:
+		why = "was copied with other options"
+	case base < 0:
+		why = "is a copy of a snapshot that has been deleted"
+	case since != "" && since != all[base].Name && all[base].ID != to.ID:
+		why = "is a copy of the snapshot " + all[base].Name + ", not of " + since
+	default:
+		diff, err := s.sh.FS.DiffSnapshots(ctx, dir, all[base].Name, to.Name)
+		if err == nil && diff.From == all[base].ID && diff.To == to.ID {
+			s.noteChanges(diff.Changes)
+			return nil
+		}
+		if why = "cannot use the diff, because a snapshot has just been deleted or renamed"; errors.Is(err, fs.ErrPermission) {
+			why = "cannot use the diff, because you may not list all directories that have changed"
+		} else if err != nil && !cli.IsGone(err) {
+			return cli.WithPath(dir, err)
+		}
+	}
+	s.sh.Notify("%s: `%s': %s; comparing all files by checksum", s.sh.As, dst.Shown(), why)
+	s.byChecksum = true
+	return nil
+}
+
+func (s *syncJob) noteChanges(all []client.SnapshotChange) {
+	s.changes, s.trusted = &change{}, true
+	for _, one := range all {
+		switch one.Kind {
+		case client.DiffDeleted: // its directory is modified
+		case client.DiffModified:
+			s.changes.at(one.NewPath).modified = true
+		case client.DiffRenamed:
+			c := s.changes.at(one.NewPath)
+			c.whole = true // unless the move succeeds
+			s.renames = append(s.renames, &move{from: one.OldPath, to: one.NewPath, kind: one.Type, change: c})
+		default:
+			s.changes.at(one.NewPath).whole = true
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"dfs/internal/auth"
+	"dfs/internal/suite"
+	"dfs/master/fsm"
+)
+
+// typed is a command line with its exit status and a part of its output; see rig.expect.
+type typed struct {
+	line string
+	code int
+	want string
+}
+
+func (r *rig) expectAll(lines ...typed) {
+	r.t.Helper()
+	for _, c := range lines {
+		r.expect(c.line, c.code, c.want)
+	}
+}
+
+func TestSnapshotCommands(t *testing.T) {
+	r := newRig(t)
+	r.place("/d/sub/", "", recordedAt)
+	r.place("/d/sub/f", "one", recordedAt)
+	r.place("/d/gone", "gone", recordedAt)
+	r.expectAll(
+		typed{"snapshot ls /d", 0, "No snapshot contains /d"},
+		typed{"dfsadmin -allowSnapshot /d", 0, "Allowing snapshot on /d succeeded"},
+		typed{"dfs -createSnapshot /d s1", 0, "Created snapshot /d/.snapshot/s1"},
+		typed{"snapshot create /d s1", 1, "already a snapshot with the same name"},
+		typed{"snapshot create /d a/b", 255, "contains a slash"},
+		typed{"snapshot create /d ..", 255, "cannot be the name"},
+		typed{"snapshot create /d/gone", 1, "Is not a directory"},
+		typed{"snapshot create /d/.snapshot/s1", 1, "specify the live directory"},
+		typed{"mv /d/sub/f /d/g", 0, ""},
+		typed{"rm /d/gone", 0, "Deleted"},
+		typed{"touchz /d/new", 0, ""},
+		typed{"snapshot create /d/sub", 0, "Created snapshot /d/sub/.snapshot/s20261123-03"},
+		typed{"snapshot rm /d/sub/.snapshot/s2026*", 0, "Deleted"},
+		typed{"snapshot create /d t", 0, "Created"},
+		typed{"-renameSnapshot /d t s1", 1, "s1 already exists"},
+		typed{"-renameSnapshot /d t s2", 0, ""},
+		typed{"cat /d/sub/.snapshot/s1/f /d/.snapshot/s*/gone", 0, "onegone"},
+		typed{"mkdir -p /d/.snapshot/s1/x", 1, "ead-only"},
+		typed{"snapshot diff /d s1 s2", 0, "M . R ./sub/f -> ./g - ./gone + ./new M ./sub"},
+		typed{"snapshotDiff /d .snapshot/s2 .", 0, "Difference between snapshot s2 and current directory under directory /d:"},
+		typed{"snapshot diff --json /d s1", 0, `"old_path":"sub/f","path":"g","type":"file"`},
+		typed{"snapshot diff /d s1 s3", 1, "The snapshot s3 does not exist"},
+		typed{"snapshot ls /d/sub", 0, "root /d /d/sub/.snapshot/s1 2026-11-23 03:3"},
+		typed{"--json snapshot ls /d", 0, `"name":"s2","path":"/d/.snapshot/s2","protected":true`},
+		typed{"lsSnapshottableDir", 0, fmt.Sprint("drwxr-xr-x 0 root supergroup 0 2026-11-23 03:30 2 ", fsm.MaxSnapshots, " /d")},
+		typed{"lsSnapshot /d", 0, "ACTIVE /d/.snapshot/s1"},
+		typed{"fsck /d -includeSnapshots", 0, "HEALTHY"},
+		typed{"rm -r /d", 1, "snapshots"},
+		typed{"cat /d/g", 0, "one"},
+		typed{"snapshot rm /d/sub s1", 1, "taken of another directory"},
+		typed{"snapshot rm /d", 255, "Specify the name"},
+		typed{"snapshot rm --plan /d s1", 0, "would free at most"},
+		typed{"snapshot rm /d/.snapshot/s1/sub", 255, "Specify the name"},
+		typed{"-deleteSnapshot /d s2", 0, ""},
+		typed{"snapshot rm /d s2", 1, "does not exist"},
+		typed{"snapshot rm /d/.snapshot/*", 0, "Deleted snapshot s1 under /d"},
+		typed{"snapshot schedule /d --every 1h", 255, "either --keep or --remove"},
+		typed{"snapshot schedule /d --every 1h --keep 0", 255, "--remove ends a schedule"},
+		typed{"snapshot schedule /d --every 1M --keep 3", 255, "such as 15m"},
+		typed{"snapshot schedule /d --every 60m --keep 24", 0, "EVERY KEEP STATE 1h 24 ok"},
+		typed{"snapshot ls", 0, "yes 24 × 1h /d"},
+		typed{"snapshot schedule /d --every 1d --remove", 1, "no schedule with the interval 1d"},
+		typed{"snapshot schedule /d --every 1h --remove", 0, "has no schedule"},
+		typed{"mkdir -p /real/.snapshot", 0, ""},
+		typed{"snapshot create /real s", 0, "hides the snapshots"},
+		typed{"snapshot ls /real", 0, "hides the snapshots"},
+	)
+	if code, _, errOut := r.run("snapshot", "create", "/d", ""); code != 255 || !strings.Contains(errOut, "is empty") {
+		t.Errorf("an empty name: exit %d, %s", code, errOut)
+	}
+	r.ok("snapshot", "create", "/d", "a\x1b[2J\nb")
+	if out := r.ok("snapshot", "ls", "/d"); strings.Contains(out, "\x1b") || strings.Contains(out, "\nb") {
+		t.Errorf("a name is not escaped: %q", out)
+	}
+}
+
+// TestGettingFilesBack follows docs/guide/snapshots.md.
+func TestGettingFilesBack(t *testing.T) {
+	r := newRig(t)
+	r.place("/p/site/img/", "", recordedAt)
+	r.place("/p/site/img/big", strings.Repeat("x", 1<<20), recordedAt)
+	r.place("/p/site/[a]", "index", recordedAt)
+	r.place("/p/db", "good", recordedAt)
+	r.ok("chmod", "4750", "/p/db")
+	r.ok("snapshot", "create", "/p", "monday")
+	want := r.treeAt("/p")
+	r.ok("rm", "-r", "/p/site")
+	r.place("/p/db", "evil", recordedAt.Add(time.Hour))
+	r.place("/p/ransom", "pay", recordedAt)
+	r.expectAll(
+		typed{"undelete /p/never", 1, "No snapshot has this path"},
+		typed{"undelete /p/site/*", 1, "does not expand patterns"},
+		typed{"undelete --at 2026-11-22 /p/site", 1, "taken up to 2026-11-22 23:59:59"},
+		typed{"undelete --at soon /p/site", 255, "Option --at"},
+		typed{"undelete /p/.snapshot/monday/db", 1, "snapshot restore"},
+		typed{"undelete /p/site/[a]", 0, "Restored /p/site/[a] from /p/.snapshot/monday/site/[a]: 1 file"},
+		typed{"undelete --at 23:00 /p/site", 0, "kept 1 existing file"},
+		typed{"undelete /p/db", 1, "`/p/db': File exists; use -f"},
+		typed{"snapshot restore /p/db", 1, "not in a snapshot"},
+		typed{"snapshot restore /p/.snapshot/monday/db /p/site/img", 0, "Restored /p/site/img/db"},
+		typed{"snapshot restore /p/.snapshot/monday/site /p/site.monday", 0, "2 files (0 B reused, 1 MiB copied)"},
+		typed{"snapshot restore -f /p/.snapshot/monday", 0, "Restored /p from"},
+		typed{"sync --since monday /p/.snapshot/monday /p", 1, "is the live directory"},
+		typed{"sync -p --delete /p/.snapshot/monday /p", 0, "Copied 0 files"},
+	)
+	if diff := cmp.Diff(want, r.treeAt("/p")); diff != "" {
+		t.Errorf("after the rollback (-want +got):\n%s", diff)
+	}
+	if out := r.ok("getfattr", "-d", "/p"); strings.Contains(out, "user.") {
+		t.Errorf("the rollback has left an attribute: %s", out)
+	}
+}
+
+func TestSnapshotsNeedPermission(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t)
+	r.logIn(auth.Admin, "boss", auth.Users{})
+	admin := r.login
+	r.ok("mkdir", "/d")
+	r.ok("chown", "alice", "/d")
+	r.ok("snapshot", "create", "/d", "kept")
+	r.logIn(auth.Client, "ws", auth.Users{})
+	machine := r.login
+	r.expectAll(
+		typed{"snapshot rm /d kept", 1, "administrator"},
+		typed{"snapshot schedule /d --every 1h --keep 1", 1, "admin"},
+		typed{"snapshot allow /d", 1, "admin"},
+	)
+	r.env.IDs.UID = 1001
+	r.expect("snapshot create /d mine", 1, "allow")
+	r.login, r.env.IDs.UID = admin, 0
+	r.ok("snapshot", "allow", "/d")
+	r.login, r.env.IDs.UID = machine, 1001
+	r.expectAll(typed{"snapshot create /d mine", 0, "Created"}, typed{"snapshot rm /d mine", 0, "Deleted"}, typed{"snapshot rename /d kept x", 1, "administrator"})
+}
