@@ -24,6 +24,7 @@ type file struct {
 	Crumbs         []crumb
 	What           string // the type, unless it is a regular file
 	Preview        string // URL
+	History        history
 	Rights         permissions
 	Unread         string // why the content is unavailable
 	Rows           []chunkRow
@@ -49,7 +50,7 @@ type replicaCell struct {
 // file renders the page about a file. unread says why a symbolic link cannot be followed.
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
-		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread,
+		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread, History: q.historyOf(p, info),
 		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{

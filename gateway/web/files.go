@@ -41,6 +41,7 @@ type directory struct {
 	Crumbs               []crumb
 	Entries              []entry
 	Rights               permissions
+	History              history
 	Self                 string // URL
 	First, Next          string // URLs of other pages, or empty
 	Searched             int64  // names scanned before the search paused; 0 if it has not
@@ -74,11 +75,11 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	self := q.link("/files", p)
 	page := directory{
 		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p),
-		Alert: alert, Command: "dfs ls " + quote.Operand(p),
+		Alert: alert, History: q.historyOf(p, info), Command: "dfs ls " + quote.Operand(p),
 		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"),
 		TimeHeader: v.header(self, "Modified", "-time"),
 	}
-	if !q.ReadOnly {
+	if !q.ReadOnly && !client.InSnapshot(info.Attr.Inode) {
 		page.Upload, page.Mkdir = q.link("/upload", p), q.link("/mkdir", p)
 	}
 	if n, _ := strconv.ParseInt(query.Get("stored"), 10, 64); n > 0 {

@@ -106,9 +106,10 @@ func (q *request) redirect(to string) {
 
 // refusal is the data of the error page.
 type refusal struct {
-	Why    string
-	Advice []health.Step
-	Crumbs []crumb // of the affected path
+	Why      string
+	Advice   []health.Step
+	Crumbs   []crumb // of the affected path
+	Versions string  // URL of the snapshots of a path that does not exist
 }
 
 func (d *FrontEnd) refusalOf(status int, why string) refusal {
@@ -129,6 +130,9 @@ func (q *request) fail(p string, err error) {
 	status, why := q.explain(err)
 	body := q.d.refusalOf(status, why)
 	body.Crumbs = q.crumbs("/files", p)
+	if _, _, _, inSnapshot := client.SplitSnapshotPath(p); status == http.StatusNotFound && !inSnapshot {
+		body.Versions = q.link("/snapshots", p)
+	}
 	q.d.render(q.w, status, "refusal", q.frame("files", headline(status), body))
 }
 

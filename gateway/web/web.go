@@ -95,6 +95,7 @@ func routes() []route {
 		{Route{get, "/download/*"}, atPath((*request).download)},
 		{Route{get, "/preview/*"}, atPath((*request).preview)},
 		{Route{get, "/usage/*"}, atPath((*request).usage)},
+		{Route{get, "/snapshots/*"}, atPath((*request).versions)},
 		{Route{post, "/upload/*"}, atPath((*request).upload)},
 		{Route{post, "/mkdir/*"}, atPath((*request).mkdir)},
 	}

@@ -34,6 +34,8 @@ var (
 	badACL          = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.AclException"}
 	nameQuota       = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException"}
 	spaceQuota      = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException"}
+	badSnapshot     = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.SnapshotException"}
+	inSnapshot      = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"}
 	refused         = kind{http.StatusForbidden, "java.io.IOException"}
 	notFound        = kind{http.StatusNotFound, "java.io.FileNotFoundException"}
 	failed          = kind{http.StatusInternalServerError, "java.io.IOException"}
@@ -109,6 +111,8 @@ func (q *request) explain(err error) *exception {
 		return alreadyExists.errorf("%s already exists", path)
 	case is(client.ErrNotEmpty):
 		return notEmpty.errorf("`%s is non empty': Directory is not empty", path)
+	case is(client.ErrReadOnly) && strings.Contains(q.path+"/"+q.params.Get("destination")+"/", "/"+client.SnapshotDirName+"/"):
+		return inSnapshot.errorf("Modification on a read-only snapshot is disallowed")
 	case is(client.ErrReadOnly) && q.keyLimitHint(err) == "" && !q.FS.ReadOnly(): // safe mode
 		return accessDenied.errorf("Permission denied: user=%s, path=\"%s\": %v", q.userName(), path, cause)
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):

@@ -55,7 +55,21 @@ func (q *request) operation(name string) operation {
 	case "GET GETDELEGATIONTOKEN":
 		return q.newToken
 	case "GET GETSNAPSHOTTABLEDIRECTORYLIST":
-		return q.always(object{"SnapshottableDirectoryList": []any{}})
+		return q.snapshottableDirs
+	case "GET GETSNAPSHOTLIST":
+		return q.snapshotList
+	case "GET GETSNAPSHOTDIFF":
+		return q.snapshotDiff
+	case "GET GETSNAPSHOTDIFFLISTING":
+		return q.snapshotDiffListing
+	case "PUT CREATESNAPSHOT":
+		return q.createSnapshot
+	case "PUT RENAMESNAPSHOT":
+		return q.renameSnapshot
+	case "DELETE DELETESNAPSHOT":
+		return q.deleteSnapshot
+	case "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT":
+		return func(ctx context.Context) error { return q.allowSnapshots(ctx, q.op == "ALLOWSNAPSHOT") }
 	case "GET GETALLSTORAGEPOLICY":
 		return q.always(object{"BlockStoragePolicies": object{"BlockStoragePolicy": []any{}}})
 	case "PUT CREATE":
@@ -108,9 +122,6 @@ func (q *request) operation(name string) operation {
 		return q.notSupported("storage policies")
 	case "GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY":
 		return q.notSupported("erasure coding")
-	case "GET GETSNAPSHOTDIFF", "GET GETSNAPSHOTDIFFLISTING", "GET GETSNAPSHOTLIST", "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT",
-		"PUT CREATESNAPSHOT", "PUT RENAMESNAPSHOT", "DELETE DELETESNAPSHOT":
-		return q.notSupported("snapshots")
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ type fileStatus struct {
 func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
-		FileID: uint64(a.Inode), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
+		FileID: uint64(q.FS.LiveInode(a.Inode)), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
 		PathSuffix: q.listedName(name), Permission: octal(a.Mode), Type: "FILE",
 	}
 	switch a.Mode.Type() {
@@ -156,7 +156,7 @@ func (q *request) aboveKey() bool {
 
 // cannotChange reports whether changes are forbidden regardless of the user's permissions.
 func (q *request) cannotChange(a *client.Attr) bool {
-	return q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0
+	return q.ReadOnly || q.FS.ReadOnly() || client.InSnapshot(a.Inode) || a.Flags&client.Immutable != 0
 }
 
 // may returns ErrPermission unless the user has the wanted access. It applies the same check as the

@@ -227,6 +227,9 @@ func (q *request) delete(quick context.Context) error {
 		defer cancel()
 		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {
 			e := q.explain(err)
+			if errors.Is(err, client.ErrNotEmpty) { // nothing else keeps a tree
+				return badSnapshot.errorf("The directory %s cannot be deleted since it, or a directory below it, has snapshots", q.path)
+			}
 			return e.errorf("%s. Part of the tree may have been deleted", e.message)
 		}
 	}

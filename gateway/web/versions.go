@@ -1,0 +1,87 @@
+package web
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"dfs/client"
+	"dfs/gateway/frontend"
+	"dfs/internal/quote"
+	"dfs/internal/wording"
+)
+
+// versions is the data of the page that lists what a path was in each snapshot. The path need not
+// exist any more.
+type versions struct {
+	Crumbs  []crumb
+	Live    string // URL; empty if the path is gone
+	Dirs    bool   // the path is, or was last, a directory
+	Rows    []version
+	Cut     string // why older versions are missing
+	Command string
+}
+
+// version is a row of that page. Its Name is that of the snapshot.
+type version struct {
+	entry
+	Snapshot client.Snapshot
+	By       string
+}
+
+func (q *request) versions(p string) {
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
+	defer cancel()
+	page := versions{Crumbs: q.crumbs("/files", p), Command: "dfs undelete " + quote.Operand(p)}
+	live, err := q.FS.Peek(ctx, p, true)
+	if err == nil {
+		page.Live, page.Dirs = q.link("/files", p), live.IsDir()
+	}
+	for v, err := range q.FS.Versions(ctx, p, time.Time{}) {
+		if errors.Is(err, client.ErrUnsupported) { // these masters have no snapshots
+			break
+		}
+		if err != nil && len(page.Rows) == 0 {
+			q.fail(p, err)
+			return
+		}
+		if err != nil {
+			_, page.Cut = q.explain(err)
+			break
+		}
+		row := version{q.entry(v.Path, v.Snapshot.Name, v.Info.Attr), v.Snapshot, q.d.cfg.Names.User(v.Snapshot.Creator)}
+		if v.Snapshot.Every > 0 {
+			row.By = "every " + wording.Interval(v.Snapshot.Every)
+		}
+		page.Rows = append(page.Rows, row)
+	}
+	switch {
+	case page.Live == "":
+		page.Dirs = len(page.Rows) > 0 && page.Rows[0].Kind == "directory"
+	case page.Dirs:
+		page.Command = "dfs snapshot ls " + quote.Operand(p)
+	default:
+		page.Command = ""
+	}
+	q.d.render(q.w, http.StatusOK, "versions", q.frame("files", "Snapshots of "+text(p), page))
+}
+
+// history is what the page of a file or directory says about snapshots.
+type history struct {
+	Versions string // URL of the versions of the live path
+	Snapshot string // the name of the snapshot that the page shows, if any
+	Restore  string // shell command
+}
+
+func (q *request) historyOf(p string, info *client.FileInfo) history {
+	dir, name, rest, ok := client.SplitSnapshotPath(p)
+	switch {
+	case !client.InSnapshot(info.Attr.Inode):
+		return history{Versions: q.link("/snapshots", p)}
+	case !ok: // the list of snapshots, or a symbolic link into one
+		return history{}
+	case rest != "":
+		dir = child(dir, rest)
+	}
+	return history{Versions: q.link("/snapshots", dir), Snapshot: name, Restore: "dfs snapshot restore " + quote.Operand(p)}
+}

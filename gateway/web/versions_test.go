@@ -1,0 +1,35 @@
+package web
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestVersions(t *testing.T) {
+	_, root := startCluster(t, 1)
+	s := newSite(t, root, "/d")
+	s.ann.get("/snapshots/d").is(http.StatusOK, "No snapshot has this path")
+	for i, name := range []string{"first", "<i>second"} {
+		s.must(root.WriteFile(s.ctx, "/d/f", []byte("ab")[:i+1], 0o644))
+		_, err := root.CreateSnapshot(s.ctx, "/d", name)
+		s.must(err)
+	}
+	follow := func(from, link string) answer {
+		t.Helper()
+		links := s.ann.get(from).links(link)
+		if len(links) == 0 {
+			t.Fatalf("%s has no link to %s", from, link)
+		}
+		return s.ann.get(links[0])
+	}
+	follow("/files/d", "/snapshots/").is(http.StatusOK, "Snapshots of", "<i>second", "first", "dfs snapshot ls /d").lacks("<i>")
+	follow("/files/d/f", "/snapshots/").is(http.StatusOK, "Earlier versions of", "second", "2 B", "first", "1 B")
+	follow("/snapshots/d", "first").is(http.StatusOK, "read-only snapshot first", "dfs snapshot restore /d/.snapshot/first").lacks("Upload files")
+	s.must(root.Remove(s.ctx, "/d/f"))
+	follow("/files/d/f", "/snapshots/").is(http.StatusOK, "no longer exists", "dfs undelete /d/f")
+	if got := follow("/snapshots/d/f", "/download/d/.snapshot/first").Body.String(); got != "a" {
+		t.Errorf("the first version is %q", got)
+	}
+	s.must(root.Chmod(s.ctx, "/d", 0o700))
+	s.bob.get("/snapshots/d/f").is(http.StatusForbidden).lacks("first")
+}
