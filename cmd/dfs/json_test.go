@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/admin"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/snapcmd"
 )
 
 func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
@@ -83,6 +84,8 @@ func TestJSONHasNoNullLists(t *testing.T) {
 	w.ok("local", "up", "--encrypted", "--dir", "cluster")
 	w.ok("touchz", "/empty", "/gone", "/gone2")
 	w.ok("ln", "-s", "empty", "/link")
+	w.ok("mkdir", "-p", "/d/e")
+	w.ok("snapshot", "create", "/d", "s")
 	var key struct{ ID string }
 	var server serverRow
 	first, _, _ := strings.Cut(w.ok("admin", "servers", "--json"), "\n")
@@ -93,6 +96,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 		"ls": "/", "sync": "-v /empty /synced", "rm": "/gone", "rmr": "/gone2", "readlink": "/link", "truncate": "0 /empty", "setrep": "1 /empty", "df": "/", "fsck": "/", "admin fsck": "/",
 		"admin safemode": "get", "admin token": "client ws1", "admin backup": "backup", "admin drain": "-plan " + server.ID, "admin rebalance": "-plan",
 		"admin forget": "-plan " + server.ID, "admin expel": "-f client nobody", "admin revert": "-plan /empty", "key token": key.ID, "key remove": key.ID,
+		"undelete": "/d/e", "snapshot create": "/d", "snapshot rm": "--plan /d s", "snapshot diff": "/d s", "snapshot restore": "/d/.snapshot/s", "snapshot schedule": "/d",
 	}
 	lines := []string{"version", "config show", "local status --dir cluster"}
 	add := func(under string, verbs ...*shell.Verb) {
@@ -108,6 +112,7 @@ func TestJSONHasNoNullLists(t *testing.T) {
 	add("", append(shellVerbs(), admin.WebVerb())...)
 	add("admin ", verbsOfAdmin()...)
 	add("quota ", admin.QuotaVerbs()...)
+	add("snapshot ", snapcmd.Verbs()...)
 	add("key ", admin.KeyVerbs()...)
 	notLists := []string{"rebalance", "growth", "load"} // objects, which are null while they have no data
 	for _, line := range lines {
