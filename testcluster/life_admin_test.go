@@ -181,6 +181,7 @@ func (l *life) cloned(ctx context.Context) {
 type lifeBackup struct {
 	text   bytes.Buffer
 	chunks map[*lifeFile][]dfs.ChunkID
+	snapshots []*lifeSnapshot
 }
 
 func (l *life) chunksOf(ctx context.Context) map[*lifeFile][]dfs.ChunkID {
@@ -209,7 +210,7 @@ func (l *life) backUp(ctx context.Context) {
 		l.restore(ctx)
 		return
 	}
-	l.backup = &lifeBackup{chunks: l.chunksOf(ctx)}
+	l.backup = &lifeBackup{chunks: l.chunksOf(ctx), snapshots: slices.Clone(l.snapshots)}
 	member, err := join.Find(ctx, l.cl.network(ClientHost(99)), l.login, l.cl.Masters())
 	l.must(err)
 	from := backup.From(l.cl.network(ClientHost(99)), l.cl.Masters(), rpc.PoolOptions(member.Dial()))
@@ -235,6 +236,7 @@ func (l *life) restore(ctx context.Context) {
 	_, err := master.Restore(ctx, master.RestoreConfig{Dir: dir, File: file})
 	l.must(err)
 	l.must(l.cl.StartMaster(ctx))
+	l.snapshotsRestored(ctx, then.snapshots)
 	names := map[string]bool{}
 	for _, w := range l.writers {
 		w.files = slices.DeleteFunc(w.files, func(f *lifeFile) bool { return then.chunks[f] == nil })

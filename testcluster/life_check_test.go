@@ -42,6 +42,7 @@ func (l *life) waitClean(ctx context.Context) {
 		}
 		if before := time.Now(); before.Sub(began) > lifeHeals/2 {
 			l.removeUnderReplicated(ctx)
+			l.deleteDamagedSnapshots(ctx)
 			began = began.Add(time.Since(before)) // a close may wait for a machine that is off
 		}
 		time.Sleep(time.Second)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dfs/client"
@@ -24,6 +25,8 @@ type lifeFile struct {
 	now   []byte         // what a read returns
 	loose []looseBytes   // acknowledged, and not synced since
 	open  []*client.File // handles that are kept open
+
+	givenUp atomic.Bool
 }
 
 // looseBytes are the old bytes that an unsynced write replaced. They may reappear if two machines
@@ -177,6 +180,7 @@ func (f *lifeFile) giveUp(ctx context.Context, err error) {
 		_ = h.Close() // repeats the error
 	}
 	f.open = nil
+	f.givenUp.Store(true)
 	w.l.must(w.remove(ctx, f))
 }
 

@@ -34,6 +34,7 @@ import (
 //   - Whenever the report is clean, every file is intact after the loss of any servers that leave
 //     it one replica (everyCombination).
 //   - Whichever servers are away, a read returns the right bytes or an error.
+//   - A snapshot reads the same after any of the events as when it was taken.
 //   - Faults that need no operator heal in bounded time, and the report shows that.
 //
 // The fault model ensures that no run destroys the last good copy of durable data:
@@ -90,6 +91,7 @@ type life struct {
 	over     chan struct{} // closed when the writers are to end
 
 	backup     *lifeBackup    // nil: none that could be used
+	snapshots []*lifeSnapshot // oldest first
 	dirtyUntil time.Time      // a clean report counts from then on: damage may not have been noticed before
 	done       map[string]int // events, by name
 }
@@ -187,6 +189,9 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 		l.say("the end")
 		l.quiesce(ctx)
 		l.everyCombination(ctx, 0)
+		for len(l.snapshots) > 0 {
+			l.deleteSnapshot(ctx)
+		}
 	}
 }
 

@@ -35,7 +35,8 @@ import (
 // truncate and extend one of the shared files. Mounts come and go, and their programs are killed
 // while they write. Clients publish files, commit batches and hold guarded locks (bank), and
 // create, use and remove keys (keys). An append to a file that other clients extend must land after
-// all data that existed when it began (extension).
+// all data that existed when it began (extension). In four seeds of five, an administrator takes
+// and deletes snapshots meanwhile (simSnapshots).
 //
 // A seed fixes every client's operations and the whole schedule of faults in virtual time. Under
 // tools/replay (make sim) it fixes everything, so that a run can be repeated exactly. DFS_SIM_SEEDS
@@ -112,6 +113,7 @@ type sim struct {
 	bank     bank
 	keys     keys
 	quotas   quotas
+	snapshots simSnapshots
 	masters  *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls to the masters that return attributes
@@ -234,8 +236,10 @@ func (s *sim) run(ctx context.Context) {
 	s.names.setup(ctx, s, c)
 	s.bank.setup(ctx, s, c)
 	s.keys.setup(ctx, s, c)
-	s.quotas.setup(ctx, s, c)
 	s.behind.setup(ctx, s)
+	admin := s.cl.admin(ctx, s.t)
+	defer admin.Close()
+	s.quotas.setup(ctx, s, c, admin)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
 	time.Sleep(7 * time.Second) // from now on "/behind" may use write-back
@@ -270,6 +274,9 @@ func (s *sim) run(ctx context.Context) {
 	for i := range simQuotaClients {
 		hammers.Go(func() { s.quotas.work(ctx, s, i, stop) })
 	}
+	if s.seed%5 != 0 {
+		hammers.Go(func() { s.snapshots.live(ctx, s, admin, stop) })
+	}
 	var homes sync.WaitGroup
 	homes.Go(func() { s.home.live(ctx, s, s.behind.c, stop) })
 	hammers.Go(func() { s.behind.write(ctx, s, 0, stop); homes.Wait(); s.must(s.behind.c.Close()) })
@@ -280,9 +287,10 @@ func (s *sim) run(ctx context.Context) {
 	s.calm.Store(true)
 	if !s.t.Failed() {
 		s.check(ctx, c)
+		s.snapshots.check(ctx, s, admin)
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
-		s.quotas.check(ctx, s, c)
+		s.quotas.check(ctx, s, admin)
 		s.cl.checkDerivedState(s.t)
 	}
 	s.must(c.Close())
