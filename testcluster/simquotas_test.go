@@ -27,7 +27,7 @@ var simQuotas = []client.Quota{
 	{Path: "/quota/inner", NameLimit: 5, SpaceLimit: 60 * dfs.KiB},
 }
 
-func (quotas) setup(ctx context.Context, s *sim, c, admin *client.Client) {
+func (quotas) setup(ctx context.Context, s *sim, c *client.Client) {
 	s.must(c.MkdirAll(ctx, "/quota/inner", 0o777))
 	s.must(c.Mkdir(ctx, "/unlimited", 0o777))
 	admin := s.administrator(ctx, 98)

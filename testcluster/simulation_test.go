@@ -236,10 +236,10 @@ func (s *sim) run(ctx context.Context) {
 	s.names.setup(ctx, s, c)
 	s.bank.setup(ctx, s, c)
 	s.keys.setup(ctx, s, c)
+	s.quotas.setup(ctx, s, c)
 	s.behind.setup(ctx, s)
 	admin := s.cl.admin(ctx, s.t)
 	defer admin.Close()
-	s.quotas.setup(ctx, s, c, admin)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
 	time.Sleep(7 * time.Second) // from now on "/behind" may use write-back
@@ -290,7 +290,7 @@ func (s *sim) run(ctx context.Context) {
 		s.snapshots.check(ctx, s, admin)
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
-		s.quotas.check(ctx, s, admin)
+		s.quotas.check(ctx, s, c)
 		s.cl.checkDerivedState(s.t)
 	}
 	s.must(c.Close())
