@@ -30,7 +30,7 @@ func (s *Server) resolvesHandles() bool {
 // does not: the kernel demands CAP_DAC_READ_SEARCH, and the open is checked as usual.
 func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) error {
 	inode := s.inodeOf(r.Node)
-	if !s.resolvesHandles() {
+	if !s.resolvesHandles() || client.InSnapshot(inode) { // such a number is this mount's own
 		return dfserr.Errorf(dfserr.ErrStaleInode, "this mount does not resolve the file handle of inode %d", inode)
 	}
 	var a Attr

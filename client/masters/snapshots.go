@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,8 +61,10 @@ const (
 // InSnapshot reports whether a number is that of a .snapshot directory or of an inode in one.
 func InSnapshot(inode dfs.InodeID) bool { return inode>>62 == snapshotBit>>62 }
 
+// newSnapshots starts the slots at random, so that a number from another client, as in a file
+// handle from an earlier mount, is stale instead of leading into another snapshot.
 func newSnapshots(boot *boottime.Clock) *Snapshots {
-	return &Snapshots{boot: boot, slots: map[uint32]*slot{}, byView: map[view]*slot{}}
+	return &Snapshots{boot: boot, made: rand.Uint32N(lastSlot / 2), slots: map[uint32]*slot{}, byView: map[view]*slot{}}
 }
 
 // number returns the client's number for an inode that the leader has named.

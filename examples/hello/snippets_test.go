@@ -117,3 +117,14 @@ func watchInbox(ctx context.Context, c *client.Client, handle func(name string))
 	}
 	return nil
 }
+
+func migrate(ctx context.Context, c *client.Client, run func() error) error {
+	if _, err := c.CreateSnapshot(ctx, "/db", "before"); err != nil {
+		return err
+	}
+	if err := run(); err != nil {
+		_, undo := c.Restore(ctx, "/db/.snapshot/before", "", client.RestoreOptions{Replace: true})
+		return errors.Join(err, undo)
+	}
+	return c.DeleteSnapshot(ctx, "/db", "before")
+}
