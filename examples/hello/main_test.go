@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -159,6 +160,10 @@ func Example_snippets() {
 		check(c.WriteFile(ctx, "/inbox/new", nil, 0o644))
 	})
 	fmt.Println("canceled:", errors.Is(err, context.Canceled))
+
+	check(errors.Join(c.Mkdir(ctx, "/db", 0o755), c.WriteFile(ctx, "/db/schema", []byte("1"), 0o644)))
+	fmt.Println(migrate(ctx, c, func() error { return errors.Join(c.WriteFile(ctx, "/db/schema", []byte("2"), 0o644), io.ErrUnexpectedEOF) }))
+	show("/db/schema")
 	// Output:
 	// copied: true
 	// /model.bin: ""
@@ -173,4 +178,6 @@ func Example_snippets() {
 	// job: old
 	// job: new
 	// canceled: true
+	// unexpected EOF
+	// /db/schema: "1"
 }
