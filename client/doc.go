@@ -63,7 +63,8 @@
 // [Client.CreateSnapshot] takes a snapshot of a directory, and [Client.ScheduleSnapshots] has the
 // leader take them. All calls that read work on the paths DIR/.snapshot/NAME/…, and all changes
 // there fail with ErrReadOnly. [Client.DiffSnapshots] compares two snapshots. [Client.Restore] and
-// [Client.Undelete] bring files and trees back.
+// [Client.Undelete] bring files and trees back. The errors of the calls that manage snapshots keep
+// the leader's explanation, so test them with errors.Is, and not with os.IsNotExist and the like.
 //
 // # Sessions
 //

@@ -75,7 +75,7 @@ func (c *Client) Undelete(ctx context.Context, name string, at time.Time, o Rest
 		totals, err := c.Restore(ctx, v.Path, "", o)
 		return v, totals, err
 	}
-	return FileVersion{}, RestoreTotals{}, pathErr("undelete", name, dfserr.Errorf(dfserr.ErrNotExist, "no snapshot has it"))
+	return FileVersion{}, RestoreTotals{}, explainedErr("undelete", name, dfserr.Errorf(dfserr.ErrNotExist, "no snapshot has it"))
 }
 
 // restoresAtOnce bounds the entries that are restored concurrently.

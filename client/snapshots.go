@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"time"
 
 	"dfs/client/masters"
@@ -108,7 +109,16 @@ func (c *Client) aboutSnapshots(ctx context.Context, op, dir string, call func(*
 	if err == nil {
 		err = c.explainUnsupported(ctx, call(r))
 	}
-	return pathErr(op, dir, err)
+	return explainedErr(op, dir, err)
+}
+
+// explainedErr is pathErr for errors that users would not understand without their text, such as
+// that a snapshot is missing and not its directory.
+func explainedErr(op, path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &fs.PathError{Op: op, Path: path, Err: err}
 }
 
 // explainUnsupported replaces the error of a leader that does not know a call about snapshots.
