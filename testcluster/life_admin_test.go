@@ -179,8 +179,8 @@ func (l *life) cloned(ctx context.Context) {
 
 // lifeBackup is a backup of the master, and which chunks the files had then.
 type lifeBackup struct {
-	text   bytes.Buffer
-	chunks map[*lifeFile][]dfs.ChunkID
+	text      bytes.Buffer
+	chunks    map[*lifeFile][]dfs.ChunkID
 	snapshots []*lifeSnapshot
 }
 

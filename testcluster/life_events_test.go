@@ -41,7 +41,7 @@ func lifeEvents() []lifeEvent {
 		{"a machine is forgotten", 1, (*life).forget},
 		{"a machine is replaced", 1, (*life).replace},
 
-		{"a snapshot is taken", 4, (*life).takeSnapshot},
+		{takesSnapshot, 4, (*life).takeSnapshot},
 		{"a snapshot is deleted", 1, (*life).deleteSnapshot},
 		{"a file is undeleted", 2, (*life).undelete},
 

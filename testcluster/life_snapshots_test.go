@@ -22,7 +22,10 @@ type snapshotFile struct {
 	data []byte
 }
 
-const lifeSnapshots = 3 // kept at a time
+const (
+	lifeSnapshots = 3 // kept at a time
+	takesSnapshot = "a snapshot is taken"
+)
 
 func (s *lifeSnapshot) path(f snapshotFile) string {
 	return "/" + client.SnapshotDirName + "/" + s.name + f.live.path
@@ -36,7 +39,7 @@ func (l *life) takeSnapshot(ctx context.Context) {
 	l.closeGate(ctx)
 	defer l.pause.open()
 	l.waitClean(ctx)
-	s := &lifeSnapshot{name: fmt.Sprint("s", l.done["a snapshot is taken"])}
+	s := &lifeSnapshot{name: fmt.Sprint("s", l.done[takesSnapshot])}
 	_, err := l.admin.CreateSnapshot(ctx, "/", s.name)
 	l.must(err)
 	for _, live := range l.files() {

@@ -90,10 +90,10 @@ type life struct {
 	pause    gate
 	over     chan struct{} // closed when the writers are to end
 
-	backup     *lifeBackup    // nil: none that could be used
-	snapshots []*lifeSnapshot // oldest first
-	dirtyUntil time.Time      // a clean report counts from then on: damage may not have been noticed before
-	done       map[string]int // events, by name
+	backup     *lifeBackup     // nil: none that could be used
+	snapshots  []*lifeSnapshot // oldest first
+	dirtyUntil time.Time       // a clean report counts from then on: damage may not have been noticed before
+	done       map[string]int  // events, by name
 }
 
 func live(t *testing.T, seed uint64, length time.Duration) {
@@ -180,6 +180,9 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 			runtime.GC() // a replayed run has no other collections (tools/replay)
 		}
 		e := drawEvent(l.rng, events)
+		if n == 2 && l.seed%4 != 0 { // so that most events meet a snapshot
+			e = lifeEvent{name: takesSnapshot, do: (*life).takeSnapshot}
+		}
 		l.say("%s", e.name)
 		l.done[e.name]++
 		e.do(l, ctx)

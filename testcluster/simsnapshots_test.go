@@ -66,8 +66,8 @@ func (n *simSnapshots) live(ctx context.Context, s *sim, admin *client.Client, s
 			}
 		})
 	}
-	repeat(9801, 500*time.Millisecond, func() { s.must(n.model.step(ctx)) })
-	repeat(9802, 8*time.Second, func() { n.takeRoot(ctx, s, admin) })
+	repeat(9801, 200*time.Millisecond, func() { s.must(n.model.step(ctx)) })
+	repeat(9802, 5*time.Second, func() { n.takeRoot(ctx, s, admin) })
 	counter := uint64(0)
 	repeat(9803, 100*time.Millisecond, func() {
 		counter++

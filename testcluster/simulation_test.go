@@ -103,18 +103,18 @@ type sim struct {
 	ticks atomic.Int64
 	trace *trace
 
-	cells    cellSet   // of "/shared"
-	cut      cellSet   // of "/cut"
-	ext      extension // of "/extended"
-	names    *names
-	behind   writeBackSim
-	home     home
-	programs programs
-	bank     bank
-	keys     keys
-	quotas   quotas
+	cells     cellSet   // of "/shared"
+	cut       cellSet   // of "/cut"
+	ext       extension // of "/extended"
+	names     *names
+	behind    writeBackSim
+	home      home
+	programs  programs
+	bank      bank
+	keys      keys
+	quotas    quotas
 	snapshots simSnapshots
-	masters  *simMasters // nil: there is one
+	masters   *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls to the masters that return attributes
 

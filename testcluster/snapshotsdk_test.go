@@ -17,6 +17,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // admin returns a client that is an administrator and root, on a host that no fault hits. The
@@ -50,6 +51,7 @@ func snapshotOfD(ctx context.Context, t *testing.T, admin *client.Client, name s
 }
 
 func TestSnapshotsEqualTheModel(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withSnapshots(t, Config{Certificates: seed == 1}, func(ctx context.Context, t *testing.T, cl *Cluster, c, admin *client.Client) {

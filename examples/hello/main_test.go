@@ -162,7 +162,9 @@ func Example_snippets() {
 	fmt.Println("canceled:", errors.Is(err, context.Canceled))
 
 	check(errors.Join(c.Mkdir(ctx, "/db", 0o755), c.WriteFile(ctx, "/db/schema", []byte("1"), 0o644)))
-	fmt.Println(migrate(ctx, c, func() error { return errors.Join(c.WriteFile(ctx, "/db/schema", []byte("2"), 0o644), io.ErrUnexpectedEOF) }))
+	fmt.Println(migrate(ctx, c, func() error {
+		return errors.Join(c.WriteFile(ctx, "/db/schema", []byte("2"), 0o644), io.ErrUnexpectedEOF)
+	}))
 	show("/db/schema")
 	// Output:
 	// copied: true
