@@ -290,7 +290,7 @@ func (s *sim) run(ctx context.Context) {
 		s.snapshots.check(ctx, s, admin)
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
-		s.quotas.check(ctx, s, c)
+		s.quotas.check(ctx, s, admin)
 		s.cl.checkDerivedState(s.t)
 	}
 	s.must(c.Close())
