@@ -25,8 +25,9 @@ type FsckOptions struct {
 	// ListOpen adds a Finding with the problem OpenForWrite, and without a chunk, for each file
 	// that is open for writing. A leader of an earlier release ignores it.
 	ListOpen bool
-	// IncludeSnapshots also checks the files in the snapshots of the directory and of those below
-	// it. Each chunk counts once, and such a Finding has a path through .snapshot.
+	// IncludeSnapshots also checks the chunks that only the snapshots of the directory, and of
+	// those below it, still hold. A state that a snapshot has lost counts as a missing chunk. Such
+	// a Finding has a path through .snapshot.
 	IncludeSnapshots bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.

@@ -235,9 +235,11 @@ func TestEveryCallDecided(t *testing.T) {
 		"Revert": "revert", "SetSettings": "settings", "RemoveMaster": "removemaster",
 		"HandOver": "handover", "Backup": "backup", "MakeToken": "token", "RevokeToken": "revoke", "Expel": "expel",
 		"MakeKey": "makekey", "RemoveKey": "removekey", "Summary": "summary", "SetQuota": "quota",
+		"CreateSnapshot": "createsnapshot", "DeleteSnapshot": "deletesnapshot", "RenameSnapshot": "renamesnapshot", "ListSnapshots": "listsnapshots",
+		"DiffSnapshots": "diffsnapshots", "AdoptChunks": "adopt", "AllowSnapshots": "disallowsnapshot", "ScheduleSnapshots": "schedule",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSettings ListMasters ListKeys CheckKey KeepKeys") {
+	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys") {
 		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
@@ -366,7 +368,12 @@ func requests() map[string]proto.Message {
 		"Open": &dfsv1.OpenRequest{Ref: ref}, "Fsck": &dfsv1.FsckRequest{Ref: ref},
 		"ForgetServer": &dfsv1.ForgetServerRequest{}, "DrainServer": &dfsv1.DrainServerRequest{},
 		"Rebalance": &dfsv1.RebalanceRequest{}, "Backup": &dfsv1.BackupRequest{}, "Revert": &dfsv1.RevertRequest{Ref: ref},
-		"MakeToken": &dfsv1.MakeTokenRequest{}, "Expel": &dfsv1.ExpelRequest{},
+		"CreateSnapshot": &dfsv1.CreateSnapshotRequest{Ref: ref}, "DeleteSnapshot": &dfsv1.DeleteSnapshotRequest{Ref: ref},
+		"RenameSnapshot": &dfsv1.RenameSnapshotRequest{Ref: ref}, "ListSnapshots": &dfsv1.ListSnapshotsRequest{Ref: ref},
+		"ListSnapshotDirs": &dfsv1.ListSnapshotDirsRequest{}, "DiffSnapshots": &dfsv1.DiffSnapshotsRequest{Ref: ref},
+		"AllowSnapshots": &dfsv1.AllowSnapshotsRequest{Ref: ref}, "ScheduleSnapshots": &dfsv1.ScheduleSnapshotsRequest{Ref: ref},
+		"AdoptChunks": &dfsv1.AdoptChunksRequest{Source: ref},
+		"MakeToken":   &dfsv1.MakeTokenRequest{}, "Expel": &dfsv1.ExpelRequest{},
 		"ChangeNames": &dfsv1.ChangeNamesRequest{}, "OpenSession": &dfsv1.OpenSessionRequest{},
 		"CloseSession": &dfsv1.CloseSessionRequest{}, "KeepAlive": &dfsv1.KeepAliveRequest{},
 		"StatFs": &dfsv1.StatFsRequest{}, "Accessed": &dfsv1.AccessedRequest{},

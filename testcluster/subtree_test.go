@@ -243,6 +243,8 @@ func testEveryMethodWithin(g *guarded) {
 	rows["RemoveKey"] = func() {
 		is(second(m.RemoveKey(ctx, &dfsv1.RemoveKeyRequest{Caller: root, Id: wide.GetId()})), dfserr.ErrNotExist)
 	}
+	rows["Summary"] = func() { outside(m.Summary(ctx, &dfsv1.SummaryRequest{Caller: root, Ref: left})) }
+	addSnapshotRows(g, rows, m, h)
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
 	for i := range methods.Len() {
 		name := string(methods.Get(i).Name())

@@ -74,7 +74,7 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 		}
 	}
 	if at.GetSnapshot() != 0 {
-		return p, p.checkSnapshots(r)
+		return p, p.checkSnapshots(ctx, r)
 	}
 	return p, p.check(r)
 }

@@ -3,7 +3,10 @@ package admin
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -18,9 +21,15 @@ import (
 // include_snapshots, fsck therefore walks no snapshot. It reads each one's list of the chunks that
 // have changed since, checks those that have no owner, and reports the states that are lost.
 
+// A page of those lists is short, because the leader may ask a chunkserver about each chunk.
+const (
+	maxKeptPage  = 256
+	keptParallel = 64
+)
+
 // checkSnapshots checks one page of those lists, for the snapshots of the start and of the
 // directories below it.
-func (p *fsckPage) checkSnapshots(r *dfsv1.FsckRequest) error {
+func (p *fsckPage) checkSnapshots(ctx context.Context, r *dfsv1.FsckRequest) error {
 	start, _, err := namespace.Resolve(p.view, p.caller, fsm.RefOf(r.GetRef()))
 	if err != nil {
 		return err
@@ -32,7 +41,7 @@ func (p *fsckPage) checkSnapshots(r *dfsv1.FsckRequest) error {
 	if err := p.view.AllSnapshots(dfs.Index(p.at.GetSnapshot()-1), func(s fsm.Snapshot) bool { todo = append(todo, s); return true }); err != nil {
 		return err
 	}
-	left := p.size
+	left := min(p.size, maxKeptPage)
 	for _, s := range todo {
 		if below, err := p.view.IsBelow(s.Dir(), start); err != nil {
 			return err
@@ -44,8 +53,12 @@ func (p *fsckPage) checkSnapshots(r *dfsv1.FsckRequest) error {
 			cursor = p.at.GetPath()
 		}
 		kept, err := p.view.KeptChunks(s.Index, cursor, left)
+		var records []chunks.Record
+		if err == nil {
+			records, err = p.recordsOf(ctx, s, kept)
+		}
 		for i := 0; i < len(kept) && err == nil; i++ {
-			err = p.checkKept(s, &kept[i])
+			err = p.checkKept(s, &kept[i], &records[i])
 		}
 		if err != nil {
 			return err
@@ -58,23 +71,43 @@ func (p *fsckPage) checkSnapshots(r *dfsv1.FsckRequest) error {
 	return nil
 }
 
-// checkKept checks a chunk that a snapshot lists.
-func (p *fsckPage) checkKept(s fsm.Snapshot, k *fsm.KeptChunk) error {
-	rec, ok, err := p.view.Chunk(k.Chunk)
-	if err != nil || !ok {
-		return cmp.Or(err, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of snapshot %d has no record", k.Chunk, s.Index))
+// recordsOf returns the records of the chunks that a snapshot lists. It adds the losses that only
+// the replicas know of. The last state of a chunk without an owner cannot have been merged away.
+func (p *fsckPage) recordsOf(ctx context.Context, s fsm.Snapshot, kept []fsm.KeptChunk) ([]chunks.Record, error) {
+	records := make([]chunks.Record, len(kept))
+	var g errgroup.Group
+	g.SetLimit(keptParallel)
+	for i, k := range kept {
+		rec, ok, err := p.view.Chunk(k.Chunk)
+		if err != nil || !ok {
+			return nil, cmp.Or(g.Wait(), err, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s of snapshot %d has no record", k.Chunk, s.Index))
+		}
+		if records[i] = rec; rec.Lost(s.Index) || rec.Adoptable != 0 && len(rec.Pins) == 1 {
+			continue
+		}
+		g.Go(func() error {
+			if p.replicas.HasLost(ctx, k.Chunk, &rec, s.Index) {
+				records[i].LostAfter, records[i].LostBefore = max(1, k.First)-1, s.Index+1
+			}
+			return nil
+		})
 	}
-	err = p.reportLost(k.Chunk, &rec, k.FileIndex, func(lost fsm.Snapshot) bool {
+	return records, cmp.Or(g.Wait(), ctx.Err())
+}
+
+// checkKept checks a chunk that a snapshot lists.
+func (p *fsckPage) checkKept(s fsm.Snapshot, k *fsm.KeptChunk, rec *chunks.Record) error {
+	err := p.reportLost(k.Chunk, rec, k.FileIndex, func(lost fsm.Snapshot) bool {
 		return lost.Dir() == s.Dir() && k.First <= lost.Index && lost.Index <= s.Index
 	})
 	if err != nil || rec.Inode != 0 || rec.Lost(s.Index) {
 		return err
 	}
-	c, err := p.chunkIn(s, k.Chunk, &rec, k.FileIndex)
+	c, err := p.chunkIn(s, k.Chunk, rec, k.FileIndex)
 	if err != nil {
 		return err
 	}
-	if c.live, c.corrupt = p.replicas.Count(c.id, &rec, p.states); c.live < c.want || c.corrupt > 0 {
+	if c.live, c.corrupt = p.replicas.Count(c.id, rec, p.states); c.live < c.want || c.corrupt > 0 {
 		if c.file.path, err = p.pathIn(s, k.Inode); c.file.path == nil { // the caller may not see the file
 			return err
 		}

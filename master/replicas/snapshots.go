@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -158,4 +159,23 @@ func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
 	} else {
 		f.noSnapshots[id] = struct{}{}
 	}
+}
+
+// HasLost reports whether the replicas of a chunk that answer have all merged away its state in a
+// snapshot. The record does not show that if the master was restored from a backup, and the
+// snapshot had been deleted after the backup.
+func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
+	ctx, cancel := context.WithTimeout(ctx, statTimeout)
+	defer cancel()
+	for _, server := range r.Replicas {
+		c, err := rs.chunkClient(server)
+		if err != nil || !rs.fleet.alive(server) {
+			continue
+		}
+		if _, err = c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), AsOf: uint64(snapshot)}); err == nil {
+			return false
+		}
+		lost = lost || errors.Is(err, dfserr.ErrStateLost)
+	}
+	return lost
 }

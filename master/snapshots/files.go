@@ -3,7 +3,9 @@ package snapshots
 import (
 	"context"
 	"errors"
+	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -101,6 +103,11 @@ func (s *Service) AdoptChunks(ctx context.Context, r *dfsv1.AdoptChunksRequest) 
 	if err != nil {
 		return nil, err
 	}
+	if who := fsm.CallerOf(r.GetHeader().GetCaller()); r.GetFirst() == 0 && (who.IsRoot() || who.UID == source.GetUid()) {
+		if err := s.awaitReclaim(ctx, dfs.InodeID(source.GetInode())); err != nil {
+			return nil, err
+		}
+	}
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Adopt{Adopt: &dfsv1.AdoptCommand{
 		Inode: r.GetInode(), Snapshot: source.GetSnapshot(), Source: source.GetInode(), First: r.GetFirst(), Count: r.GetCount(),
 	}}}
@@ -121,6 +128,33 @@ func (s *Service) AdoptChunks(ctx context.Context, r *dfsv1.AdoptChunksRequest) 
 		reply.Adopted = append(reply.Adopted, c.GetIndex())
 	}
 	return reply, nil
+}
+
+// reclaimTimeout is how long an adoption waits for a removed file to lose its chunks. A file that
+// is still open somewhere keeps them.
+const reclaimTimeout = 2 * time.Second
+
+// awaitReclaim waits until the collector has freed a file, if that has been removed. Otherwise an
+// undelete right after the removal would find the chunks still owned, and copy them.
+func (s *Service) awaitReclaim(ctx context.Context, file dfs.InodeID) error {
+	for began := time.Now(); time.Since(began) < reclaimTimeout; {
+		v, err := s.View()
+		if err != nil {
+			return err
+		}
+		_, exists, err := v.Inode(file)
+		named := false
+		if exists {
+			named, err = v.IsBelow(file, dfs.RootInode)
+		}
+		if v.Close(); err != nil || !exists || named {
+			return err
+		}
+		if err := async.Sleep(ctx, reclaimTimeout/100); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sourceOf returns the file in a snapshot that a request offers, if the caller may read it.

@@ -35,7 +35,7 @@ func (s *Service) ListSnapshots(ctx context.Context, r *dfsv1.ListSnapshotsReque
 		return nil, err
 	}
 	reply := &dfsv1.ListSnapshotsReply{}
-	if reply.Dir, err = s.describeDir(v, dir); err != nil {
+	if reply.Dir, err = s.describeDir(v, dir, isAdmin(ctx, r.GetCaller())); err != nil {
 		return nil, err
 	}
 	paths, size := map[dfs.InodeID][]byte{dir: reply.GetDir().GetPath()}, 0
@@ -94,15 +94,20 @@ func visiblePath(ctx context.Context, v *fsm.View, c *dfsv1.Caller, dir dfs.Inod
 	return path, err
 }
 
-// describeDir returns a live directory's settings, and how its schedules are doing.
-func (s *Service) describeDir(v *fsm.View, dir dfs.InodeID) (*dfsv1.SnapshotDir, error) {
+// describeDir returns a live directory's settings, and how its schedules are doing. Only an
+// administrator learns why one fails, because the reason may name any file.
+func (s *Service) describeDir(v *fsm.View, dir dfs.InodeID, admin bool) (*dfsv1.SnapshotDir, error) {
 	d, err := v.DirSnapshots(dir)
 	if err != nil {
 		return nil, err
 	}
 	out := &dfsv1.SnapshotDir{Snapshots: uint32(len(d.GetSnapshots())), Allowed: d.GetAllowed()}
 	for _, rule := range d.GetSchedules() {
-		out.Rules = append(out.Rules, s.scheduler.describe(dir, rule))
+		r := s.scheduler.describe(dir, rule)
+		if !admin && r.GetFailure() != "" {
+			r.Failure = "an administrator can see the reason"
+		}
+		out.Rules = append(out.Rules, r)
 	}
 	if out.Path, err = v.DirPath(dir); err != nil {
 		return nil, err
@@ -125,7 +130,7 @@ func (s *Service) ListSnapshotDirs(ctx context.Context, r *dfsv1.ListSnapshotDir
 	var inner error
 	err = v.SnapshotDirs(dfs.InodeID(r.GetAfter()), func(dir dfs.InodeID, _ *dfsv1.DirectorySnapshots) bool {
 		var d *dfsv1.SnapshotDir
-		if d, inner = s.describeDir(v, dir); inner != nil {
+		if d, inner = s.describeDir(v, dir, isAdmin(ctx, r.GetCaller())); inner != nil {
 			return false
 		}
 		if c := r.GetCaller(); !isAdmin(ctx, c) {
