@@ -266,7 +266,8 @@ func TestEveryCallDecided(t *testing.T) {
 		}
 		var got []string
 		for _, line := range audited(t, file) {
-			got = append(got, strings.Fields(line)[1]+" "+strings.Fields(line)[5])
+			fields := strings.Fields(line) // dst may have spaces
+			got = append(got, fields[1]+" "+fields[len(fields)-3])
 		}
 		expect := []string{want + " true", want + " false"}
 		if want == "" {

@@ -77,6 +77,14 @@ func TestSnapshotsAndRawRequests(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
+		gone := w.mkdir("gone").GetAttr()
+		if _, err := w.takeSnapshot("later"); err != nil || w.remove("gone") != nil {
+			t.Fatal(err)
+		}
+		inGone := &dfsv1.GetAttrRequest{Ref: &dfsv1.Ref{Inode: gone.GetInode(), Path: []byte(".snapshot")}, Snapshots: true}
+		if _, err := w.client.GetAttr(w.ctx(), inGone); !errors.Is(err, dfserr.ErrNotExist) {
+			t.Errorf(".snapshot in a removed directory: %v", err)
+		}
 		if now := w.mustStat("f"); now.GetVersion() != file.GetVersion() {
 			t.Errorf("the live file has changed: %v", now)
 		}

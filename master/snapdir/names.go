@@ -68,6 +68,9 @@ func Lookup(v *fsm.View, dir dfs.InodeID, name []byte) (fsm.Snapshot, error) {
 // exists reports whether a live directory has a .snapshot: it is in a snapshot, or is set up to get
 // one.
 func exists(v *fsm.View, dir dfs.InodeID) (bool, error) {
+	if _, named, err := v.Parent(dir); !named || err != nil { // a removed directory has no entries
+		return false, err
+	}
 	d, err := v.DirSnapshots(dir)
 	if err != nil || len(d.GetSnapshots())+len(d.GetSchedules()) > 0 || d.GetAllowed() {
 		return err == nil, err
