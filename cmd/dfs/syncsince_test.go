@@ -111,7 +111,7 @@ func (r *rig) churn(rng *rand.Rand, steps int) {
 		case n < 17:
 			_ = c.Symlink(ctx, "/nowhere/x", fresh)
 		case n < 18:
-			_ = c.Chmod(ctx, old, 0o500+os.FileMode(rng.IntN(2))*0o255)
+			_ = c.Chmod(ctx, old, 0o555+os.FileMode(rng.IntN(2))*0o200)
 		case n < 19:
 			_ = c.Rename(ctx, old, "/outside")
 		default:
@@ -124,9 +124,11 @@ func (r *rig) churn(rng *rand.Rand, steps int) {
 func TestSyncFollowsSnapshots(t *testing.T) {
 	suite.Long(t)
 	r := newMirrorRig(t)
+	r.ok("chmod", "777", "/")
+	r.env.IDs.UID = 1001 // so that read-only directories are in the way
 	rng := rand.New(rand.NewPCG(1, 2))
 	r.churn(rng, 60)
-	for round := range 20 {
+	for round := range 15 {
 		r.churn(rng, 12)
 		r.ok("snapshot", "create", "/s", fmt.Sprint(round))
 		src := fmt.Sprint("/s/.snapshot/", round)

@@ -9,6 +9,7 @@ import (
 	"path"
 	"strings"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
@@ -40,11 +41,16 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 		if last := path.Base(o.Shown); last == "." || last == ".." {
 			return cli.Failuref(o.Shown, "Invalid argument: refusing to remove '%s'; specify the directory by its name", last)
 		}
+		if client.InSnapshot(o.Info.Inode) {
+			return cli.Failuref(o.Shown, "A snapshot is read-only; 'dfs snapshot rm' deletes a whole one")
+		}
 		if o.IsDir() && !recursive {
 			return cli.Failure(o.Shown, dfserr.ErrIsDir)
 		}
 		if can != nil {
 			switch to, err := can.put(ctx, o); {
+			case errors.Is(err, dfserr.ErrNotEmpty): // it has snapshots, so -skipTrash would fail too
+				return err
 			case err != nil:
 				return cli.Failuref(o.Shown, "Failed to move to trash: %s. Consider using -skipTrash option", cli.Describe(err))
 			case to != "":

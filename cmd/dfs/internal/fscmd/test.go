@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
@@ -60,7 +61,7 @@ func answer(sh *shell.Shell, question string, o shell.Operand) bool {
 	case "r":
 		return sh.FS.May(o.Info, 4)
 	case "w":
-		return sh.FS.May(o.Info, 2)
+		return sh.FS.May(o.Info, 2) && !client.InSnapshot(o.Info.Inode)
 	}
 	return true
 }

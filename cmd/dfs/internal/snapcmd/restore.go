@@ -120,7 +120,7 @@ func summaryOf(t client.RestoreTotals, failed int) string {
 		text += fmt.Sprintf(", %d failed", failed)
 	}
 	if t.Kept > 0 {
-		text += "; kept " + wording.Count(t.Kept, "existing file") + ", which -f would replace"
+		text += "; kept " + wording.Count(t.Kept, "existing file") + " (-f replaces those that differ)"
 	}
 	return text
 }
