@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -145,11 +146,31 @@ func (r *restore) run(ctx context.Context, src, dst string) error {
 	if err != nil {
 		return pathErr("restore", dst, stripPath(err))
 	}
+	r.awaitFreed(ctx, &from.Attr)
 	err = r.entry(ctx, &from.Attr, at, true)
 	for _, f := range r.flagged {
 		err = cmp.Or(err, pathErr("restore", f.path, r.setFlags(ctx, f)))
 	}
 	return err
+}
+
+// freeingTime bounds awaitFreed. The leader does not free a file that some program has open.
+const freeingTime = 3 * time.Second
+
+// awaitFreed waits while the leader frees a file or tree that has just been removed. Until then its
+// chunks have an owner, and would be copied. Only a client that needs no permits can see that.
+func (r *restore) awaitFreed(ctx context.Context, from *Attr) {
+	if !r.c.Inodes().ReachesAll() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, freeingTime)
+	defer cancel()
+	live, pause := inodeRef(r.c.LiveInode(from.Inode)), rpc.Backoff{First: 50 * time.Millisecond, Last: 200 * time.Millisecond}
+	for from.Chunks > 0 || from.Mode.IsDir() {
+		if a, err := r.c.getAttr(ctx, live); err != nil || a.GetNlink() > 0 || pause.Wait(ctx) != nil {
+			return
+		}
+	}
 }
 
 // placeOf resolves the directory of a path. A directory that exists is its own entry ".".
@@ -181,6 +202,7 @@ func (r *restore) parents(ctx context.Context, old, live, rel string) error {
 	if err != nil {
 		return err
 	}
+	r.awaitFreed(ctx, &from.Attr)
 	at, err := r.placeOf(ctx, name)
 	if err == nil {
 		_, err = r.mkdir(ctx, &from.Attr, at)

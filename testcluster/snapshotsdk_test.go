@@ -223,7 +223,6 @@ func TestUndeleteTree(t *testing.T) {
 
 		_, _, err = c.Undelete(ctx, top, first.Time.Add(-time.Second), client.RestoreOptions{})
 		wantErr(t, "before the first snapshot", err, client.ErrNotExist, "no snapshot")
-		time.Sleep(10 * time.Second) // the leader frees the tree
 		v, totals, err := c.Undelete(ctx, top, time.Time{}, client.RestoreOptions{})
 		check(t, err)
 		if v.Snapshot.ID != first.ID || totals.Adopted < size || totals.Copied != int64(len("small")) || totals.Directories != 3 || totals.Files != 5 {
