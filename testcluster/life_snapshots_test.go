@@ -95,27 +95,32 @@ func (l *life) deleteDamagedSnapshots(ctx context.Context) {
 	}
 }
 
-// undelete gives a writer a removed file back, under a new name.
+// undelete removes a file of a snapshot, unless its writer has done so, and gives it back to the
+// writer under a new name.
 func (l *life) undelete(ctx context.Context) {
-	if len(l.snapshots) == 0 || l.full.Load() {
-		return
-	}
 	l.closeGate(ctx)
 	defer l.pause.open()
 	l.waitClean(ctx)
-	for _, s := range l.snapshots {
-		for _, f := range s.files {
-			if w := f.live.w; !slices.Contains(w.files, f.live) && l.rng.IntN(3) == 0 {
-				back := &lifeFile{w: w, path: fmt.Sprintf("/%d-%d", w.n, w.made), now: slices.Clone(f.data)}
-				w.made++
-				totals, err := l.admin.Restore(ctx, s.path(f), back.path, client.RestoreOptions{})
-				l.must(err)
-				l.say("%s is back as %s: %+v", s.path(f), back.path, totals)
-				w.files = append(w.files, back)
-				return
-			}
+	if len(l.snapshots) == 0 || l.full.Load() {
+		return
+	}
+	s := l.snapshots[l.rng.IntN(len(l.snapshots))]
+	if len(s.files) == 0 {
+		return
+	}
+	f := s.files[l.rng.IntN(len(s.files))]
+	w := f.live.w
+	if slices.Contains(w.files, f.live) {
+		if err := w.remove(ctx, f.live); err != nil {
+			f.live.giveUp(ctx, err)
 		}
 	}
+	back := &lifeFile{w: w, path: fmt.Sprintf("/%d-%d", w.n, w.made), now: slices.Clone(f.data)}
+	w.made++
+	totals, err := l.admin.Restore(ctx, s.path(f), back.path, client.RestoreOptions{})
+	l.must(err)
+	l.say("%s is back as %s: %+v", s.path(f), back.path, totals)
+	w.files = append(w.files, back)
 }
 
 // snapshotsRestored follows the restore of a backup that has the snapshots then. Later snapshots
