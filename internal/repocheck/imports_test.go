@@ -38,6 +38,7 @@ func mayImport() map[string][]string {
 		"internal/claim":        {"proto/…"},
 		"internal/conf":         {},
 		"internal/quote":        {},
+		"internal/awssig":       {},
 		"internal/trash":        {},
 		"internal/logfile":      {},
 		"internal/accounts":     {},
@@ -123,6 +124,12 @@ func mayImport() map[string][]string {
 		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
 		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
 		"gateway":          {"gateway/…", "client", "internal/…"},
+
+		"gateway/s3/s3err":     {},
+		"gateway/s3/s3test":    {},
+		"gateway/s3/signature": {"gateway/s3/s3err", "internal/awssig"},
+		"gateway/s3/payload":   {"gateway/s3/signature", "gateway/s3/s3err"},
+		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
 
 		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},
 		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},

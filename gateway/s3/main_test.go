@@ -1,0 +1,12 @@
+package s3
+
+import (
+	"testing"
+
+	"dfs/internal/suite"
+)
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
+}

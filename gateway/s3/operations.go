@@ -1,0 +1,177 @@
+package s3
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"dfs/gateway/s3/payload"
+	"dfs/gateway/s3/s3err"
+)
+
+// level is what the address of a request names.
+type level int
+
+const (
+	onService level = iota
+	onBucket
+	onObject
+)
+
+const copySource = "X-Amz-Copy-Source"
+
+// operation is a row of the routing table.
+type operation struct {
+	name   string // as in the AWS API reference
+	method string
+	level  level
+	// selector is the query parameter that selects the operation, if any. params lists the other
+	// parameters that it understands.
+	selector, params string
+	copies           bool // The request has x-amz-copy-source.
+	// readsBody means that serve reads the body. Otherwise the body is verified and discarded.
+	readsBody bool
+	// serve answers the request, unless it returns an error.
+	serve func(*Request) error
+}
+
+// allOperations returns the routing table. The first matching row applies.
+func (f *FrontEnd) allOperations() []operation {
+	const (
+		get, head, put, post, del = http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodDelete
+
+		listing = "prefix delimiter encoding-type "
+		reading = "versionId partNumber response-cache-control response-content-disposition response-content-encoding " +
+			"response-content-language response-content-type response-expires"
+	)
+	return []operation{
+		{name: "ListBuckets", method: get, level: onService, params: "prefix max-buckets continuation-token bucket-region"},
+
+		{name: "GetBucketLocation", method: get, level: onBucket, selector: "location"},
+		{name: "GetBucketVersioning", method: get, level: onBucket, selector: "versioning"},
+		{name: "GetBucketAcl", method: get, level: onBucket, selector: "acl"},
+		{name: "ListMultipartUploads", method: get, level: onBucket, selector: "uploads", params: listing + "max-uploads key-marker upload-id-marker"},
+		{name: "ListObjectVersions", method: get, level: onBucket, selector: "versions", params: listing + "max-keys key-marker version-id-marker"},
+		{name: "ListObjectsV2", method: get, level: onBucket, selector: "list-type", params: listing + "max-keys continuation-token start-after fetch-owner"},
+		{name: "ListObjects", method: get, level: onBucket, params: listing + "max-keys marker"},
+		{name: "HeadBucket", method: head, level: onBucket},
+		{name: "CreateBucket", method: put, level: onBucket},
+		{name: "DeleteObjects", method: post, level: onBucket, selector: "delete", readsBody: true},
+		{name: "DeleteBucket", method: del, level: onBucket},
+
+		{name: "ListParts", method: get, level: onObject, selector: "uploadId", params: "max-parts part-number-marker encoding-type"},
+		{name: "GetObjectTagging", method: get, level: onObject, selector: "tagging", params: "versionId"},
+		{name: "GetObjectAcl", method: get, level: onObject, selector: "acl", params: "versionId"},
+		{name: "GetObjectAttributes", method: get, level: onObject, selector: "attributes", params: "versionId"},
+		{name: "GetObject", method: get, level: onObject, params: reading},
+		{name: "HeadObject", method: head, level: onObject, params: reading},
+		{name: "UploadPartCopy", method: put, level: onObject, selector: "uploadId", params: "partNumber", copies: true},
+		{name: "UploadPart", method: put, level: onObject, selector: "uploadId", params: "partNumber", readsBody: true},
+		{name: "PutObjectTagging", method: put, level: onObject, selector: "tagging", params: "versionId", readsBody: true},
+		{name: "CopyObject", method: put, level: onObject, copies: true},
+		{name: "PutObject", method: put, level: onObject, readsBody: true},
+		{name: "CreateMultipartUpload", method: post, level: onObject, selector: "uploads"},
+		{name: "CompleteMultipartUpload", method: post, level: onObject, selector: "uploadId", readsBody: true},
+		{name: "AbortMultipartUpload", method: del, level: onObject, selector: "uploadId"},
+		{name: "DeleteObjectTagging", method: del, level: onObject, selector: "tagging", params: "versionId"},
+		{name: "DeleteObject", method: del, level: onObject, params: "versionId"},
+	}
+}
+
+// operationOf returns the operation that a request asks for, or nil.
+func (f *FrontEnd) operationOf(q *Request) *operation {
+	at := onService
+	if q.key != "" {
+		at = onObject
+	} else if q.bucket != "" {
+		at = onBucket
+	}
+	copies := q.r.Header.Values(copySource) != nil
+	for i := range f.operations {
+		op := &f.operations[i]
+		if op.method == q.r.Method && op.level == at && op.copies == copies && (op.selector == "" || q.query.Has(op.selector)) && q.strayParam(op) == "" {
+			return op
+		}
+	}
+	return nil
+}
+
+// strayParam returns a parameter that may select another operation than op, or "". Ignoring one
+// would let PUT ?retention overwrite an object. A read ignores unknown parameters that have a
+// value, as S3 does, because subresources have none.
+func (q *Request) strayParam(op *operation) string {
+	reads := op.method == http.MethodGet || op.method == http.MethodHead
+	for _, name := range slices.Sorted(maps.Keys(q.query)) {
+		known := name == op.selector || slices.Contains(strings.Fields(op.params), name) || isCommonParam(name)
+		if !known && (!reads || q.query.Get(name) == "") {
+			return name
+		}
+	}
+	return ""
+}
+
+// isCommonParam reports whether a parameter belongs to a signature, stands for a header, or is one
+// of the labels that S3 ignores, such as x-id.
+func isCommonParam(name string) bool {
+	lower := strings.ToLower(name)
+	return strings.HasPrefix(lower, "x-") || lower == "content-type" || lower == "content-md5" ||
+		name == "AWSAccessKeyId" || name == "Signature" || name == "Expires"
+}
+
+// checkSupported returns an error if the request asks for anything that the gateway does not do.
+func (q *Request) checkSupported() error {
+	if q.op == nil || q.op.serve == nil {
+		return q.noOperation()
+	}
+	for _, name := range slices.Sorted(maps.Keys(q.r.Header)) {
+		if feature := unsupportedFeature(strings.ToLower(name), strings.Join(q.r.Header[name], ",")); feature != "" {
+			return s3err.New(s3err.NotImplemented, "dfs does not implement %s, which the header %s asks for.", feature, strings.ToLower(name))
+		}
+	}
+	if version := q.query["versionId"]; version != nil && !slices.Equal(version, []string{"null"}) {
+		return s3err.New(s3err.InvalidArgument, "dfs does not keep versions of objects, so versionId must be null.")
+	}
+	if payload.IsChunked(q.signature.Payload) && !q.op.readsBody {
+		return s3err.New(s3err.InvalidRequest, "%s takes no body in the aws-chunked encoding.", q.op.name)
+	}
+	return nil
+}
+
+// noOperation explains why the table has no operation for the request.
+func (q *Request) noOperation() error {
+	method, stray := q.r.Method, q.strayParam(&operation{method: q.r.Method})
+	switch {
+	case stray == "partNumber" && method == http.MethodPut:
+		return s3err.New(s3err.InvalidArgument, "The parameter partNumber needs uploadId.")
+	case q.r.Header.Values(copySource) != nil && method != http.MethodPut:
+		return s3err.New(s3err.InvalidArgument, "Only a PUT of an object or a part can have x-amz-copy-source.")
+	case stray != "":
+		return s3err.New(s3err.NotImplemented, "dfs does not implement %s with the parameter %.100q.", method, stray)
+	case method == http.MethodPost && q.bucket != "" && q.key == "":
+		return s3err.New(s3err.NotImplemented, "dfs does not implement uploads from HTML forms. Use a presigned PUT.")
+	}
+	return s3err.New(s3err.MethodNotAllowed, "This resource does not allow the method %.20s.", method)
+}
+
+// unsupportedFeature returns what a header asks for, if the gateway must not ignore it. name is in
+// lower case.
+func unsupportedFeature(name, value string) string {
+	has := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	switch {
+	case value == "":
+	case has("x-amz-server-side-encryption"), has("x-amz-copy-source-server-side-encryption"):
+		return "server-side encryption"
+	case has("x-amz-object-lock-"), name == "x-amz-bucket-object-lock-enabled" && !strings.EqualFold(value, "false"):
+		return "object lock"
+	case has("x-amz-grant-"), name == "x-amz-acl" && value != "private" && value != "bucket-owner-full-control":
+		return "S3 ACLs"
+	case name == "x-amz-write-offset-bytes", name == "content-range":
+		return "writes to a part of an object"
+	case name == "x-amz-website-redirect-location":
+		return "websites"
+	case has("x-amz-if-match-"), name == "x-amz-expected-bucket-owner", name == "x-amz-source-expected-bucket-owner":
+		return "this condition"
+	}
+	return ""
+}

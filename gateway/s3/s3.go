@@ -1,0 +1,40 @@
+// Package s3 is the gateway's front end for the S3 protocol (docs/guide/s3.md). It is part of the
+// gateway's implementation and may change.
+//
+// Package gateway calls FrontEnd.Parse, has the request's signature verified, and then calls
+// Request.Serve with the principal. The front end has no privileges of its own: the master decides
+// each access. operations.go has the table of operations; whatever it lacks is answered with 501.
+//
+// A request that takes long before its response has one goroutine that keeps the connection alive.
+package s3
+
+import (
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/accounts"
+)
+
+// Config configures a FrontEnd.
+type Config struct {
+	// Root is the clean, absolute path of the directory that holds the buckets.
+	Root string
+	// Domain, if it is set, makes the host name BUCKET.Domain select a bucket. It is in lower case.
+	Domain string
+	// Names resolves the owners of files.
+	Names *accounts.Names
+	// Logger receives the errors that are not the client's fault.
+	Logger hclog.Logger
+}
+
+// FrontEnd serves S3 requests. It is safe for concurrent use.
+type FrontEnd struct {
+	cfg        Config
+	operations []operation
+}
+
+// New returns a front end.
+func New(cfg Config) *FrontEnd {
+	f := &FrontEnd{cfg: cfg}
+	f.operations = f.allOperations()
+	return f
+}

@@ -1,0 +1,113 @@
+// Package s3err has the error codes of S3. It is part of the gateway's implementation and may
+// change.
+package s3err
+
+import (
+	"fmt"
+	"net/http"
+)
+
+// Code is the name by which S3 clients recognize an error.
+type Code string
+
+// The codes, grouped by status.
+const (
+	AuthorizationHeaderMalformed      Code = "AuthorizationHeaderMalformed"
+	AuthorizationQueryParametersError Code = "AuthorizationQueryParametersError"
+	BadDigest                         Code = "BadDigest"
+	ContentSHA256Mismatch             Code = "XAmzContentSHA256Mismatch"
+	EntityTooLarge                    Code = "EntityTooLarge"
+	EntityTooSmall                    Code = "EntityTooSmall"
+	IncompleteBody                    Code = "IncompleteBody"
+	InvalidArgument                   Code = "InvalidArgument"
+	InvalidBucketName                 Code = "InvalidBucketName"
+	InvalidDigest                     Code = "InvalidDigest"
+	InvalidPart                       Code = "InvalidPart"
+	InvalidPartOrder                  Code = "InvalidPartOrder"
+	InvalidRequest                    Code = "InvalidRequest"
+	InvalidTag                        Code = "InvalidTag"
+	InvalidToken                      Code = "InvalidToken"
+	InvalidURI                        Code = "InvalidURI"
+	KeyTooLong                        Code = "KeyTooLongError"
+	MalformedTrailer                  Code = "MalformedTrailerError"
+	MalformedXML                      Code = "MalformedXML"
+	MaxMessageLengthExceeded          Code = "MaxMessageLengthExceeded"
+	MetadataTooLarge                  Code = "MetadataTooLarge"
+	RequestTimeout                    Code = "RequestTimeout"
+
+	AccessDenied          Code = "AccessDenied"
+	InvalidAccessKeyID    Code = "InvalidAccessKeyId"
+	QuotaExceeded         Code = "QuotaExceeded"
+	RequestTimeTooSkewed  Code = "RequestTimeTooSkewed"
+	SignatureDoesNotMatch Code = "SignatureDoesNotMatch"
+
+	NoSuchBucket Code = "NoSuchBucket"
+	NoSuchKey    Code = "NoSuchKey"
+	NoSuchUpload Code = "NoSuchUpload"
+
+	MethodNotAllowed Code = "MethodNotAllowed"
+
+	BucketAlreadyExists        Code = "BucketAlreadyExists"
+	BucketAlreadyOwnedByYou    Code = "BucketAlreadyOwnedByYou"
+	BucketNotEmpty             Code = "BucketNotEmpty"
+	ConditionalRequestConflict Code = "ConditionalRequestConflict"
+	OperationAborted           Code = "OperationAborted"
+
+	MissingContentLength Code = "MissingContentLength"
+
+	PreconditionFailed Code = "PreconditionFailed"
+
+	InvalidPartNumber Code = "InvalidPartNumber"
+	InvalidRange      Code = "InvalidRange"
+
+	InternalError Code = "InternalError"
+
+	NotImplemented Code = "NotImplemented"
+
+	ServiceUnavailable Code = "ServiceUnavailable"
+	SlowDown           Code = "SlowDown"
+
+	InsufficientStorage Code = "InsufficientStorage"
+)
+
+// Status returns the HTTP status of a response with this code.
+func (c Code) Status() int {
+	switch c {
+	case AccessDenied, InvalidAccessKeyID, QuotaExceeded, RequestTimeTooSkewed, SignatureDoesNotMatch:
+		return http.StatusForbidden
+	case NoSuchBucket, NoSuchKey, NoSuchUpload:
+		return http.StatusNotFound
+	case MethodNotAllowed:
+		return http.StatusMethodNotAllowed
+	case BucketAlreadyExists, BucketAlreadyOwnedByYou, BucketNotEmpty, ConditionalRequestConflict, OperationAborted:
+		return http.StatusConflict
+	case MissingContentLength:
+		return http.StatusLengthRequired
+	case PreconditionFailed:
+		return http.StatusPreconditionFailed
+	case InvalidPartNumber, InvalidRange:
+		return http.StatusRequestedRangeNotSatisfiable
+	case InternalError:
+		return http.StatusInternalServerError
+	case NotImplemented:
+		return http.StatusNotImplemented
+	case ServiceUnavailable, SlowDown:
+		return http.StatusServiceUnavailable
+	case InsufficientStorage:
+		return http.StatusInsufficientStorage
+	}
+	return http.StatusBadRequest
+}
+
+// Error is an error that a client receives as it is.
+type Error struct {
+	Code    Code
+	Message string // names the cause; it never contains a secret or a signature
+}
+
+// New returns an *Error with a formatted message.
+func New(code Code, format string, args ...any) error {
+	return &Error{code, fmt.Sprintf(format, args...)}
+}
+
+func (e *Error) Error() string { return string(e.Code) + ": " + e.Message }
