@@ -195,6 +195,41 @@ func (g Gateway) Check(ctx context.Context, p Proof) (_ Key, refusal string, _ e
 	return keyOf(r.GetKey()), r.GetRefusal(), noKeys(err)
 }
 
+// Signature is the AWS signature of an S3 request.
+type Signature struct {
+	ID           string // of the key
+	Scope        string // date/region/s3/aws4_request for Signature Version 4; empty for Version 2
+	StringToSign string
+	Value        []byte
+}
+
+// Verdict is the result of Gateway.CheckSignature.
+type Verdict struct {
+	// Refusal is empty if the signature is valid. Otherwise it is the reason to show to the requester.
+	Refusal string
+	// Mismatch means that the key can sign, but has not made this signature.
+	Mismatch bool
+	Key      Key
+	// SigningKey verifies further signatures with the same scope. It is nil for Version 2.
+	SigningKey []byte
+}
+
+// CheckSignature is Check for a signed request. The leader verifies the signature, but not its
+// date, and does not reveal the key's secret.
+func (g Gateway) CheckSignature(ctx context.Context, s Signature) (Verdict, error) {
+	id := dfs.KeyText(s.ID)
+	if _, ok := dfs.KeyUser(id); !ok {
+		return Verdict{Refusal: "this is not the id of a dfs key, which begins with DFS; create a key with 'dfs key new'"}, nil
+	}
+	r, err := ask(ctx, g.c, dfsv1.MasterClient.CheckSignature, &dfsv1.CheckSignatureRequest{
+		Id: id, Scope: s.Scope, StringToSign: []byte(s.StringToSign), Signature: s.Value,
+	})
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		err = dfserr.Errorf(dfserr.ErrUnsupported, "S3 requires a newer version of dfs on every master")
+	}
+	return Verdict{Refusal: r.GetRefusal(), Mismatch: r.GetMismatch(), Key: keyOf(r.GetKey()), SigningKey: r.GetSigningKey()}, err
+}
+
 // As returns a client that acts under a key from Check, as Client.As does for a user, and its
 // effective identity. The leader enforces the key's limits on every call. groups are the groups of
 // the key's user, primary first. If it is empty, As uses the group with which the key was created.

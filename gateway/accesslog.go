@@ -56,6 +56,9 @@ func (l *accessLog) add(x *exchange, took time.Duration) {
 	if x.dst != "" {
 		field("dst", withoutCredentials(x.dst))
 	}
+	if x.id != "" {
+		field("id", x.id)
+	}
 	if forwarded := x.request.Header.Values("X-Forwarded-For"); forwarded != nil {
 		field("forwarded_for", strings.Join(forwarded, ", "))
 	}
@@ -76,7 +79,7 @@ func withoutCredentials(path string) string {
 		if c != '=' {
 			continue
 		}
-		for _, name := range []string{"delegation", "token", "secret"} {
+		for _, name := range []string{"delegation", "token", "secret", "signature"} {
 			if end >= len(name) && strings.EqualFold(path[end-len(name):end], name) {
 				return path[:end] + "=REDACTED"
 			}

@@ -6,7 +6,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +40,7 @@ var errKeyEnded = fmt.Errorf("the key has expired or was revoked: %w", client.Er
 // keyService is the part of client.Gateway that credentialCache uses.
 type keyService interface {
 	Check(ctx context.Context, p client.Proof) (_ client.Key, refusal string, _ error)
+	CheckSignature(ctx context.Context, s client.Signature) (client.Verdict, error)
 	Keep(ctx context.Context, address string, ids []string) (ended []string, _ error)
 	As(k client.Key, groups []uint32) (*client.Client, client.Caller)
 }
@@ -52,12 +55,19 @@ type credentialCache struct {
 	masterDown atomic.Bool   // the last round got no answer, so checks fail at once
 
 	mu          sync.Mutex
-	all         map[[sha256.Size]byte]*credential // guarded by mu: keyed by the hash of the proof
-	lastRoundAt time.Time                         // guarded by mu: start of the last round that a master answered
-	confirmed   chan struct{}                     // guarded by mu: closed when the next round succeeds
+	all         map[cacheSlot]*credential // guarded by mu
+	lastRoundAt time.Time                 // guarded by mu: start of the last round that a master answered
+	confirmed   chan struct{}             // guarded by mu: closed when the next round succeeds
 }
 
-// credential is a verified proof.
+// cacheSlot identifies a credential by the hash of a proof, or else by the id of a key that has
+// signed a request.
+type cacheSlot struct {
+	proof  [sha256.Size]byte
+	signer string
+}
+
+// credential is a verified proof or signature.
 type credential struct {
 	key       client.Key
 	expiresAt boottime.Instant // lower bound on the key's expiry
@@ -69,6 +79,7 @@ type credential struct {
 	keptUntil   time.Time // stays cached until then, even if unused
 	requests    int
 	principals  map[uint32]frontend.Principal // by UID; cleared after each round to pick up group changes
+	signingKeys map[string]signingKey         // by scope
 
 	bearerMu sync.Mutex // held while requesting a token from the master
 	bearer   bearer     // guarded by bearerMu
@@ -77,17 +88,19 @@ type credential struct {
 func newCredentialCache(master keyService, names *accounts.Names) *credentialCache {
 	return &credentialCache{
 		master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, maxConcurrentChecks),
-		all: map[[sha256.Size]byte]*credential{}, confirmed: make(chan struct{}),
+		all: map[cacheSlot]*credential{}, confirmed: make(chan struct{}),
 	}
 }
 
-func hashOf(p client.Proof) [sha256.Size]byte { return sha256.Sum256([]byte(p.ID + "\x00" + p.Secret)) }
+func slotOf(p client.Proof) cacheSlot {
+	return cacheSlot{proof: sha256.Sum256([]byte(p.ID + "\x00" + p.Secret))}
+}
 
 // acquire returns the credential for a proof. The caller must release it when the request ends.
 func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (*credential, *refusal) {
-	hash := hashOf(proof)
+	slot := slotOf(proof)
 	cache.mu.Lock()
-	if cred := cache.all[hash]; cred != nil && time.Since(cred.confirmedAt) < confirmedFor {
+	if cred := cache.all[slot]; cred != nil && time.Since(cred.confirmedAt) < confirmedFor {
 		cred.requests++
 		cache.mu.Unlock()
 		return cred, nil
@@ -102,26 +115,41 @@ func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (
 		}
 		return nil, refused
 	}
+	return cache.admit(slot, key, asked, askedAt), nil
+}
+
+// admit caches and acquires a key that the master has verified. asked and askedAt are when the
+// gateway sent the call.
+func (cache *credentialCache) admit(slot cacheSlot, key client.Key, asked time.Time, askedAt boottime.Instant) *credential {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	cred := cache.all[hash]
+	cred := cache.all[slot]
 	if cred == nil {
 		if len(cache.all) >= maxCredentials {
 			cache.dropUnusedLocked(true)
 		}
 		cred = &credential{key: key, expiresAt: askedAt.Add(key.Left), principals: map[uint32]frontend.Principal{}}
 		cred.alive, cred.end = context.WithCancelCause(context.Background())
-		cache.all[hash] = cred
+		cache.all[slot] = cred
 	}
 	cred.confirmedAt = asked
 	cred.requests++
-	return cred, nil
+	return cred
 }
 
 // check asks the master to verify a proof.
-func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (client.Key, *refusal) {
+func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (key client.Key, refused *refusal) {
+	refused = cache.askMaster(ctx, func(ctx context.Context) (why string, err error) {
+		key, why, err = cache.master.Check(ctx, proof)
+		return why, err
+	})
+	return key, refused
+}
+
+// askMaster runs a call that verifies a proof or a signature, and returns why it is invalid.
+func (cache *credentialCache) askMaster(ctx context.Context, check func(context.Context) (why string, _ error)) *refusal {
 	if cache.masterDown.Load() {
-		return client.Key{}, refusalOf(client.ErrUnavailable)
+		return refusalOf(client.ErrUnavailable)
 	}
 	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
@@ -129,18 +157,18 @@ func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (cl
 	case cache.checks <- struct{}{}:
 		defer func() { <-cache.checks }()
 	case <-ctx.Done():
-		return client.Key{}, refusalOf(ctx.Err())
+		return refusalOf(ctx.Err())
 	}
-	key, why, err := cache.master.Check(ctx, proof)
+	why, err := check(ctx)
 	switch {
 	case errors.Is(err, client.ErrNoAccess): // the gateway itself is refused; hide the details from the peer
-		return key, &refusal{http.StatusServiceUnavailable, "the cluster denies this gateway access; see the gateway's log for the reason"}
+		return &refusal{http.StatusServiceUnavailable, "the cluster denies this gateway access; see the gateway's log for the reason"}
 	case err != nil:
-		return key, refusalOf(err)
+		return refusalOf(err)
 	case why != "":
-		return key, unauthorized("%s", why)
+		return unauthorized("%s", why)
 	}
-	return key, nil
+	return nil
 }
 
 // release ends a request's use of a credential.
@@ -165,17 +193,17 @@ func (cache *credentialCache) keepUntil(cred *credential, until time.Time) {
 func (cache *credentialCache) forget(proof client.Proof) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	hash := hashOf(proof)
-	if cred := cache.all[hash]; cred != nil {
-		delete(cache.all, hash)
+	slot := slotOf(proof)
+	if cred := cache.all[slot]; cred != nil {
+		delete(cache.all, slot)
 		time.AfterFunc(time.Second, func() { cred.end(errKeyEnded) }) // lets the revoking request send its response
 	}
 }
 
 func (cache *credentialCache) dropUnusedLocked(early bool) {
-	for hash, cred := range cache.all {
+	for slot, cred := range cache.all {
 		if cred.requests == 0 && (early || time.Now().After(cred.keptUntil)) {
-			delete(cache.all, hash)
+			delete(cache.all, slot)
 		}
 	}
 }
@@ -226,11 +254,12 @@ func (cache *credentialCache) confirm(ctx context.Context, address string) error
 	asked := time.Now()
 	cache.mu.Lock()
 	cache.dropUnusedLocked(false)
-	hashes, ids := map[string][sha256.Size]byte{}, make([]string, 0, len(cache.all))
-	for hash, cred := range cache.all {
-		hashes[cred.key.ID], ids = hash, append(ids, cred.key.ID)
+	slots := map[string][]cacheSlot{} // by id; a key may be in use as a password and for signatures
+	for slot, cred := range cache.all {
+		slots[cred.key.ID] = append(slots[cred.key.ID], slot)
 	}
 	cache.mu.Unlock()
+	ids := slices.Collect(maps.Keys(slots))
 
 	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
@@ -242,16 +271,18 @@ func (cache *credentialCache) confirm(ctx context.Context, address string) error
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for _, id := range ended {
-		if cred := cache.all[hashes[id]]; cred != nil {
-			cred.end(errKeyEnded)
-			delete(cache.all, hashes[id])
+		for _, slot := range slots[id] {
+			if cred := cache.all[slot]; cred != nil {
+				cred.end(errKeyEnded)
+				delete(cache.all, slot)
+			}
 		}
 	}
 	if err != nil {
 		return err
 	}
-	for _, hash := range hashes {
-		if cred := cache.all[hash]; cred != nil && asked.After(cred.confirmedAt) {
+	for slot, cred := range cache.all {
+		if slices.Contains(slots[cred.key.ID], slot) && asked.After(cred.confirmedAt) {
 			cred.confirmedAt = asked
 			clear(cred.principals)
 		}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
+	"dfs/internal/awssig"
 	"dfs/internal/bubble"
 )
 
@@ -46,6 +48,18 @@ func (k *fakeKeyService) Check(ctx context.Context, p client.Proof) (client.Key,
 	}
 	return client.Key{ID: p.ID}, "", err
 }
+
+func (k *fakeKeyService) CheckSignature(ctx context.Context, s client.Signature) (client.Verdict, error) {
+	removed, err := k.ask(ctx, 1)
+	key := awssig.SigningKey("right", s.Scope)
+	if removed || !bytes.Equal(s.Value, awssig.V4(key, s.StringToSign)) {
+		return client.Verdict{Refusal: "wrong", Mismatch: !removed}, err
+	}
+	return client.Verdict{Key: client.Key{ID: s.ID, Ends: time.Now().Add(masterAhead)}, SigningKey: key}, err
+}
+
+// masterAhead is how far the clock of fakeKeyService is ahead of the gateway's.
+const masterAhead = time.Hour
 
 func (k *fakeKeyService) Keep(ctx context.Context, _ string, ids []string) ([]string, error) {
 	if removed, err := k.ask(ctx, 0); !removed || err != nil {

@@ -1,5 +1,5 @@
-// Package gateway serves a cluster over HTTP through two front ends: pages for browsers
-// (gateway/web) and WebHDFS (gateway/webhdfs). A gateway is a client of the cluster, like a mount.
+// Package gateway serves a cluster over HTTP through three front ends: pages for browsers
+// (gateway/web), WebHDFS (gateway/webhdfs), and S3 (gateway/s3), which has its own listener. A gateway is a client of the cluster, like a mount.
 // It holds no essential state, so several can run behind one name (docs/design/gateway.md).
 //
 // This package authenticates each request and checks its origin; routes.go has the table. It does
@@ -11,7 +11,7 @@
 // transfers. A browser that was signed in can still see the pages about the cluster
 // (unconfirmed.go).
 //
-// Besides the goroutines of the HTTP server, a Gateway runs up to four: one monitors the cluster
+// Besides the goroutines of the HTTP servers, a Gateway runs up to four: one monitors the cluster
 // for the pages, one asks the master every few seconds which keys in use have expired or been
 // revoked, one samples the traffic rates, and one writes the access log.
 //

@@ -22,6 +22,7 @@ type exchange struct {
 	op        string // from a fixed set, because it is a metric label
 	path, dst string // never with the query, which may hold a token
 	user, key string
+	id        string   // of an S3 request
 	account   *account // nil until the user is known
 
 	status         int
@@ -32,7 +33,9 @@ type exchange struct {
 type exchangeKey struct{}
 
 // ServeHTTP answers a request, and records it.
-func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) { g.record(w, r, g.serve) }
+
+func (g *Gateway) record(w http.ResponseWriter, r *http.Request, serve func(*exchange, *http.Request)) {
 	x := &exchange{ResponseWriter: w, request: r, began: time.Now(), aborted: true}
 	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	if r.ContentLength != 0 {
@@ -46,7 +49,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			g.access.add(x, took)
 		}
 	}()
-	g.serve(x, r)
+	serve(x, r)
 	x.aborted = false
 }
 

@@ -16,9 +16,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/errgroup"
 
 	"dfs/client"
 	"dfs/gateway/frontend"
+	"dfs/gateway/s3"
 	"dfs/gateway/web"
 	"dfs/gateway/webhdfs"
 	"dfs/internal/accounts"
@@ -41,6 +43,8 @@ type Config struct {
 	URL string
 	// HTTPS configures the certificate. If it is nil, requests are not encrypted.
 	HTTPS *HTTPS
+	// S3 configures the S3 endpoint, which is off by default.
+	S3 S3
 	// Self is the user as which the pages access files if the cluster has no certificates.
 	Self client.Caller
 	// Names resolves user and group names. If it is nil, the gateway uses this machine's accounts.
@@ -63,6 +67,7 @@ type Gateway struct {
 
 	pages       *web.FrontEnd
 	hadoop      *webhdfs.FrontEnd
+	s3          *s3.FrontEnd // nil without S3.Listen
 	routes      []route
 	scheduler   *frontend.Scheduler
 	credentials *credentialCache
@@ -74,6 +79,8 @@ type Gateway struct {
 
 	server       *http.Server
 	listener     net.Listener
+	s3Server     *http.Server // nil without S3.Listen
+	s3Listener   net.Listener
 	certificates *certificates // nil without HTTPS
 	failed       chan error
 	stop         context.CancelFunc
@@ -90,17 +97,11 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	g := &Gateway{
 		cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: frontend.NewScheduler(),
-		origins: http.NewCrossOriginProtection(), failed: make(chan error, 1),
+		origins: http.NewCrossOriginProtection(), failed: make(chan error, 2),
 	}
-	host, _, err := net.SplitHostPort(cfg.Listen)
-	switch {
-	case err != nil:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: expected host:port", cfg.Listen)
-	case isLoopback(host):
-	case g.insecure:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q, but the gateway of a cluster without certificates can listen on loopback only", cfg.Listen)
-	case cfg.HTTPS == nil:
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: without HTTPS a gateway can listen on loopback only, behind a reverse proxy on the same machine", cfg.Listen)
+	err := g.checkListen("listen", cfg.Listen)
+	if err != nil {
+		return nil, err
 	}
 	if !g.insecure && cfg.HTTPS == nil && cfg.URL == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "without HTTPS the gateway must run behind a reverse proxy: set url to the proxy's public address")
@@ -118,14 +119,38 @@ func New(cfg Config) (*Gateway, error) {
 	g.hadoop = webhdfs.New(webhdfs.Config{Names: cfg.Names, Logger: cfg.Logger.Named("webhdfs")})
 	g.credentials = newCredentialCache(cfg.Cluster.Gateway(), cfg.Names)
 	g.routes = g.allRoutes()
-	var protocols http.Protocols
-	protocols.SetHTTP1(true) // each transfer gets its own connection and buffers
-	g.server = &http.Server{
-		Handler: g, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
-		ErrorLog: cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
+	g.server = g.newServer(g)
+	if cfg.S3.Listen != "" {
+		if err := g.newS3(); err != nil {
+			return nil, err
+		}
 	}
 	return g, nil
+}
+
+// checkListen validates the address in the setting with the given name.
+func (g *Gateway) checkListen(name, address string) error {
+	host, _, err := net.SplitHostPort(address)
+	switch {
+	case err != nil:
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s is %q: expected host:port", name, address)
+	case isLoopback(host):
+	case g.insecure:
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s is %q, but the gateway of a cluster without certificates can listen on loopback only", name, address)
+	case g.cfg.HTTPS == nil:
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s is %q: without HTTPS a gateway can listen on loopback only, behind a reverse proxy on the same machine", name, address)
+	}
+	return nil
+}
+
+func (g *Gateway) newServer(h http.Handler) *http.Server {
+	var protocols http.Protocols
+	protocols.SetHTTP1(true) // each transfer gets its own connection and buffers
+	return &http.Server{
+		Handler: h, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
+		ErrorLog: g.cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
+	}
 }
 
 // parseURL parses and validates Config.URL.
@@ -150,40 +175,64 @@ func isLoopback(host string) bool {
 
 // Start listens and serves until Close. It fails if the cluster does not accept the client as a
 // gateway.
-func (g *Gateway) Start(ctx context.Context) (err error) {
-	var lc net.ListenConfig
-	if g.listener, err = lc.Listen(ctx, "tcp", g.cfg.Listen); err != nil {
-		return fmt.Errorf("%w; set listen to another address", err)
-	}
-	l := g.listener
-	if h := g.cfg.HTTPS; h != nil {
-		if g.certificates, err = h.open(g.names(), g.cfg.Logger); err != nil {
-			return errors.Join(err, l.Close())
+func (g *Gateway) Start(ctx context.Context) error {
+	if err := g.open(ctx); err != nil {
+		for _, l := range []net.Listener{g.listener, g.s3Listener} {
+			if l != nil {
+				err = errors.Join(err, l.Close())
+			}
 		}
-		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current})
-	}
-	if err := g.credentials.confirm(ctx, g.URL()); err != nil {
-		return errors.Join(err, l.Close())
-	}
-	if g.cfg.AccessLog != "" {
-		if g.access, err = openAccessLog(g.cfg.AccessLog, g.cfg.Logger); err != nil {
-			return errors.Join(err, l.Close())
-		}
+		return err
 	}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if g.access != nil {
 		g.tasks.Go(func() { g.access.run(ctx) })
 	}
 	g.tasks.Go(func() { g.sampleTraffic(ctx) })
-	g.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	g.tasks.Go(func() { g.pages.Run(ctx) })
 	g.tasks.Go(func() { g.credentials.confirmLoop(ctx, g.URL(), g.cfg.Logger) })
-	g.tasks.Go(func() {
-		if err := g.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			g.failed <- fmt.Errorf("gateway on %s: %w", g.Addr(), err)
-		}
-	})
+	g.tasks.Go(func() { g.accept(ctx, g.server, g.listener) })
+	if g.s3Server != nil {
+		g.tasks.Go(func() { g.accept(ctx, g.s3Server, g.s3Listener) })
+		g.cfg.Logger.Info("serving S3", "url", g.S3URL())
+	}
 	return nil
+}
+
+// open does the steps of Start that can fail.
+func (g *Gateway) open(ctx context.Context) (err error) {
+	var lc net.ListenConfig
+	if g.listener, err = lc.Listen(ctx, "tcp", g.cfg.Listen); err != nil {
+		return fmt.Errorf("%w; set listen to another address", err)
+	}
+	if g.s3Server != nil {
+		if g.s3Listener, err = lc.Listen(ctx, "tcp", g.cfg.S3.Listen); err != nil {
+			return fmt.Errorf("%w; set s3_listen to another address", err)
+		}
+	}
+	if h := g.cfg.HTTPS; h != nil {
+		if g.certificates, err = h.open(append(g.names(), g.s3Names()...), g.cfg.Logger); err != nil {
+			return err
+		}
+	}
+	if err := g.credentials.confirm(ctx, g.URL()); err != nil {
+		return err
+	}
+	if g.cfg.AccessLog != "" {
+		g.access, err = openAccessLog(g.cfg.AccessLog, g.cfg.Logger)
+	}
+	return err
+}
+
+// accept serves the connections of a listener until the server is closed.
+func (g *Gateway) accept(ctx context.Context, server *http.Server, l net.Listener) {
+	if g.certificates != nil {
+		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current})
+	}
+	server.BaseContext = func(net.Listener) context.Context { return ctx }
+	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		g.failed <- fmt.Errorf("gateway on %s: %w", l.Addr(), err)
+	}
 }
 
 // Addr returns the host:port that a started gateway listens on.
@@ -210,12 +259,17 @@ func (g *Gateway) names() (names []string) {
 	if g.public != nil {
 		names = append(names, g.public.Hostname())
 	}
-	host, _, _ := net.SplitHostPort(g.cfg.Listen)
+	return append(names, hostOf(g.cfg.Listen), "localhost", "127.0.0.1", "::1")
+}
+
+// hostOf returns the name at which clients reach a listen address.
+func hostOf(listen string) string {
+	host, _, _ := net.SplitHostPort(listen)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		machine, _ := os.Hostname() // falls back to localhost
 		host = cmp.Or(machine, "localhost")
 	}
-	return append(names, host, "localhost", "127.0.0.1", "::1")
+	return host
 }
 
 // CertificateEnds returns the expiry time of the certificate that a started gateway presents, or
@@ -242,10 +296,19 @@ func (g *Gateway) Close() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
-	err := g.server.Shutdown(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = g.server.Close()
+	var closing errgroup.Group
+	for _, server := range []*http.Server{g.server, g.s3Server} {
+		if server == nil {
+			continue
+		}
+		closing.Go(func() error {
+			if err := server.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
+				return err
+			}
+			return server.Close()
+		})
 	}
+	err := closing.Wait()
 	g.stop() // only after the connections are closed: an aborted change must not be reported as refused
 	g.tasks.Wait()
 	return err

@@ -153,7 +153,7 @@ type UserUsage struct {
 
 // RequestTimes has the durations of the requests with one operation and outcome.
 type RequestTimes struct {
-	Op   string // the WebHDFS operation or the route of a page; otherwise "unknown"
+	Op   string // the WebHDFS operation, "s3:" and the S3 operation, or the route of a page; otherwise "unknown"
 	Code string // the status code, or "aborted" for an incomplete response
 	meter.Times
 }

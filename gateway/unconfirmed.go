@@ -27,7 +27,7 @@ func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*fronten
 	}
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	cred := cache.all[hashOf(proof)]
+	cred := cache.all[slotOf(proof)]
 	switch {
 	case cred == nil || cred.key.Kind != client.KindToken || cred.key.Proxy():
 		return nil, nil

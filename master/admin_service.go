@@ -80,6 +80,10 @@ func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (
 	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).CheckKey)
 }
 
+func (s masterService) CheckSignature(ctx context.Context, r *dfsv1.CheckSignatureRequest) (*dfsv1.CheckSignatureReply, error) {
+	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).CheckSignature)
+}
+
 func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
 	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).KeepKeys)
 }

@@ -239,7 +239,7 @@ func TestEveryCallDecided(t *testing.T) {
 		"DiffSnapshots": "diffsnapshots", "AdoptChunks": "adopt", "AllowSnapshots": "disallowsnapshot", "ScheduleSnapshots": "schedule",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys") {
+	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys CheckSignature") {
 		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
@@ -384,7 +384,8 @@ func requests() map[string]proto.Message {
 		"Lock": &dfsv1.LockRequest{}, "AwaitLock": &dfsv1.AwaitLockRequest{},
 		"MakeKey": &dfsv1.MakeKeyRequest{}, "ListKeys": &dfsv1.ListKeysRequest{},
 		"RemoveKey": &dfsv1.RemoveKeyRequest{}, "CheckKey": &dfsv1.CheckKeyRequest{}, "KeepKeys": &dfsv1.KeepKeysRequest{},
-		"Batch": &dfsv1.BatchRequest{}, "Watch": &dfsv1.WatchRequest{},
+		"CheckSignature": &dfsv1.CheckSignatureRequest{},
+		"Batch":          &dfsv1.BatchRequest{}, "Watch": &dfsv1.WatchRequest{},
 		"GetLock": &dfsv1.GetLockRequest{}, "ClusterReport": &dfsv1.ClusterReportRequest{}, "ListMembers": &dfsv1.ListMembersRequest{},
 		"ListTokens": &dfsv1.ListTokensRequest{}, "RevokeToken": &dfsv1.RevokeTokenRequest{},
 		"ListMasters": &dfsv1.ListMastersRequest{}, "RemoveMaster": &dfsv1.RemoveMasterRequest{Master: "node2"}, "HandOver": &dfsv1.HandOverRequest{},

@@ -21,6 +21,10 @@ func Join(path string, cluster dfs.ClusterID, id uint64) error {
 	return datadir.Join(path, cluster, id)
 }
 
+// CopyKeySeed gives the data directory of another master the seed from which the first derives the
+// secrets of keys. Masters without certificates need the same seed to verify S3 requests.
+func CopyKeySeed(first, other string) error { return datadir.CopyKeySeed(first, other) }
+
 // Salvage writes a backup of what is intact in the data directory of a master that no longer
 // starts. It copies the materialised state into scratch, or the last checkpoint if the state is
 // damaged, and applies all log entries to the copy, committed or not. The backup is dated at its

@@ -101,7 +101,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		return nil, err
 	}
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
-	l.keys = keys.New(l.Term, m.authority, m.cfg.Insecure)
+	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)
 	l.authz = authz.New(l.Term, m.authority, l.sessions, l.keys)
 	l.meta, err = meta.New(l.Term, meta.Config{
 		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Intents: m.intents, Audit: m.audit,

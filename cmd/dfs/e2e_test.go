@@ -370,7 +370,11 @@ func TestMini(t *testing.T) {
 	}
 	t.Logf("stopped in %s", m.interrupt(t).Round(time.Millisecond))
 
+	s3 := m.banner.S3
 	m = w.startMini()
+	if again := m.banner.S3; s3 == nil || again == nil || again.KeyID != s3.KeyID || again.Secret != s3.Secret {
+		t.Errorf("the S3 key is %+v, and after a restart %+v", s3, again)
+	}
 	if got := w.ok("cat", "/hello"); got != large {
 		t.Errorf("after a restart %d of %d bytes are there", len(got), len(large))
 	}
@@ -378,7 +382,7 @@ func TestMini(t *testing.T) {
 	m.interrupt(t)
 
 	m = w.startMini("--reset")
-	if got := w.ok("ls", "-C", "/"); got != "/user\n" {
+	if got := w.ok("ls", "-C", "/"); got != "/s3\n/user\n" {
 		t.Errorf("after --reset there is %q", got)
 	}
 	m.interrupt(t)

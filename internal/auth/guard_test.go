@@ -182,6 +182,7 @@ dfs.v1.Master  Backup         admin
 dfs.v1.Master  Batch          admin client
 dfs.v1.Master  ChangeNames    admin client
 dfs.v1.Master  CheckKey       admin client
+dfs.v1.Master  CheckSignature admin client
 dfs.v1.Master  Close          admin client
 dfs.v1.Master  CloseSession   admin client
 dfs.v1.Master  ClusterReport  admin client monitor

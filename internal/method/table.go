@@ -137,6 +137,8 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_CheckKey_FullMethodName:  {roles: clients, needs: reads},
 		dfsv1.Master_KeepKeys_FullMethodName:  {roles: clients, needs: reads, slot: GatewayPoll},
 
+		dfsv1.Master_CheckSignature_FullMethodName: {roles: clients, needs: reads},
+
 		// Reports.
 		dfsv1.Master_StatFs_FullMethodName:        {roles: observers, needs: reads},
 		dfsv1.Master_ClusterReport_FullMethodName: {roles: observers, needs: reads, slot: GatewayPoll},

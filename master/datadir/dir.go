@@ -34,6 +34,7 @@ import (
 //	restoring  the backup to restore, until the restore is finished
 //	replaced   why no master may start here again
 //	refused    why the other masters have refused this one at a new address
+//	key-seed   the source of the secrets of keys, if the cluster has no certificates
 const (
 	IdentityFile = "identity"
 	LockFile     = "lock"
@@ -42,6 +43,7 @@ const (
 	MastersFile  = "masters"
 	BackupFile   = "restoring"
 	replacedFile = "replaced"
+	keySeedFile  = "key-seed"
 )
 
 // newDisk is the entry that a new file system may have at its root.
@@ -83,6 +85,7 @@ type Dir struct {
 	Fresh    bool // Open has just created the identity
 
 	marking sync.Mutex // held by MarkFormatted
+	seeding sync.Mutex // held by KeySeed
 	backups backups
 }
 

@@ -69,7 +69,10 @@ func (s *Service) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.
 	if err != nil {
 		return nil, err
 	}
-	secret := s.keySecret(r.GetNonce(), salt[:])
+	secret, err := s.newSecret(r, salt[:])
+	if err != nil {
+		return nil, err
+	}
 	if cmd != nil {
 		hash := sha256.Sum256([]byte(secret))
 		cmd.Key.Salt, cmd.Key.SecretHash = salt[:], hash[:]
@@ -86,17 +89,12 @@ func (s *Service) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.
 	if err != nil || why != "" {
 		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "the new key is not valid: %s", why))
 	}
-	return &dfsv1.MakeKeyReply{Key: k.info(s.Now().UnixNano()), Secret: secret, Gateways: s.gateways.serving(k)}, nil
-}
-
-// keySecret derives a key's secret. With a CA the masters can derive it again, which they will need
-// to verify signatures that are made with the secret and do not reveal it.
-func (s *Service) keySecret(nonce, salt []byte) string {
-	if s.authority != nil {
-		return dfs.KeySecret(s.authority.Permits.KeySecret(salt))
+	if !isSecretOf(k.KeyRecord, secret) { // Another master has answered the first attempt.
+		if secret = nonceSecret(r.GetNonce()); !isSecretOf(k.KeyRecord, secret) {
+			return nil, dfserr.Errorf(dfserr.ErrServerConflict, "the masters have different key seeds; create the key again")
+		}
 	}
-	sum := sha256.Sum256(append([]byte("secret "), nonce...))
-	return dfs.KeySecret(sum[:])
+	return &dfsv1.MakeKeyReply{Key: k.info(s.Now().UnixNano()), Secret: secret, Gateways: s.gateways.serving(k)}, nil
 }
 
 func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
@@ -297,10 +295,14 @@ func (s *Service) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv
 	if err != nil || refusal != "" {
 		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
 	}
-	gateway := pki.PeerUsers(ctx) // the gateway shows its user the combined limits
+	return &dfsv1.CheckKeyReply{Key: s.infoAt(pki.PeerUsers(ctx), k)}, nil
+}
+
+// infoAt describes a key with the limits that it has at a gateway, which shows them to its user.
+func (s *Service) infoAt(gateway auth.Users, k Key) *dfsv1.KeyInfo {
 	k.Limits.Path, _ = dfs.Narrower(k.Limits.Path, gateway.Path)
 	k.Limits.ReadOnly = k.Limits.ReadOnly || gateway.ReadOnly
-	return &dfsv1.CheckKeyReply{Key: k.info(s.Now().UnixNano())}, nil
+	return k.info(s.Now().UnixNano())
 }
 
 // KeepKeys tells a gateway which of its cached keys are no longer valid.

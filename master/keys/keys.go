@@ -3,8 +3,6 @@ package keys
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
@@ -21,15 +19,16 @@ import (
 // Service manages keys during one term. It is safe for concurrent use.
 type Service struct {
 	*term.Term
-	authority *pki.Authority // nil if connections are unencrypted
+	authority *pki.Authority         // nil if connections are unencrypted
+	seed      func() ([]byte, error) // stands in for the authority's key if there is none
 	insecure  bool
 	gateways  gateways
 }
 
 // New returns the service for a term. insecure means that the master also accepts unencrypted
 // connections.
-func New(t *term.Term, authority *pki.Authority, insecure bool) *Service {
-	return &Service{Term: t, authority: authority, insecure: insecure}
+func New(t *term.Term, authority *pki.Authority, seed func() ([]byte, error), insecure bool) *Service {
+	return &Service{Term: t, authority: authority, seed: seed, insecure: insecure}
 }
 
 // Key is a valid key, token or code.
@@ -81,9 +80,14 @@ func (s *Service) verifyKey(ctx context.Context, v *fsm.View, id, secret string)
 		return Key{}, "", err
 	}
 	record, err := v.Key(id)
-	if hash := sha256.Sum256([]byte(secret)); err != nil || !hmac.Equal(hash[:], record.GetSecretHash()) {
+	if err != nil || !isSecretOf(record, secret) {
 		return Key{}, "the key or its secret is wrong, or the key was removed", err
 	}
+	return s.usableKey(ctx, v, id)
+}
+
+// usableKey returns an authenticated key, or why the calling gateway cannot use it.
+func (s *Service) usableKey(ctx context.Context, v *fsm.View, id string) (k Key, refusal string, err error) {
 	k, why, err := s.Lookup(v, id)
 	if err != nil || why != "" {
 		return Key{}, "the key is not valid: " + why, err

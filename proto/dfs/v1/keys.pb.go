@@ -77,7 +77,7 @@ type KeyRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  KeyKind                `protobuf:"varint,1,opt,name=kind,proto3,enum=dfs.v1.KeyKind" json:"kind,omitempty"`
 	// SHA-256 of the creator's nonce. The id is derived from it, and the secret from it and the certificate authority's
-	// key.
+	// key, or the masters' key seed if there is no authority.
 	Salt       []byte `protobuf:"bytes,2,opt,name=salt,proto3" json:"salt,omitempty"`
 	SecretHash []byte `protobuf:"bytes,3,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // SHA-256
 	Uid        uint32 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
@@ -964,6 +964,143 @@ func (x *CheckKeyReply) GetRefusal() string {
 	return ""
 }
 
+type CheckSignatureRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"` // date/region/s3/aws4_request for AWS Signature Version 4; empty for Version 2
+	StringToSign  []byte                 `protobuf:"bytes,3,opt,name=string_to_sign,json=stringToSign,proto3" json:"string_to_sign,omitempty"`
+	Signature     []byte                 `protobuf:"bytes,4,opt,name=signature,proto3" json:"signature,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSignatureRequest) Reset() {
+	*x = CheckSignatureRequest{}
+	mi := &file_dfs_v1_keys_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSignatureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSignatureRequest) ProtoMessage() {}
+
+func (x *CheckSignatureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_keys_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSignatureRequest.ProtoReflect.Descriptor instead.
+func (*CheckSignatureRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *CheckSignatureRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CheckSignatureRequest) GetScope() string {
+	if x != nil {
+		return x.Scope
+	}
+	return ""
+}
+
+func (x *CheckSignatureRequest) GetStringToSign() []byte {
+	if x != nil {
+		return x.StringToSign
+	}
+	return nil
+}
+
+func (x *CheckSignatureRequest) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
+// CheckSignatureReply reports a refusal as CheckKeyReply does.
+type CheckSignatureReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *KeyInfo               `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Refusal       string                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Mismatch      bool                   `protobuf:"varint,3,opt,name=mismatch,proto3" json:"mismatch,omitempty"`                      // The key can sign, but it has not made this signature.
+	SigningKey    []byte                 `protobuf:"bytes,4,opt,name=signing_key,json=signingKey,proto3" json:"signing_key,omitempty"` // for Version 4: verifies further signatures with the same scope
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSignatureReply) Reset() {
+	*x = CheckSignatureReply{}
+	mi := &file_dfs_v1_keys_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSignatureReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSignatureReply) ProtoMessage() {}
+
+func (x *CheckSignatureReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_keys_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSignatureReply.ProtoReflect.Descriptor instead.
+func (*CheckSignatureReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CheckSignatureReply) GetKey() *KeyInfo {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *CheckSignatureReply) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+func (x *CheckSignatureReply) GetMismatch() bool {
+	if x != nil {
+		return x.Mismatch
+	}
+	return false
+}
+
+func (x *CheckSignatureReply) GetSigningKey() []byte {
+	if x != nil {
+		return x.SigningKey
+	}
+	return nil
+}
+
 type KeepKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`         // the keys that the gateway has checked and still uses
@@ -974,7 +1111,7 @@ type KeepKeysRequest struct {
 
 func (x *KeepKeysRequest) Reset() {
 	*x = KeepKeysRequest{}
-	mi := &file_dfs_v1_keys_proto_msgTypes[12]
+	mi := &file_dfs_v1_keys_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -986,7 +1123,7 @@ func (x *KeepKeysRequest) String() string {
 func (*KeepKeysRequest) ProtoMessage() {}
 
 func (x *KeepKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_keys_proto_msgTypes[12]
+	mi := &file_dfs_v1_keys_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -999,7 +1136,7 @@ func (x *KeepKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepKeysRequest.ProtoReflect.Descriptor instead.
 func (*KeepKeysRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *KeepKeysRequest) GetIds() []string {
@@ -1025,7 +1162,7 @@ type KeepKeysReply struct {
 
 func (x *KeepKeysReply) Reset() {
 	*x = KeepKeysReply{}
-	mi := &file_dfs_v1_keys_proto_msgTypes[13]
+	mi := &file_dfs_v1_keys_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1174,7 @@ func (x *KeepKeysReply) String() string {
 func (*KeepKeysReply) ProtoMessage() {}
 
 func (x *KeepKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_keys_proto_msgTypes[13]
+	mi := &file_dfs_v1_keys_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1187,7 @@ func (x *KeepKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepKeysReply.ProtoReflect.Descriptor instead.
 func (*KeepKeysReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *KeepKeysReply) GetEnded() []string {
@@ -1137,7 +1274,18 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"L\n" +
 	"\rCheckKeyReply\x12!\n" +
 	"\x03key\x18\x01 \x01(\v2\x0f.dfs.v1.KeyInfoR\x03key\x12\x18\n" +
-	"\arefusal\x18\x02 \x01(\tR\arefusal\"=\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\"\x81\x01\n" +
+	"\x15CheckSignatureRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05scope\x18\x02 \x01(\tR\x05scope\x12$\n" +
+	"\x0estring_to_sign\x18\x03 \x01(\fR\fstringToSign\x12\x1c\n" +
+	"\tsignature\x18\x04 \x01(\fR\tsignature\"\x8f\x01\n" +
+	"\x13CheckSignatureReply\x12!\n" +
+	"\x03key\x18\x01 \x01(\v2\x0f.dfs.v1.KeyInfoR\x03key\x12\x18\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x1a\n" +
+	"\bmismatch\x18\x03 \x01(\bR\bmismatch\x12\x1f\n" +
+	"\vsigning_key\x18\x04 \x01(\fR\n" +
+	"signingKey\"=\n" +
 	"\x0fKeepKeysRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"%\n" +
@@ -1161,42 +1309,45 @@ func file_dfs_v1_keys_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_keys_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_keys_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_dfs_v1_keys_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_dfs_v1_keys_proto_goTypes = []any{
-	(KeyKind)(0),             // 0: dfs.v1.KeyKind
-	(*KeyRecord)(nil),        // 1: dfs.v1.KeyRecord
-	(*KeyCommand)(nil),       // 2: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil), // 3: dfs.v1.RemoveKeyCommand
-	(*KeyInfo)(nil),          // 4: dfs.v1.KeyInfo
-	(*MakeKeyRequest)(nil),   // 5: dfs.v1.MakeKeyRequest
-	(*MakeKeyReply)(nil),     // 6: dfs.v1.MakeKeyReply
-	(*ListKeysRequest)(nil),  // 7: dfs.v1.ListKeysRequest
-	(*ListKeysReply)(nil),    // 8: dfs.v1.ListKeysReply
-	(*RemoveKeyRequest)(nil), // 9: dfs.v1.RemoveKeyRequest
-	(*RemoveKeyReply)(nil),   // 10: dfs.v1.RemoveKeyReply
-	(*CheckKeyRequest)(nil),  // 11: dfs.v1.CheckKeyRequest
-	(*CheckKeyReply)(nil),    // 12: dfs.v1.CheckKeyReply
-	(*KeepKeysRequest)(nil),  // 13: dfs.v1.KeepKeysRequest
-	(*KeepKeysReply)(nil),    // 14: dfs.v1.KeepKeysReply
-	(*Caller)(nil),           // 15: dfs.v1.Caller
+	(KeyKind)(0),                  // 0: dfs.v1.KeyKind
+	(*KeyRecord)(nil),             // 1: dfs.v1.KeyRecord
+	(*KeyCommand)(nil),            // 2: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),      // 3: dfs.v1.RemoveKeyCommand
+	(*KeyInfo)(nil),               // 4: dfs.v1.KeyInfo
+	(*MakeKeyRequest)(nil),        // 5: dfs.v1.MakeKeyRequest
+	(*MakeKeyReply)(nil),          // 6: dfs.v1.MakeKeyReply
+	(*ListKeysRequest)(nil),       // 7: dfs.v1.ListKeysRequest
+	(*ListKeysReply)(nil),         // 8: dfs.v1.ListKeysReply
+	(*RemoveKeyRequest)(nil),      // 9: dfs.v1.RemoveKeyRequest
+	(*RemoveKeyReply)(nil),        // 10: dfs.v1.RemoveKeyReply
+	(*CheckKeyRequest)(nil),       // 11: dfs.v1.CheckKeyRequest
+	(*CheckKeyReply)(nil),         // 12: dfs.v1.CheckKeyReply
+	(*CheckSignatureRequest)(nil), // 13: dfs.v1.CheckSignatureRequest
+	(*CheckSignatureReply)(nil),   // 14: dfs.v1.CheckSignatureReply
+	(*KeepKeysRequest)(nil),       // 15: dfs.v1.KeepKeysRequest
+	(*KeepKeysReply)(nil),         // 16: dfs.v1.KeepKeysReply
+	(*Caller)(nil),                // 17: dfs.v1.Caller
 }
 var file_dfs_v1_keys_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.KeyRecord.kind:type_name -> dfs.v1.KeyKind
 	1,  // 1: dfs.v1.KeyCommand.key:type_name -> dfs.v1.KeyRecord
 	0,  // 2: dfs.v1.KeyInfo.kind:type_name -> dfs.v1.KeyKind
-	15, // 3: dfs.v1.MakeKeyRequest.caller:type_name -> dfs.v1.Caller
+	17, // 3: dfs.v1.MakeKeyRequest.caller:type_name -> dfs.v1.Caller
 	0,  // 4: dfs.v1.MakeKeyRequest.kind:type_name -> dfs.v1.KeyKind
 	4,  // 5: dfs.v1.MakeKeyReply.key:type_name -> dfs.v1.KeyInfo
-	15, // 6: dfs.v1.ListKeysRequest.caller:type_name -> dfs.v1.Caller
+	17, // 6: dfs.v1.ListKeysRequest.caller:type_name -> dfs.v1.Caller
 	4,  // 7: dfs.v1.ListKeysReply.keys:type_name -> dfs.v1.KeyInfo
-	15, // 8: dfs.v1.RemoveKeyRequest.caller:type_name -> dfs.v1.Caller
+	17, // 8: dfs.v1.RemoveKeyRequest.caller:type_name -> dfs.v1.Caller
 	4,  // 9: dfs.v1.RemoveKeyReply.key:type_name -> dfs.v1.KeyInfo
 	4,  // 10: dfs.v1.CheckKeyReply.key:type_name -> dfs.v1.KeyInfo
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	4,  // 11: dfs.v1.CheckSignatureReply.key:type_name -> dfs.v1.KeyInfo
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_keys_proto_init() }
@@ -1211,7 +1362,7 @@ func file_dfs_v1_keys_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_keys_proto_rawDesc), len(file_dfs_v1_keys_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

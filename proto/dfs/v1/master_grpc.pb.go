@@ -86,6 +86,7 @@ const (
 	Master_RemoveKey_FullMethodName         = "/dfs.v1.Master/RemoveKey"
 	Master_CheckKey_FullMethodName          = "/dfs.v1.Master/CheckKey"
 	Master_KeepKeys_FullMethodName          = "/dfs.v1.Master/KeepKeys"
+	Master_CheckSignature_FullMethodName    = "/dfs.v1.Master/CheckSignature"
 )
 
 // MasterClient is the client API for Master service.
@@ -196,6 +197,8 @@ type MasterClient interface {
 	// longer valid.
 	CheckKey(ctx context.Context, in *CheckKeyRequest, opts ...grpc.CallOption) (*CheckKeyReply, error)
 	KeepKeys(ctx context.Context, in *KeepKeysRequest, opts ...grpc.CallOption) (*KeepKeysReply, error)
+	// CheckSignature is CheckKey for a signed S3 request, which does not contain the secret.
+	CheckSignature(ctx context.Context, in *CheckSignatureRequest, opts ...grpc.CallOption) (*CheckSignatureReply, error)
 }
 
 type masterClient struct {
@@ -876,6 +879,16 @@ func (c *masterClient) KeepKeys(ctx context.Context, in *KeepKeysRequest, opts .
 	return out, nil
 }
 
+func (c *masterClient) CheckSignature(ctx context.Context, in *CheckSignatureRequest, opts ...grpc.CallOption) (*CheckSignatureReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckSignatureReply)
+	err := c.cc.Invoke(ctx, Master_CheckSignature_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MasterServer is the server API for Master service.
 // All implementations must embed UnimplementedMasterServer
 // for forward compatibility.
@@ -984,6 +997,8 @@ type MasterServer interface {
 	// longer valid.
 	CheckKey(context.Context, *CheckKeyRequest) (*CheckKeyReply, error)
 	KeepKeys(context.Context, *KeepKeysRequest) (*KeepKeysReply, error)
+	// CheckSignature is CheckKey for a signed S3 request, which does not contain the secret.
+	CheckSignature(context.Context, *CheckSignatureRequest) (*CheckSignatureReply, error)
 	mustEmbedUnimplementedMasterServer()
 }
 
@@ -1185,6 +1200,9 @@ func (UnimplementedMasterServer) CheckKey(context.Context, *CheckKeyRequest) (*C
 }
 func (UnimplementedMasterServer) KeepKeys(context.Context, *KeepKeysRequest) (*KeepKeysReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method KeepKeys not implemented")
+}
+func (UnimplementedMasterServer) CheckSignature(context.Context, *CheckSignatureRequest) (*CheckSignatureReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckSignature not implemented")
 }
 func (UnimplementedMasterServer) mustEmbedUnimplementedMasterServer() {}
 func (UnimplementedMasterServer) testEmbeddedByValue()                {}
@@ -2327,6 +2345,24 @@ func _Master_KeepKeys_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_CheckSignature_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckSignatureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).CheckSignature(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_CheckSignature_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).CheckSignature(ctx, req.(*CheckSignatureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Master_ServiceDesc is the grpc.ServiceDesc for Master service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2573,6 +2609,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "KeepKeys",
 			Handler:    _Master_KeepKeys_Handler,
+		},
+		{
+			MethodName: "CheckSignature",
+			Handler:    _Master_CheckSignature_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

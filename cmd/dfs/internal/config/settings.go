@@ -111,6 +111,8 @@ func DaemonSettings() []*Layered {
 const (
 	GatewayPort      = "7440"
 	GatewayHTTPSPort = "7443"
+	S3Port           = "7441"
+	S3HTTPSPort      = "7444"
 )
 
 // Gateway configures `dfs gateway`.
@@ -121,6 +123,9 @@ type Gateway struct {
 	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"whether to serve HTTPS: on, off or auto; auto means on if the cluster is encrypted or cert is set; off requires a loopback address, and is meant for a proxy on this machine"`
 	Cert        string    `toml:"cert" empty:"allowed" usage:"PEM file with the HTTPS certificate and its chain, which is reloaded when it changes; if empty, the gateway uses a self-signed certificate"`
 	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of the HTTPS certificate"`
+	S3Listen    string    `toml:"s3_listen" empty:"allowed" usage:"host:port of the S3 endpoint, such as :7444; if empty, the gateway does not serve S3"`
+	S3Root      string    `toml:"s3_root" usage:"directory in the cluster whose subdirectories and symbolic links are the S3 buckets"`
+	S3Domain    string    `toml:"s3_domain" empty:"allowed" usage:"host name of the S3 endpoint, so that clients can also address a bucket as BUCKET.NAME; if empty, the bucket must be in the path"`
 	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"directory with the gateway's login and its self-signed certificate; if empty, the directory in which 'dfs login' stores this user's logins"`
 	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"access log file, or empty to disable it; the gateway logs each request with its time, address, user, key id, operation, path, status, bytes and duration"`
 	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on or off: add request and byte counts by user name and key id to /metrics, which has no authentication"`
@@ -130,7 +135,7 @@ type Gateway struct {
 
 // DefaultGateway returns a gateway's default settings.
 func DefaultGateway() *Gateway {
-	return &Gateway{HTTPS: "auto", UserMetrics: "off", MemoryLimit: 256 * dfs.MiB, LogSettings: LogSettings{LogLevel: "info", LogFormat: "auto"}}
+	return &Gateway{HTTPS: "auto", S3Root: "/s3", UserMetrics: "off", MemoryLimit: 256 * dfs.MiB, LogSettings: LogSettings{LogLevel: "info", LogFormat: "auto"}}
 }
 
 // MasterSettingsIn reads a master's configuration file.

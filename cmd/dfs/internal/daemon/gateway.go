@@ -22,8 +22,8 @@ func GatewayCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultGateway()
 	l := config.NewLayered("gateway", settings)
 	c := &cobra.Command{
-		Use: "gateway", Short: "Run a gateway, which serves the web UI and WebHDFS", Args: cobra.NoArgs,
-		Long: `Run a gateway, which serves the cluster to browsers and WebHDFS clients. The gateway is a client of the cluster. It handles each request as the user whose key or sign-in the request carries (see 'dfs key' and 'dfs web').
+		Use: "gateway", Short: "Run a gateway, which serves the web UI, WebHDFS and S3", Args: cobra.NoArgs,
+		Long: `Run a gateway, which serves the cluster to browsers and WebHDFS clients, and to S3 clients if s3_listen is set. The gateway is a client of the cluster. It handles each request as the user whose key or sign-in the request carries (see 'dfs key' and 'dfs web').
 
   dfs admin token client gw --gateway    as an administrator; prints a token
   dfs login ADDRESS -                    on the gateway's machine
@@ -87,6 +87,7 @@ func NewGateway(ctx context.Context, env *cli.Env, s *config.Gateway, log hclog.
 	cfg := gateway.Config{
 		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+config.GatewayPort), URL: s.URL, Names: env.Names,
 		Version: env.Version, Logger: log, AccessLog: s.AccessLog,
+		S3:   gateway.S3{Listen: s.S3Listen, Root: s.S3Root, Domain: s.S3Domain},
 		Self: client.Caller{UID: env.IDs.UID, GID: env.IDs.GID, Groups: env.IDs.Groups},
 	}
 	encrypted := cluster.Member() != ""

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -10,6 +11,8 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/daemon"
 	"dfs/gateway"
 	"dfs/internal/auth"
 	"dfs/internal/join"
@@ -18,30 +21,49 @@ import (
 // This file runs the gateway of a local cluster. In an encrypted cluster the gateway may act for
 // every user, as may the user who started the cluster.
 
-// gatewayURL returns the URL of a gateway node.
-func (c *Cluster) gatewayURL(n *Node) string {
+// gatewayURL returns the URL for one of a gateway's addresses.
+func (c *Cluster) gatewayURL(address string) string {
 	if c.Encrypted {
-		return "https://" + n.Address
+		return "https://" + address
 	}
-	return "http://" + n.Address
+	return "http://" + address
 }
 
-// describeGateway adds the gateway's URL and certificate to the --json fields, and returns the same
+// describeGateway adds the gateway's URL, certificate and S3 key to the --json fields, and returns the same
 // information as text.
 func (c *Cluster) describeGateway(fields map[string]any) (text string) {
 	for _, n := range c.nodesOf(roleGateway) {
 		if !n.Alive() {
 			continue
 		}
-		fields["gateway"] = c.gatewayURL(n)
-		text = fmt.Sprintf("\nWeb page and WebHDFS: %s\n", c.gatewayURL(n))
+		fields["gateway"] = c.gatewayURL(n.Address)
+		text = fmt.Sprintf("\nWeb page and WebHDFS: %s\n", c.gatewayURL(n.Address))
 		if c.Encrypted {
 			certificate := gateway.OwnCertificate(n.DataDir)
 			fields["gateway_certificate"] = certificate
 			text += fmt.Sprintf("Use 'dfs web' to sign a browser in, or 'dfs key new' to create a key for a program. Programs must trust the certificate %s\n", certificate)
 		}
+		if a := keptS3Key(c.Dir); a != nil && n.S3Address != "" {
+			if a.Endpoint = c.gatewayURL(n.S3Address); c.Encrypted {
+				a.CABundle = gateway.OwnCertificate(n.DataDir)
+			}
+			fields["s3"] = a
+			text += "\nFor S3 clients:\n" + a.exports("  ")
+		}
 	}
 	return text
+}
+
+// pickS3Address gives a gateway node its previous S3 address, or the next free one.
+func (c *Cluster) pickS3Address(ctx context.Context, n *Node) (err error) {
+	port := config.S3Port
+	if c.Encrypted {
+		port = config.S3HTTPSPort
+	}
+	reserved := c.reservedAddrs(n)
+	reserved[n.Address] = true
+	n.S3Address, err = daemon.NextFreePort(ctx, cmp.Or(n.S3Address, "127.0.0.1:"+port), reserved)
+	return err
 }
 
 // admitGateway gives a gateway node its login, unless it has one.

@@ -38,6 +38,7 @@ import (
 //	D/lock                      held while a command changes the cluster
 //	D/master1, D/chunkserverN   data
 //	D/gateway1                  the gateway's login and HTTPS certificate
+//	D/s3-key.json               the key that is printed for S3 clients
 //	D/backups                   hourly backups of the master
 //	D/tls/NAME                  certificates, if the cluster is encrypted
 //	D/logs/NAME.log             the output of each process
@@ -69,9 +70,10 @@ const (
 
 // Node is one process of a local cluster. A stopped node keeps its last process.
 type Node struct {
-	Role    string `json:"role"`
-	Name    string `json:"name"`
-	Address string `json:"address"` // "" for a mount
+	Role      string `json:"role"`
+	Name      string `json:"name"`
+	Address   string `json:"address"`              // "" for a mount
+	S3Address string `json:"s3_address,omitempty"` // only for a gateway
 	processID
 	DataDir string `json:"data_dir"` // for a mount, the mount point
 	LogFile string `json:"log_file"`
@@ -332,7 +334,7 @@ func (c *Cluster) Start(ctx context.Context, n *Node) error {
 		}
 	}
 	if n.Role == roleGateway {
-		err = c.admitGateway(ctx, n)
+		err = errors.Join(c.pickS3Address(ctx, n), c.admitGateway(ctx, n))
 	}
 	if err == nil {
 		err = c.launch(n)
@@ -350,7 +352,7 @@ func (c *Cluster) reservedAddrs(n *Node) map[string]bool {
 	reserved := map[string]bool{raft: c.Encrypted && n.Address != raft}
 	for _, other := range c.Nodes {
 		if other.Name != n.Name {
-			reserved[other.Address] = true
+			reserved[other.Address], reserved[other.S3Address] = true, true
 		}
 	}
 	return reserved
@@ -388,7 +390,7 @@ func (c *Cluster) arguments(n *Node) []string {
 	case roleGateway:
 		return []string{
 			"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","),
-			"--tls-dir", n.DataDir, "--log-format", "json",
+			"--s3-listen", n.S3Address, "--tls-dir", n.DataDir, "--log-format", "json",
 		}
 	case RoleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
@@ -751,13 +753,14 @@ func Command(env *cli.Env) *cobra.Command {
 			}
 			env.RecordStarted(c.Masters)
 			c.warnOfTooFewServers()
+			c.prepareS3(ctx)
 			c.printStatus(env.Out, asJSON)
 			return nil
 		}),
 	}
 	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary; 'dfs local down' unmounts it")
 	up.Flags().BoolVar(&encrypted, "encrypted", false, "create a cluster that uses TLS and admits only you and those who have a token (see 'dfs admin token')")
-	up.Flags().BoolVar(&noGateway, "no-gateway", false, "do not add a gateway, which serves the web UI and WebHDFS")
+	up.Flags().BoolVar(&noGateway, "no-gateway", false, "do not add a gateway, which serves the web UI, WebHDFS and S3")
 	up.Flags().IntVar(&masters, "masters", 1, "number of masters, 1 or 3; an existing cluster never shrinks")
 	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "number of chunkservers; an existing cluster never shrinks")
 

@@ -32,15 +32,16 @@ const miniMark = "dfs-mini.lock"
 
 // MiniBanner is what `dfs mini --json` prints.
 type MiniBanner struct {
-	Version      string   `json:"version"`
-	Masters      []string `json:"masters"`
-	Chunkservers []string `json:"chunkservers"`
-	Gateway      string   `json:"gateway"`
-	Replication  int      `json:"replication"`
-	DataDir      string   `json:"data_dir"`
-	FreeBytes    int64    `json:"free_bytes"`
-	ReadyMS      int64    `json:"ready_ms"`
-	Mount        string   `json:"mount,omitempty"`
+	Version      string    `json:"version"`
+	Masters      []string  `json:"masters"`
+	Chunkservers []string  `json:"chunkservers"`
+	Gateway      string    `json:"gateway"`
+	Replication  int       `json:"replication"`
+	DataDir      string    `json:"data_dir"`
+	FreeBytes    int64     `json:"free_bytes"`
+	ReadyMS      int64     `json:"ready_ms"`
+	Mount        string    `json:"mount,omitempty"`
+	S3           *S3Access `json:"s3,omitempty"`
 }
 
 // MiniCommand returns `dfs mini`.
@@ -77,6 +78,7 @@ type mini struct {
 	master      daemon.Server
 	servers     []daemon.Server
 	gateway     *daemon.GatewayServer
+	s3          *S3Access // nil if no key could be created
 	activeMount *mount.ActiveMount
 	open        *os.File // marks the master's address as unencrypted; see join.MarkUnencrypted
 }
@@ -118,6 +120,7 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 		}
 		return err
 	}
+	m.prepareS3(ctx, masters)
 	if err := m.mount(ctx, masters); err != nil {
 		return err
 	}
@@ -150,7 +153,7 @@ func (m *mini) wait(ctx context.Context) error {
 	return g.Wait()
 }
 
-// startGateway serves the web page and WebHDFS on a free port.
+// startGateway serves the web page, WebHDFS and S3 on free ports.
 func (m *mini) startGateway(ctx context.Context, masters []string) error {
 	release, err := daemon.LockPorts(ctx, m.logf)
 	if err != nil {
@@ -162,10 +165,23 @@ func (m *mini) startGateway(ctx context.Context, masters []string) error {
 	if s.Listen, err = daemon.NextFreePort(ctx, "127.0.0.1:"+config.GatewayPort, nil); err != nil {
 		return err
 	}
+	if s.S3Listen, err = daemon.NextFreePort(ctx, "127.0.0.1:"+config.S3Port, map[string]bool{s.Listen: true}); err != nil {
+		return err
+	}
 	if m.gateway, err = daemon.NewGateway(ctx, m.env, s, m.log.Named("gateway")); err != nil {
 		return err
 	}
 	return m.gateway.Start(ctx)
+}
+
+// prepareS3 creates the buckets' directory and a key. A failure is only a warning.
+func (m *mini) prepareS3(ctx context.Context, masters []string) {
+	a, err := prepareS3(ctx, m.env, cli.Target{Masters: masters, Source: "mini"}, m.dir)
+	if err == nil {
+		m.s3, a.Endpoint = a, m.gateway.S3URL()
+	} else if !cli.Interrupted(ctx) {
+		m.logf(s3Warning, err)
+	}
 }
 
 func (m *mini) logf(format string, args ...any) { fmt.Fprintf(m.env.Err, format+"\n", args...) }
@@ -330,7 +346,7 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	}
 	b := MiniBanner{
 		Version: m.env.Version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
-		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir, Gateway: m.gateway.URL(),
+		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir, Gateway: m.gateway.URL(), S3: m.s3,
 	}
 	for _, s := range m.servers {
 		b.Chunkservers = append(b.Chunkservers, s.Addr())
@@ -343,13 +359,17 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	if m.mountDir != "" {
 		mounted = fmt.Sprintf("    Mounted on  %s\n", m.mountDir)
 	}
+	s3 := ""
+	if m.s3 != nil {
+		s3 = "  For S3 clients:\n" + m.s3.exports("    ")
+	}
 	fmt.Fprintf(m.env.Out, `  dfs %s · all-in-one (1 master, %d chunkservers, replication %d)    ready in %.1f s
     Masters     %s
     Web page    %s   and WebHDFS
     Data        %s   %s free
-%s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
+%s%s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
   Ctrl-C stops everything; data is kept.  'dfs mini --reset' wipes it.
-`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, wording.Size(b.FreeBytes), mounted)
+`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, wording.Size(b.FreeBytes), mounted, s3)
 	return nil
 }
 

@@ -1,0 +1,132 @@
+package local
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/gateway"
+	"dfs/internal/awssig"
+	"dfs/internal/quote"
+	"dfs/master"
+)
+
+// This file prepares mini and local clusters for S3: it creates the directory of the buckets, and a
+// key that stays the same across restarts.
+
+const (
+	s3KeyFile = "s3-key.json"
+	s3KeyLife = 365 * 24 * time.Hour
+	// s3KeyMargin is the remaining life below which a start replaces the key.
+	s3KeyMargin = 30 * 24 * time.Hour
+	s3Timeout   = 15 * time.Second
+)
+
+// S3Access is what an S3 client needs.
+type S3Access struct {
+	Endpoint string `json:"endpoint,omitempty"`
+	KeyID    string `json:"access_key_id"`
+	Secret   string `json:"secret_access_key"`
+	CABundle string `json:"ca_bundle,omitempty"`
+}
+
+// exports returns the shell commands that configure an S3 client, each after indent.
+func (a *S3Access) exports(indent string) (text string) {
+	for _, v := range [][2]string{
+		{"AWS_ENDPOINT_URL", a.Endpoint}, {"AWS_ACCESS_KEY_ID", a.KeyID}, {"AWS_SECRET_ACCESS_KEY", a.Secret}, {"AWS_CA_BUNDLE", a.CABundle},
+	} {
+		if v[1] != "" {
+			text += fmt.Sprintf("%sexport %s=%s\n", indent, v[0], quote.Shell(v[1]))
+		}
+	}
+	return text
+}
+
+// keptS3Key returns the key in a cluster's directory, or nil if it has none that this user can
+// read.
+func keptS3Key(dir string) *S3Access {
+	var a S3Access
+	if text, err := os.ReadFile(filepath.Join(dir, s3KeyFile)); err != nil || json.Unmarshal(text, &a) != nil {
+		return nil
+	}
+	return &a
+}
+
+// prepareS3 creates the directory of the buckets, and returns the key that is kept in dir. It
+// replaces a key that no longer works.
+func prepareS3(ctx context.Context, env *cli.Env, where cli.Target, dir string) (*S3Access, error) {
+	ctx, cancel := context.WithTimeout(ctx, s3Timeout)
+	defer cancel()
+	fsys, err := env.Dial(ctx, where)
+	if err != nil {
+		return nil, err
+	}
+	defer fsys.Close() //nolint:errcheck // nothing is open
+	if err := fsys.Mkdir(ctx, gateway.DefaultS3Root, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+	if a := keptS3Key(dir); a != nil {
+		if works, err := a.works(ctx, fsys); works || err != nil {
+			return a, err
+		}
+	}
+	// A new file gets the strict mode even if somebody has changed that of the old one.
+	name := filepath.Join(dir, s3KeyFile)
+	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	k, secret, err := fsys.MakeKey(ctx, client.KeyOptions{Name: "s3", Life: s3KeyLife})
+	if err != nil {
+		return nil, err
+	}
+	a := &S3Access{KeyID: k.ID, Secret: secret}
+	text, err := json.Marshal(a)
+	if err != nil {
+		return nil, err
+	}
+	return a, os.WriteFile(name, append(text, '\n'), 0o600) // The next start replaces a torn file.
+}
+
+// works reports whether the key belongs to the client's user and can sign requests for some time.
+func (a *S3Access) works(ctx context.Context, fsys *client.Client) (bool, error) {
+	keys, err := fsys.Keys(ctx, false)
+	listed := slices.ContainsFunc(keys, func(k client.Key) bool { return k.ID == a.KeyID && k.Left > s3KeyMargin })
+	if !listed || fsys.Member() != "" {
+		return listed, err
+	}
+	// Without certificates, a restore brings the key back but not the seed of its secret.
+	text := rand.Text()
+	verdict, err := fsys.Gateway().CheckSignature(ctx, client.Signature{ID: a.KeyID, StringToSign: text, Value: awssig.V2(a.Secret, text)})
+	return err == nil && verdict.Refusal == "", err
+}
+
+const s3Warning = "warning: cannot prepare a key for S3: %v"
+
+// prepareS3 does so for a running local cluster. A failure is only a warning, because everything
+// else works.
+func (c *Cluster) prepareS3(ctx context.Context) {
+	if len(c.nodesOf(roleGateway)) == 0 {
+		return
+	}
+	var err error
+	if masters := c.nodesOf(roleMaster); !c.Encrypted {
+		for _, n := range masters[1:] {
+			err = errors.Join(err, master.CopyKeySeed(masters[0].DataDir, n.DataDir))
+		}
+	}
+	if err == nil {
+		_, err = prepareS3(ctx, c.env, cli.Target{Masters: c.Masters, Source: c.path(ClusterFileName)}, c.Dir)
+	}
+	if err != nil {
+		c.Logf(s3Warning, err)
+	}
+}
