@@ -87,11 +87,26 @@ func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	data = bytes.Clone(data)
 	b.create("write", path, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
 		r := c.GetCreate()
-		if r.Exclusive, r.Truncate, r.Data = false, true, data; len(data) > MaxSmallFile {
-			return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes exceed a batch's limit of %d per file; use Publish for larger files", len(data), MaxSmallFile)
-		}
-		return nil
+		r.Exclusive, r.Truncate, r.Data = false, true, data
+		return checkSmall(data)
 	})
+}
+
+// PutFile is WriteFile, but always creates a new file. That file replaces whatever is at path,
+// unless it is a directory (ErrIsDir). Programs that have the old file open keep reading it.
+func (b *Batch) PutFile(path string, data []byte, perm fs.FileMode) {
+	data = bytes.Clone(data)
+	b.create("put", path, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
+		c.Replace, c.GetCreate().Data = true, data
+		return checkSmall(data)
+	})
+}
+
+func checkSmall(data []byte) error {
+	if len(data) > MaxSmallFile {
+		return dfserr.Errorf(dfserr.ErrFileTooLarge, "%d bytes exceed a batch's limit of %d per file; use Publish for larger files", len(data), MaxSmallFile)
+	}
+	return nil
 }
 
 // Mkdir creates a directory.
@@ -139,6 +154,20 @@ func (b *Batch) Chtimes(path string, atime, mtime time.Time) {
 		req := &dfsv1.SetAttrRequest{Ref: r}
 		fillTimes(req, atime, mtime)
 		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_SetAttr{SetAttr: req}}, pathErr("chtimes", path, err)
+	})
+}
+
+// Setxattr creates or replaces an extended attribute. Commit returns ErrUnsupported until all
+// masters support this change.
+func (b *Batch) Setxattr(path, name string, value []byte) {
+	value = bytes.Clone(value)
+	b.changes = append(b.changes, func(ctx context.Context, c *Client) (*dfsv1.BatchChange, error) {
+		r, err := ref(ctx, path, false)
+		if err = cmp.Or(err, checkXattr(name, value)); err == nil {
+			err = c.requireLevelOf(ctx, dfs.LevelXattrs, "extended attributes in batches")
+		}
+		req := &dfsv1.SetXattrRequest{Ref: r, Name: []byte(name), Value: value}
+		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_SetXattr{SetXattr: req}}, pathErr("setxattr", path, err)
 	})
 }
 
@@ -245,10 +274,7 @@ func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.
 	}
 	var b Batch
 	if err == io.EOF {
-		b.create("put", name, namespace.TypeRegular|namespace.PermBits(perm), func(c *dfsv1.BatchChange) error {
-			c.Replace, c.GetCreate().Data = true, head.Bytes()
-			return nil
-		})
+		b.PutFile(name, head.Bytes(), perm)
 		return pathErr("put", name, stripPath(c.Commit(ctx, &b)))
 	}
 	f, err := c.CreateUnnamed(ctx, dir, perm)

@@ -82,6 +82,8 @@ func Batched(c *dfsv1.BatchChange) any {
 		return c.Link
 	case *dfsv1.BatchChange_SetAttr:
 		return c.SetAttr
+	case *dfsv1.BatchChange_SetXattr:
+		return c.SetXattr
 	}
 	return nil
 }

@@ -244,3 +244,6 @@ const LevelQuotas = 13
 
 // LevelSnapshots is the apply level that added snapshots.
 const LevelSnapshots = 14
+
+// LevelXattrs is the apply level that added extended attributes to batches and listings.
+const LevelXattrs = 14

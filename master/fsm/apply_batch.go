@@ -72,6 +72,8 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 		}
 	case *dfsv1.BatchChange_SetAttr:
 		_, err = o.setAttr(c.SetAttr)
+	case *dfsv1.BatchChange_SetXattr:
+		_, err = o.setXattr(c.SetXattr)
 	default:
 		err = dfserr.Errorf(dfserr.ErrUnsupported, "this master does not support this kind of change")
 	}

@@ -1,6 +1,10 @@
 package fsm
 
 import (
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -207,4 +211,27 @@ func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.I
 	}
 	p.Parent, p.Partial = dir.Parent, within.Above(id)
 	return p.page(), err
+}
+
+// PageXattrs returns the values of one extended attribute for a page of this view: first that of
+// the directory, and then those of the entries. A value is nil if the inode lacks it or the caller
+// may not read it. The list ends early when the page and the values reach the limit of a page.
+func (v *View) PageXattrs(c *dfsv1.Caller, page *Page, name []byte) ([][]byte, error) {
+	inodes := append([]uint64{page.Dir.GetInode()}, page.Entries.GetInode()...)
+	counts := append([]uint32{page.Dir.GetXattrs()}, page.Entries.GetXattrs()...) // The column is omitted if it has only zeros.
+	values, bytes := make([][]byte, len(inodes)), proto.Size(page.Entries)
+	for i, count := range counts {
+		if i > 1 && bytes > maxPageBytes {
+			return values[:i], nil
+		}
+		if count == 0 {
+			continue
+		}
+		value, err := v.GetXattr(c, &dfsv1.Ref{Inode: inodes[i], NoFollow: true}, name)
+		if err != nil && !errors.Is(err, dfserr.ErrNoAttr) && !errors.Is(err, dfserr.ErrPermission) {
+			return nil, err
+		}
+		values[i], bytes = value, bytes+len(value)
+	}
+	return values, nil
 }

@@ -43,8 +43,10 @@ const (
 	LevelQuotas = dfs.LevelQuotas
 	// LevelSnapshots added snapshots.
 	LevelSnapshots = dfs.LevelSnapshots
+	// LevelXattrs added extended attributes to batches. No older log contains such a change.
+	LevelXattrs = dfs.LevelXattrs
 	// Level is the highest apply level that this version supports.
-	Level = LevelSnapshots
+	Level = LevelXattrs
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

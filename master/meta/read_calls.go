@@ -122,6 +122,10 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 	}
 	limit := int(min(r.GetLimit(), 4096))
 	page, err := v.ReadDir(r.GetCaller(), r.GetRef(), r.GetAfter(), limit, r.GetNamesOnly())
+	var values [][]byte
+	if err == nil && len(r.GetXattr()) > 0 {
+		values, err = v.PageXattrs(r.GetCaller(), &page, r.GetXattr())
+	}
 	index := v.Index()
 	v.Close()
 	if err != nil {
@@ -130,7 +134,7 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 	if err := s.completeEntries(ctx, &page); err != nil {
 		return nil, err
 	}
-	reply := &dfsv1.ReadDirReply{Entries: page.Entries, End: page.End, Index: uint64(index), Dir: page.Dir, Parent: uint64(page.Parent)}
+	reply := &dfsv1.ReadDirReply{Entries: page.Entries, End: page.End, Index: uint64(index), Dir: page.Dir, Parent: uint64(page.Parent), XattrValues: values}
 	if session := dfs.SessionID(r.GetSession()); session != 0 && !r.GetNamesOnly() && !page.Partial {
 		s.grantEntries(session, &page, reply, index)
 	}

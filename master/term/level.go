@@ -17,7 +17,9 @@ func (t *Term) fitLevel(cmd *dfsv1.Command) error {
 	asRead := func(c *dfsv1.Condition) bool {
 		return c.GetKind() == dfsv1.Condition_AS_READ || c.GetErrorReason() != ""
 	}
-	if t.Level < fsm.LevelReads && slices.ContainsFunc(cmd.GetBatch().GetConditions(), asRead) {
+	setsXattr := func(c *dfsv1.BatchChange) bool { return c.GetSetXattr() != nil }
+	if t.Level < fsm.LevelReads && slices.ContainsFunc(cmd.GetBatch().GetConditions(), asRead) ||
+		t.Level < fsm.LevelXattrs && slices.ContainsFunc(cmd.GetBatch().GetChanges(), setsXattr) {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support this operation: upgrade them")
 	}
 	if t.Level >= fsm.LevelPrograms {
