@@ -99,7 +99,7 @@ func (d *Draft) Publish(ctx context.Context) error {
 			if err := d.mayReplace(old); err != nil || !d.KeepPermissions {
 				return err
 			}
-			return d.copyPermissions(ctx, old)
+			return CopyPermissions(ctx, d.file, old)
 		})
 	}
 	var b client.Batch
@@ -107,7 +107,7 @@ func (d *Draft) Publish(ctx context.Context) error {
 		b.If(client.Absent(d.Path))
 	} else if d.KeepPermissions {
 		old, err := d.Existing(ctx)
-		if err = cmp.Or(err, d.copyPermissions(ctx, old)); err != nil {
+		if err = cmp.Or(err, CopyPermissions(ctx, d.file, old)); err != nil {
 			return err
 		}
 	}
@@ -119,18 +119,18 @@ func (d *Draft) Publish(ctx context.Context) error {
 	return err
 }
 
-// copyPermissions gives the file the group, mode and ACL of the file that it replaces, if any.
-func (d *Draft) copyPermissions(ctx context.Context, old *client.FileInfo) error {
+// CopyPermissions gives a file the group, mode and ACL of the file that it replaces, if any.
+func CopyPermissions(ctx context.Context, f *client.File, old *client.FileInfo) error {
 	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
 		return nil
 	}
 	entries := old.Attr.ACLEntries()
-	if err := d.file.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {
+	if err := f.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {
 		restrictForNewGroup(entries)
 	} else if err != nil {
 		return err
 	}
-	return d.file.SetACL(ctx, entries)
+	return f.SetACL(ctx, entries)
 }
 
 // restrictForNewGroup narrows the ACL of a file whose group changes. Any user may be in the new

@@ -30,13 +30,11 @@ func (q *Request) body(fallback payload.Algorithm) (*payload.Reader, error) {
 	return b, err
 }
 
-// receive writes a body to a file as Principal.Receive does. If it returns nil, the body is
-// complete and verified.
-func (q *Request) receive(f *client.File, body *payload.Reader) error {
+// receive writes size bytes of a body to a file, as Principal.Receive does.
+func (q *Request) receive(f *client.File, body io.Reader, size int64) (int64, error) {
 	r := q.r.WithContext(q.r.Context())
-	r.ContentLength = body.Size() // for the scheduler
-	_, err := q.v.Receive(q.w, r, f, body)
-	return err
+	r.ContentLength = size // for the scheduler
+	return q.v.Receive(q.w, r, f, body)
 }
 
 // contentEncoding returns the Content-Encoding to store with an object.

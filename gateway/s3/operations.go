@@ -46,36 +46,36 @@ func (f *FrontEnd) allOperations() []operation {
 			"response-content-language response-content-type response-expires"
 	)
 	return []operation{
-		{name: "ListBuckets", method: get, level: onService, params: "prefix max-buckets continuation-token bucket-region"},
+		{name: "ListBuckets", serve: (*Request).listBuckets, method: get, level: onService, params: "prefix max-buckets continuation-token bucket-region"},
 
-		{name: "GetBucketLocation", method: get, level: onBucket, selector: "location"},
-		{name: "GetBucketVersioning", method: get, level: onBucket, selector: "versioning"},
-		{name: "GetBucketAcl", method: get, level: onBucket, selector: "acl"},
-		{name: "ListMultipartUploads", method: get, level: onBucket, selector: "uploads", params: listing + "max-uploads key-marker upload-id-marker"},
-		{name: "ListObjectVersions", method: get, level: onBucket, selector: "versions", params: listing + "max-keys key-marker version-id-marker"},
-		{name: "ListObjectsV2", method: get, level: onBucket, selector: "list-type", params: listing + "max-keys continuation-token start-after fetch-owner"},
-		{name: "ListObjects", method: get, level: onBucket, params: listing + "max-keys marker"},
-		{name: "HeadBucket", method: head, level: onBucket},
-		{name: "CreateBucket", method: put, level: onBucket},
-		{name: "DeleteObjects", method: post, level: onBucket, selector: "delete", readsBody: true},
-		{name: "DeleteBucket", method: del, level: onBucket},
+		{name: "GetBucketLocation", serve: inBucket((*Request).getBucketLocation), method: get, level: onBucket, selector: "location"},
+		{name: "GetBucketVersioning", serve: inBucket((*Request).getBucketVersioning), method: get, level: onBucket, selector: "versioning"},
+		{name: "GetBucketAcl", serve: inBucket((*Request).getBucketACL), method: get, level: onBucket, selector: "acl"},
+		{name: "ListMultipartUploads", serve: inBucket((*Request).listMultipartUploads), method: get, level: onBucket, selector: "uploads", params: listing + "max-uploads key-marker upload-id-marker"},
+		{name: "ListObjectVersions", serve: inBucket((*Request).listObjectVersions), method: get, level: onBucket, selector: "versions", params: listing + "max-keys key-marker version-id-marker"},
+		{name: "ListObjectsV2", serve: inBucket((*Request).listObjectsV2), method: get, level: onBucket, selector: "list-type", params: listing + "max-keys continuation-token start-after fetch-owner"},
+		{name: "ListObjects", serve: inBucket((*Request).listObjects), method: get, level: onBucket, params: listing + "max-keys marker"},
+		{name: "HeadBucket", serve: inBucket((*Request).headBucket), method: head, level: onBucket},
+		{name: "CreateBucket", serve: inBucket((*Request).createBucket), method: put, level: onBucket},
+		{name: "DeleteObjects", serve: inBucket((*Request).deleteObjects), method: post, level: onBucket, selector: "delete", readsBody: true},
+		{name: "DeleteBucket", serve: inBucket((*Request).deleteBucket), method: del, level: onBucket},
 
-		{name: "ListParts", method: get, level: onObject, selector: "uploadId", params: "max-parts part-number-marker encoding-type"},
-		{name: "GetObjectTagging", method: get, level: onObject, selector: "tagging", params: "versionId"},
-		{name: "GetObjectAcl", method: get, level: onObject, selector: "acl", params: "versionId"},
-		{name: "GetObjectAttributes", method: get, level: onObject, selector: "attributes", params: "versionId"},
-		{name: "GetObject", method: get, level: onObject, params: reading},
-		{name: "HeadObject", method: head, level: onObject, params: reading},
-		{name: "UploadPartCopy", method: put, level: onObject, selector: "uploadId", params: "partNumber", copies: true},
-		{name: "UploadPart", method: put, level: onObject, selector: "uploadId", params: "partNumber", readsBody: true},
-		{name: "PutObjectTagging", method: put, level: onObject, selector: "tagging", params: "versionId", readsBody: true},
-		{name: "CopyObject", method: put, level: onObject, copies: true},
-		{name: "PutObject", method: put, level: onObject, readsBody: true},
-		{name: "CreateMultipartUpload", method: post, level: onObject, selector: "uploads"},
-		{name: "CompleteMultipartUpload", method: post, level: onObject, selector: "uploadId", readsBody: true},
-		{name: "AbortMultipartUpload", method: del, level: onObject, selector: "uploadId"},
-		{name: "DeleteObjectTagging", method: del, level: onObject, selector: "tagging", params: "versionId"},
-		{name: "DeleteObject", method: del, level: onObject, params: "versionId"},
+		{name: "ListParts", serve: inBucket((*Request).listParts), method: get, level: onObject, selector: "uploadId", params: "max-parts part-number-marker encoding-type"},
+		{name: "GetObjectTagging", serve: inBucket((*Request).getObjectTagging), method: get, level: onObject, selector: "tagging", params: "versionId"},
+		{name: "GetObjectAcl", serve: inBucket((*Request).getObjectACL), method: get, level: onObject, selector: "acl", params: "versionId"},
+		{name: "GetObjectAttributes", serve: inBucket((*Request).getObjectAttributes), method: get, level: onObject, selector: "attributes", params: "versionId"},
+		{name: "GetObject", serve: inBucket((*Request).getObject), method: get, level: onObject, params: reading},
+		{name: "HeadObject", serve: inBucket((*Request).getObject), method: head, level: onObject, params: reading},
+		{name: "UploadPartCopy", serve: inBucket((*Request).uploadPartCopy), method: put, level: onObject, selector: "uploadId", params: "partNumber", copies: true},
+		{name: "UploadPart", serve: inBucket((*Request).uploadPart), method: put, level: onObject, selector: "uploadId", params: "partNumber", readsBody: true},
+		{name: "PutObjectTagging", serve: inBucket((*Request).putObjectTagging), method: put, level: onObject, selector: "tagging", params: "versionId", readsBody: true},
+		{name: "CopyObject", serve: inBucket((*Request).copyObject), method: put, level: onObject, copies: true},
+		{name: "PutObject", serve: inBucket((*Request).putObject), method: put, level: onObject, readsBody: true},
+		{name: "CreateMultipartUpload", serve: inBucket((*Request).createMultipartUpload), method: post, level: onObject, selector: "uploads"},
+		{name: "CompleteMultipartUpload", serve: inBucket((*Request).completeMultipartUpload), method: post, level: onObject, selector: "uploadId", readsBody: true},
+		{name: "AbortMultipartUpload", serve: inBucket((*Request).abortMultipartUpload), method: del, level: onObject, selector: "uploadId"},
+		{name: "DeleteObjectTagging", serve: inBucket((*Request).deleteObjectTagging), method: del, level: onObject, selector: "tagging", params: "versionId"},
+		{name: "DeleteObject", serve: inBucket((*Request).deleteObject), method: del, level: onObject, params: "versionId"},
 	}
 }
 
@@ -170,7 +170,7 @@ func unsupportedFeature(name, value string) string {
 		return "writes to a part of an object"
 	case name == "x-amz-website-redirect-location":
 		return "websites"
-	case has("x-amz-if-match-"), name == "x-amz-expected-bucket-owner", name == "x-amz-source-expected-bucket-owner":
+	case name == "x-amz-expected-bucket-owner", name == "x-amz-source-expected-bucket-owner":
 		return "this condition"
 	}
 	return ""

@@ -64,3 +64,8 @@ func (q *Request) keepAlive(work func() error) error {
 	})
 	return work()
 }
+
+// rootName returns the name of a response's root element.
+func rootName(local string) xml.Name {
+	return xml.Name{Space: "http://s3.amazonaws.com/doc/2006-03-01/", Local: local}
+}

@@ -9,6 +9,8 @@
 package s3
 
 import (
+	"sync/atomic"
+
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/accounts"
@@ -30,6 +32,7 @@ type Config struct {
 type FrontEnd struct {
 	cfg        Config
 	operations []operation
+	copied     atomic.Int64
 }
 
 // New returns a front end.
@@ -38,3 +41,7 @@ func New(cfg Config) *FrontEnd {
 	f.operations = f.allOperations()
 	return f
 }
+
+// CopiedBytes returns how many bytes of multipart uploads have been written a second time, because
+// their parts could not stay where they were first written.
+func (f *FrontEnd) CopiedBytes() int64 { return f.copied.Load() }

@@ -129,6 +129,7 @@ func mayImport() map[string][]string {
 		"gateway/s3/s3test":    {},
 		"gateway/s3/signature": {"gateway/s3/s3err", "internal/awssig"},
 		"gateway/s3/payload":   {"gateway/s3/signature", "gateway/s3/s3err"},
+		"gateway/s3/objects":   {"gateway/s3/payload", "gateway/s3/s3err", "gateway/frontend", "client", "internal/…"},
 		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
 
 		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},

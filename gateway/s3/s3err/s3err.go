@@ -15,7 +15,9 @@ const (
 	AuthorizationHeaderMalformed      Code = "AuthorizationHeaderMalformed"
 	AuthorizationQueryParametersError Code = "AuthorizationQueryParametersError"
 	BadDigest                         Code = "BadDigest"
+	BadRequest                        Code = "BadRequest"
 	ContentSHA256Mismatch             Code = "XAmzContentSHA256Mismatch"
+	DirectoryObjectContainsData       Code = "DirectoryObjectContainsData"
 	EntityTooLarge                    Code = "EntityTooLarge"
 	EntityTooSmall                    Code = "EntityTooSmall"
 	IncompleteBody                    Code = "IncompleteBody"
@@ -51,6 +53,8 @@ const (
 	BucketAlreadyOwnedByYou    Code = "BucketAlreadyOwnedByYou"
 	BucketNotEmpty             Code = "BucketNotEmpty"
 	ConditionalRequestConflict Code = "ConditionalRequestConflict"
+	ExistingObjectIsDirectory  Code = "ExistingObjectIsDirectory"
+	ObjectParentIsFile         Code = "ObjectParentIsFile"
 	OperationAborted           Code = "OperationAborted"
 
 	MissingContentLength Code = "MissingContentLength"
@@ -79,7 +83,8 @@ func (c Code) Status() int {
 		return http.StatusNotFound
 	case MethodNotAllowed:
 		return http.StatusMethodNotAllowed
-	case BucketAlreadyExists, BucketAlreadyOwnedByYou, BucketNotEmpty, ConditionalRequestConflict, OperationAborted:
+	case BucketAlreadyExists, BucketAlreadyOwnedByYou, BucketNotEmpty, ConditionalRequestConflict, ExistingObjectIsDirectory,
+		ObjectParentIsFile, OperationAborted:
 		return http.StatusConflict
 	case MissingContentLength:
 		return http.StatusLengthRequired

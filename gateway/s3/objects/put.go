@@ -1,0 +1,278 @@
+package objects
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+
+	"dfs/client"
+	"dfs/gateway/frontend"
+	"dfs/gateway/s3/s3err"
+)
+
+// Put stores an object, and replaces any that has the key. The object appears only when the body is
+// verified and durable.
+func (b Bucket) Put(ctx context.Context, key string, body Body, meta Metadata, c Conditions) (Object, error) {
+	if err := checkNewKey(key); err != nil {
+		return Object{}, err
+	}
+	if isDirKey(key) && body.Size > 0 {
+		return Object{}, s3err.New(s3err.DirectoryObjectContainsData, "A key that ends with a slash is a directory, so its object must be empty.")
+	}
+	d := &draft{key: key, conditions: c}
+	defer func() { closeFile(ctx, d.file) }()
+	var err error
+	if body.isSmall() {
+		d.data, err = body.readSmall()
+	} else if d.file, err = b.createFile(ctx, key, c, true); err == nil {
+		if err = b.receive(d.file, body, body.Size); err == nil {
+			err = settle(ctx, d.file)
+		}
+	}
+	if err != nil {
+		return Object{}, err
+	}
+	d.record = body.record()
+	d.record.Metadata = meta
+	return b.publish(ctx, d)
+}
+
+// destination is the state of the namespace around a key that is about to be written.
+type destination struct {
+	entry
+	dir     *client.FileInfo // the nearest directory above the key that exists
+	dirKey  string
+	missing []string // the keys of the directories between dir and the key, from the top
+}
+
+// examine returns the destination of a key, or the reason why a write would fail.
+func (b Bucket) examine(ctx context.Context, key string, c Conditions) (d destination, err error) {
+	if d.entry, err = b.lookUp(ctx, key); err != nil {
+		return d, err
+	}
+	for d.dirKey = parentKey(key); ; d.dirKey = parentKey(d.dirKey) {
+		d.dir, err = b.stat(ctx, b.path(d.dirKey))
+		if err == nil && d.dir.IsDir() {
+			break
+		}
+		switch {
+		case err != nil && !isAbsent(err):
+			return d, err
+		case d.dirKey == "":
+			return d, errNoSuchBucket()
+		case err == nil:
+			return d, errParentIsFile(key)
+		}
+		d.missing = append(d.missing, d.dirKey)
+	}
+	slices.Reverse(d.missing)
+	if err := c.check(d.object); err != nil {
+		return d, err
+	}
+	return d, b.checkReplace(ctx, key, &d)
+}
+
+// checkReplace returns an error if something at the destination is in the way.
+func (b Bucket) checkReplace(ctx context.Context, key string, d *destination) error {
+	switch {
+	case len(d.missing) > 0:
+		if link, err := b.lstat(ctx, b.path(d.missing[0])); err == nil && link.Type() == fs.ModeSymlink {
+			return errParentIsFile(key) // It is dangling.
+		} else if err != nil && !isAbsent(err) {
+			return err
+		} else if d.info != nil {
+			return errRaced
+		}
+	case d.info == nil:
+	case isDirKey(key):
+		if !d.info.IsDir() {
+			return errParentIsFile(key)
+		}
+	case d.info.IsDir():
+		if b.removeIfUnused(ctx, key+"/") {
+			return errRaced
+		}
+		return errIsDirectory(key)
+	case d.object != nil:
+		return b.mayWrite(&d.info.Attr) // The master would ask only for access to the directory.
+	case d.info.Type() != fs.ModeSymlink:
+		return s3err.New(s3err.OperationAborted, "The key %q is a fifo, a socket or a device.", key)
+	}
+	return nil
+}
+
+// createFile creates an unnamed file with the group and the ACL that it would get at a key. large
+// says that it will not be inline.
+func (b Bucket) createFile(ctx context.Context, key string, c Conditions, large bool) (f *client.File, err error) {
+	err = b.retry(ctx, func() error {
+		to, err := b.examine(ctx, key, c)
+		if err != nil {
+			return err
+		}
+		return retryable(briefly(ctx, func(ctx context.Context) (err error) {
+			f, err = b.FS.CreateUnnamedFile(ctx, b.path(to.dirKey), to.fileMode(), client.CreateOptions{Large: large})
+			return err
+		}))
+	})
+	return f, err
+}
+
+func (d *destination) fileMode() fs.FileMode { return frontend.DefaultModes(0o666).In(d.dir) }
+
+func (d *destination) dirMode() fs.FileMode { return frontend.DefaultModes(0o777).In(d.dir) }
+
+// replacesPermissions reports whether a new file might not get the group, the mode and the ACL of
+// the file that it replaces.
+func (d *destination) replacesPermissions(who client.Caller) bool {
+	if d.object == nil || d.info.IsDir() {
+		return false
+	}
+	gid := who.GID
+	if d.dir.Mode()&fs.ModeSetgid != 0 {
+		gid = d.dir.Attr.GID
+	}
+	old := &d.info.Attr
+	return old.Mode != d.fileMode() || old.GID != gid || old.ACL != "" || d.dir.Attr.DefaultACL != ""
+}
+
+// draft is an object that is ready to be published.
+type draft struct {
+	key        string
+	conditions Conditions
+	record     record
+
+	data []byte       // the content, if file is nil
+	file *client.File // durable; the caller closes it
+	from string       // the path of file, if it has a name
+
+	upload *Upload // the upload that the commit ends, or nil
+	parts  []Part
+}
+
+// publish gives a draft its key. It finds the directory by its path in every attempt, because a
+// concurrent DELETE may remove an implicit directory.
+func (b Bucket) publish(ctx context.Context, d *draft) (Object, error) {
+	err := b.retry(ctx, func() error {
+		err := b.tryPublish(ctx, d)
+		if errors.Is(err, errRaced) && d.upload != nil {
+			return d.upload.explain(ctx, err)
+		}
+		return err
+	})
+	if errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrReadOnly) {
+		// The commit may have been applied. A client that repeated a conditional write would then
+		// be told that another writer had won.
+		if e, _ := b.lookUp(ctx, d.key); e.object != nil && e.object.record.mtime == d.record.mtime && e.object.ETag == d.record.etag {
+			err = nil
+		}
+	}
+	if errors.Is(err, client.ErrTooBig) {
+		err = s3err.New(s3err.MetadataTooLarge, "The object's headers and tags are too large to be stored.")
+	}
+	return d.record.object(d.key, b.caller().UID), err
+}
+
+func (b Bucket) tryPublish(ctx context.Context, d *draft) error {
+	to, err := b.examine(ctx, d.key, d.conditions)
+	if err == nil && to.replacesPermissions(b.caller()) {
+		err = briefly(ctx, func(ctx context.Context) error { return b.keepPermissions(ctx, d, &to) })
+	}
+	if err != nil {
+		return err
+	}
+	var batch client.Batch
+	if err := b.addDirs(ctx, &batch, &to); err != nil {
+		return err
+	}
+	if d.conditions.any() {
+		batch.If(to.unchanged())
+	}
+	now := b.now()
+	d.record.mtime = now.UnixNano()
+	switch {
+	case isDirKey(d.key):
+		if to.info == nil {
+			batch.Mkdir(to.path, to.dirMode())
+		}
+	case d.file == nil:
+		batch.PutFile(to.path, d.data, to.fileMode())
+	case d.from == "":
+		batch.Publish(d.file, to.path)
+	default:
+		batch.Rename(d.from, to.path)
+	}
+	if !isDirKey(d.key) {
+		batch.Chtimes(to.path, now, now)
+	}
+	batch.Setxattr(to.path, recordAttr, d.record.encode())
+	if d.upload != nil {
+		batch.Setxattr(to.path, partsAttr, encodeSizes(d.parts))
+		d.upload.addEnd(&batch, d.from == "")
+	}
+	if d.record.size <= client.MaxSmallFile {
+		return retryable(b.commit(ctx, &batch))
+	}
+	return retryable(b.FS.Commit(ctx, &batch)) // A finished transfer is worth a longer wait.
+}
+
+// keepPermissions gives a draft the permissions of the file that it replaces.
+func (b Bucket) keepPermissions(ctx context.Context, d *draft, to *destination) (err error) {
+	if d.file == nil {
+		if d.file, err = b.FS.CreateUnnamed(ctx, b.path(to.dirKey), to.fileMode()); err != nil {
+			return retryable(err)
+		}
+		if _, err = d.file.WithContext(ctx).Write(d.data); err != nil {
+			return err
+		}
+	}
+	return frontend.CopyPermissions(ctx, d.file, to.info)
+}
+
+// dirsPerCommit keeps a commit that creates directories within client.MaxBatch.
+const dirsPerCommit = 100
+
+// addDirs adds the missing directories to an empty batch. If there are too many, it commits the
+// upper ones itself.
+func (b Bucket) addDirs(ctx context.Context, batch *client.Batch, to *destination) error {
+	implicit := record{implicit: true}
+	for i, key := range to.missing {
+		if i > 0 && i%dirsPerCommit == 0 {
+			if err := b.commit(ctx, batch); err != nil {
+				return retryable(err)
+			}
+			*batch = client.Batch{}
+		}
+		batch.Mkdir(b.path(key), to.dirMode())
+		batch.Setxattr(b.path(key), recordAttr, implicit.encode())
+	}
+	return nil
+}
+
+// Update changes the metadata of an object, and neither its content nor its modification time.
+// change gets the present object. It may be called several times.
+func (b Bucket) Update(ctx context.Context, key string, c Conditions, change func(*Object) (Metadata, error)) (o Object, err error) {
+	if err := CheckKey(key); err != nil {
+		return o, err
+	}
+	err = b.retry(ctx, func() error {
+		e, err := b.lookUp(ctx, key)
+		if err != nil {
+			return err
+		} else if e.object == nil {
+			return b.missing(ctx, errNoSuchKey())
+		} else if err := c.check(e.object); err != nil {
+			return err
+		}
+		o = *e.object
+		if o.Metadata, err = change(e.object); err != nil {
+			return err
+		}
+		o.record.Metadata = o.Metadata
+		var batch client.Batch
+		batch.If(e.unchanged())
+		batch.Setxattr(e.path, recordAttr, o.record.encode())
+		return retryable(b.commit(ctx, &batch))
+	})
+	return o, err
+}
