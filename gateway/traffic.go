@@ -166,12 +166,17 @@ type Metrics struct {
 	FailedSignIns int64
 	// IdleTransfers have released their transfer slot; WaitingRequests are waiting for one.
 	IdleTransfers, WaitingRequests int
+	// S3CopiedBytes counts the bytes of multipart uploads that were written a second time.
+	S3CopiedBytes int64
 }
 
 // Metrics returns the current values. The lists are unordered.
 func (g *Gateway) Metrics() Metrics {
 	counts, t := g.scheduler.Counts(), g.traffic
 	m := Metrics{FailedSignIns: g.signIns.count(), IdleTransfers: counts.Idle, WaitingRequests: counts.Waiting}
+	if g.s3 != nil {
+		m.S3CopiedBytes = g.s3.CopiedBytes()
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for o, h := range t.durations {

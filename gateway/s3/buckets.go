@@ -89,7 +89,7 @@ func (q *Request) emptyDocument(b objects.Bucket, name string) error {
 	if err := b.Check(q.r.Context()); err != nil {
 		return err
 	}
-	return q.writeXML(struct{ XMLName xml.Name }{rootName(name)})
+	return q.writeXML(struct{ XMLName xml.Name }{elementName(name)})
 }
 
 // getBucketLocation returns the empty constraint, which stands for us-east-1.

@@ -70,7 +70,7 @@ func (q *Request) deleteObjects(b objects.Bucket) error {
 	result := struct {
 		XMLName        xml.Name
 		Deleted, Error []outcome
-	}{XMLName: rootName("DeleteResult")}
+	}{XMLName: elementName("DeleteResult")}
 	for i, d := range request.Object {
 		if errs[i] != nil {
 			e := q.errorOf(errs[i])

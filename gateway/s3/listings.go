@@ -136,7 +136,7 @@ func (q *Request) listObjects(b objects.Bucket) error {
 		MaxKeys    int
 		listing
 		Contents []listedObject
-	}{rootName("ListBucketResult"), q.bucket, marker, l.encode(next), l.query.Limit, l, entries})
+	}{elementName("ListBucketResult"), q.bucket, marker, l.encode(next), l.query.Limit, l, entries})
 }
 
 // listObjectsV2 uses the escaped last key as the continuation token, so any gateway can continue.
@@ -167,7 +167,7 @@ func (q *Request) listObjectsV2(b objects.Bucket) error {
 		KeyCount, MaxKeys     int
 		listing
 		Contents []listedObject
-	}{rootName("ListBucketResult"), q.bucket, startAfter, token, escapeKey(next), len(entries) + len(l.CommonPrefixes), l.query.Limit, l, entries})
+	}{elementName("ListBucketResult"), q.bucket, startAfter, token, escapeKey(next), len(entries) + len(l.CommonPrefixes), l.query.Limit, l, entries})
 }
 
 // listObjectVersions returns each object as its only version.
@@ -197,7 +197,7 @@ func (q *Request) listObjectVersions(b objects.Bucket) error {
 		MaxKeys             int
 		listing
 		Version []listedObject
-	}{rootName("ListVersionsResult"), q.bucket, marker, q.query.Get("version-id-marker"), l.encode(next), nextVersion, l.query.Limit, l, entries})
+	}{elementName("ListVersionsResult"), q.bucket, marker, q.query.Get("version-id-marker"), l.encode(next), nextVersion, l.query.Limit, l, entries})
 }
 
 func (q *Request) listMultipartUploads(b objects.Bucket) error {
@@ -231,5 +231,5 @@ func (q *Request) listMultipartUploads(b objects.Bucket) error {
 		MaxUploads         int
 		listing
 		Upload []upload
-	}{rootName("ListMultipartUploadsResult"), q.bucket, marker, idMarker, l.encode(page.NextKey), page.NextID, l.query.Limit, l, uploads})
+	}{elementName("ListMultipartUploadsResult"), q.bucket, marker, idMarker, l.encode(page.NextKey), page.NextID, l.query.Limit, l, uploads})
 }

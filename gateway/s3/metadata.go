@@ -179,7 +179,7 @@ func checksumElement(c objects.Checksum) *xmlChecksum {
 	if c.Value == "" {
 		return nil
 	}
-	return &xmlChecksum{xml.Name{Local: "Checksum" + string(c.Algorithm)}, c.Value}
+	return &xmlChecksum{elementName("Checksum" + string(c.Algorithm)), c.Value}
 }
 
 // requestedAlgorithm returns the algorithm in x-amz-checksum-algorithm, if any.

@@ -57,7 +57,7 @@ func (q *Request) createMultipartUpload(b objects.Bucket) error {
 		XMLName     xml.Name
 		Bucket, Key string
 		UploadID    string `xml:"UploadId"`
-	}{rootName("InitiateMultipartUploadResult"), q.bucket, q.key, u.ID})
+	}{elementName("InitiateMultipartUploadResult"), q.bucket, q.key, u.ID})
 }
 
 func (q *Request) uploadPart(b objects.Bucket) error {
@@ -130,7 +130,7 @@ func (q *Request) uploadPartCopy(b objects.Bucket) error {
 		return err
 	}
 	return q.writeXML(copyResult{
-		XMLName: rootName("CopyPartResult"), ETag: quoted(part.ETag), LastModified: xmlTime(part.Modified), Checksum: checksumElement(part.Checksum),
+		XMLName: elementName("CopyPartResult"), ETag: quoted(part.ETag), LastModified: xmlTime(part.Modified), Checksum: checksumElement(part.Checksum),
 	})
 }
 
@@ -229,7 +229,7 @@ func (q *Request) completeMultipartUpload(b objects.Bucket) error {
 		ChecksumType                string       `xml:",omitempty"`
 		Checksum                    *xmlChecksum `xml:",any"`
 	}{
-		rootName("CompleteMultipartUploadResult"), cmp.Or(q.v.Base.Scheme, "http") + "://" + q.r.Host + q.r.URL.EscapedPath(),
+		elementName("CompleteMultipartUploadResult"), cmp.Or(q.v.Base.Scheme, "http") + "://" + q.r.Host + q.r.URL.EscapedPath(),
 		q.bucket, q.key, quoted(o.ETag), o.Checksum.Type(), checksumElement(o.Checksum),
 	})
 }
@@ -296,5 +296,5 @@ func (q *Request) listParts(b objects.Bucket) error {
 		IsTruncated                                      bool
 		uploadDescription
 		Part []part
-	}{rootName("ListPartsResult"), q.bucket, q.key, u.ID, after, next, limit, more, q.describeUpload(u), list})
+	}{elementName("ListPartsResult"), q.bucket, q.key, u.ID, after, next, limit, more, q.describeUpload(u), list})
 }

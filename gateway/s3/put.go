@@ -155,7 +155,7 @@ func (q *Request) copyObject(b objects.Bucket) error {
 		return err
 	}
 	return q.writeXML(copyResult{
-		XMLName: rootName("CopyObjectResult"), ETag: quoted(o.ETag), LastModified: xmlTime(o.Modified),
+		XMLName: elementName("CopyObjectResult"), ETag: quoted(o.ETag), LastModified: xmlTime(o.Modified),
 		ChecksumType: o.Checksum.Type(), Checksum: checksumElement(o.Checksum),
 	})
 }

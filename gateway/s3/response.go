@@ -65,7 +65,7 @@ func (q *Request) keepAlive(work func() error) error {
 	return work()
 }
 
-// rootName returns the name of a response's root element.
-func rootName(local string) xml.Name {
+// elementName returns the name of an element in the namespace of S3.
+func elementName(local string) xml.Name {
 	return xml.Name{Space: "http://s3.amazonaws.com/doc/2006-03-01/", Local: local}
 }

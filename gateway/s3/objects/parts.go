@@ -131,6 +131,7 @@ func (u *Upload) putInSlot(ctx context.Context, c *claim, number int, body Body)
 		c.abandon(ctx)
 		return record{}, err
 	}
+	ctx = context.WithoutCancel(ctx) // A claim that is left behind makes the completion copy all parts.
 	if err := c.finishWrites(ctx); err != nil {
 		return record{}, err
 	}

@@ -129,6 +129,7 @@ func (g *GatewayServer) CollectMetrics(s MetricSink) error {
 	s.counter("failed_sign_ins_total", "Requests with an invalid or expired key or token", m.FailedSignIns)
 	s.counter("sent_bytes_total", "Bytes of response bodies sent to authenticated users", m.Total.Sent)
 	s.counter("received_bytes_total", "Bytes of request bodies received from authenticated users", m.Total.Received)
+	s.counter("s3_copied_bytes_total", "Bytes of S3 multipart uploads that were written a second time", m.S3CopiedBytes)
 	for _, r := range m.Requests {
 		s.histogram("request_duration_seconds", "Latency of HTTP requests, up to the end of the response", r.Times, "op", r.Op, "code", r.Code)
 	}
