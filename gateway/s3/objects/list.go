@@ -115,7 +115,8 @@ func (l *lister) walk(ctx context.Context, dirKey string, parent *level) error {
 
 func (l *lister) walkPages(ctx context.Context, dir *level) error {
 	for after := ""; !l.isPast(dir.key); {
-		// Jump ahead at the start of a later page, and after a common prefix that covers many names.
+		// Jump ahead at the start of a later page, and after a common prefix that covers many
+		// names.
 		if start := l.start(dir); nameBefore(start) > after {
 			if err := l.seek(ctx, dir, start); err != nil {
 				return err
