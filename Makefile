@@ -83,6 +83,9 @@ mixed: ## this build and that of BASE=commit use each other's servers, as during
 doors: build ## Hadoop's client, distcp, Spark and Python's data tools do a day's work through WebHDFS; CLIENTS picks some
 	tools/doors/run $(CLIENTS)
 
+s3-clients: build ## boto3, aws, rclone, restic, DuckDB, pyarrow, Delta Lake and versitygw's test suite use S3; CLIENTS picks some
+	tools/doors/s3/run $(CLIENTS)
+
 race: ## all tests with the race detector, also the long ones
 	$(TEST) -race -timeout 2h $(PKGS)
 
@@ -176,4 +179,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race compat browser mixed hosts hosts-share doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-check cover clean

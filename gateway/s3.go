@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 
@@ -105,7 +106,7 @@ func (g *Gateway) serveS3(x *exchange, r *http.Request) {
 	}
 	v := g.credentials.principalOf(cred, cred.key)
 	g.recordPrincipal(x, v)
-	v.Scheduler = g.scheduler
+	v.Base, v.Scheduler = url.URL{Scheme: g.scheme(), Host: r.Host}, g.scheduler
 	r, over := cancelWith(cred.alive, x.ResponseWriter, r)
 	defer over()
 	q.Serve(r.Context(), v, k.key)

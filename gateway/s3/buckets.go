@@ -70,8 +70,18 @@ func (q *Request) listBuckets() error {
 }
 
 func (q *Request) createBucket(b objects.Bucket) error {
-	err := b.Create(q.r.Context())
-	if err == nil {
+	var configuration struct{ Tags tagSet } // Any location is accepted.
+	text, err := q.readSmallBody()
+	if err == nil && len(text) > 0 {
+		err = decodeXML(text, &configuration)
+	}
+	if err != nil {
+		return err
+	}
+	if len(configuration.Tags.Tag) > 0 {
+		return s3err.New(s3err.NotImplemented, "dfs does not implement tags on buckets.")
+	}
+	if err = b.Create(q.r.Context()); err == nil {
 		q.w.Header().Set("Location", "/"+q.bucket)
 	}
 	return err

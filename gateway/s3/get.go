@@ -18,6 +18,9 @@ import (
 // getObject answers GET and HEAD. If a read fails after the status has been sent, it aborts the
 // connection, so that the client cannot mistake a partial body for a complete one.
 func (q *Request) getObject(b objects.Bucket) error {
+	if _, err := q.partNumber(); err != nil && q.query.Get("partNumber") != "" {
+		return err
+	}
 	ctx := q.r.Context()
 	c, err := b.Open(ctx, q.key)
 	if err != nil {

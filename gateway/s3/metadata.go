@@ -29,7 +29,9 @@ const (
 const (
 	userMetadataPrefix = "x-amz-meta-"
 	// contentHeaders are stored with an object, and returned with it.
-	contentHeaders = "cache-control content-disposition content-encoding content-language content-type expires"
+	contentHeaders = "cache-control content-disposition content-encoding content-language content-type expires " + redirectHeader
+	// redirectHeader is only stored. S3 acts on it only at its endpoints for websites.
+	redirectHeader = "x-amz-website-redirect-location"
 	storageClass   = "STANDARD"
 )
 
@@ -53,6 +55,9 @@ func (q *Request) metadata() (m objects.Metadata, err error) {
 	}
 	if user > maxUserMetadataBytes || all > maxHeaderBytes {
 		return m, s3err.New(s3err.MetadataTooLarge, "Your metadata headers exceed the maximum allowed metadata size")
+	}
+	if to := m.Headers[redirectHeader]; to != "" && to[0] != '/' && !strings.HasPrefix(to, "http://") && !strings.HasPrefix(to, "https://") {
+		return m, s3err.New(s3err.InvalidRedirectLocation, "%s must begin with /, http:// or https://.", redirectHeader)
 	}
 	m.Tags, err = parseTags(q.r.Header.Get("X-Amz-Tagging"))
 	return m, err
@@ -79,7 +84,7 @@ func parseTags(header string) (tags []objects.Tag, _ error) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		tags = append(tags, objects.Tag{Key: key, Value: values.Get(key)})
 	}
-	if err != nil || slices.ContainsFunc(tags, func(t objects.Tag) bool { return len(values[t.Key]) > 1 }) {
+	if err != nil || slices.ContainsFunc(tags, func(t objects.Tag) bool { return t.Key == "" || len(values[t.Key]) > 1 }) {
 		return nil, s3err.New(s3err.InvalidArgument,
 			"The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
 	}

@@ -56,7 +56,7 @@ func (f *FrontEnd) allOperations() []operation {
 		{name: "ListObjectsV2", serve: inBucket((*Request).listObjectsV2), method: get, level: onBucket, selector: "list-type", params: listing + "max-keys continuation-token start-after fetch-owner"},
 		{name: "ListObjects", serve: inBucket((*Request).listObjects), method: get, level: onBucket, params: listing + "max-keys marker"},
 		{name: "HeadBucket", serve: inBucket((*Request).headBucket), method: head, level: onBucket},
-		{name: "CreateBucket", serve: inBucket((*Request).createBucket), method: put, level: onBucket},
+		{name: "CreateBucket", readsBody: true, serve: inBucket((*Request).createBucket), method: put, level: onBucket},
 		{name: "DeleteObjects", serve: inBucket((*Request).deleteObjects), method: post, level: onBucket, selector: "delete", readsBody: true},
 		{name: "DeleteBucket", serve: inBucket((*Request).deleteBucket), method: del, level: onBucket},
 
@@ -121,6 +121,9 @@ func isCommonParam(name string) bool {
 
 // checkSupported returns an error if the request asks for anything that the gateway does not do.
 func (q *Request) checkSupported() error {
+	if q.bucket == "" && q.key != "" {
+		return s3err.New(s3err.InvalidBucketName, "The name of the bucket is empty.")
+	}
 	if q.op == nil || q.op.serve == nil {
 		return q.noOperation()
 	}
@@ -168,8 +171,6 @@ func unsupportedFeature(name, value string) string {
 		return "S3 ACLs"
 	case name == "x-amz-write-offset-bytes", name == "content-range":
 		return "writes to a part of an object"
-	case name == "x-amz-website-redirect-location":
-		return "websites"
 	case name == "x-amz-expected-bucket-owner", name == "x-amz-source-expected-bucket-owner":
 		return "this condition"
 	}

@@ -3,6 +3,7 @@ package s3
 import (
 	"cmp"
 	"encoding/xml"
+	"maps"
 	"net/url"
 	"strconv"
 	"strings"
@@ -105,6 +106,9 @@ func (q *Request) copiedMetadata() (of func(source *objects.Object) objects.Meta
 		m := source.Metadata
 		if newHeaders {
 			m.Headers = given.Headers
+		} else {
+			m.Headers = maps.Clone(m.Headers)
+			delete(m.Headers, redirectHeader) // S3 does not copy it.
 		}
 		if newTags {
 			m.Tags = given.Tags

@@ -17,7 +17,7 @@ import (
 type Request struct {
 	front *FrontEnd
 	w     http.ResponseWriter
-	// r is the HTTP request. Once it is authenticated, its headers include those of a presigned URL.
+	// r is the HTTP request. Its headers include those that the signer has moved into the URL.
 	r *http.Request
 	// v is nil until the request is authenticated.
 	v *frontend.Principal
@@ -28,7 +28,7 @@ type Request struct {
 	op          *operation // nil if the table has none
 
 	signature *signature.Signature
-	malformed error // why signature is nil
+	malformed error // why the request cannot be authenticated
 	chain     *signature.Chain
 	source    *trackedBody
 	begun     bool // keepAlive has sent the status
@@ -55,10 +55,11 @@ func (f *FrontEnd) Parse(w http.ResponseWriter, r *http.Request) *Request {
 		q.malformed = s3err.New(s3err.InvalidURI, "The query cannot be parsed: %v.", err)
 		return q
 	}
-	if q.signature, q.malformed = signature.Parse(r, q.query, hostBucket); q.malformed == nil && q.signature.Presigned() {
-		q.r = r.WithContext(r.Context())
-		q.r.Header = signature.WithQueryHeaders(r.Header, q.query)
+	if q.signature, q.malformed = signature.Parse(r, q.query, hostBucket); q.malformed == nil {
+		q.malformed = payload.CheckForm(q.signature.Payload)
 	}
+	q.r = r.WithContext(r.Context())
+	q.r.Header = signature.WithQueryHeaders(r.Header, q.query)
 	q.op = f.operationOf(q)
 	return q
 }
@@ -100,10 +101,7 @@ func (q *Request) Serve(ctx context.Context, v *frontend.Principal, signingKey [
 	q.v, q.chain, q.source = v, q.signature.Chain(signingKey), &trackedBody{ReadCloser: q.r.Body}
 	q.r = q.r.WithContext(ctx)
 	q.r.Body = q.source
-	err := payload.CheckForm(q.signature.Payload)
-	if err == nil {
-		err = q.checkSupported()
-	}
+	err := q.checkSupported()
 	if err == nil && !q.op.readsBody {
 		err = q.discardBody()
 	}

@@ -12,6 +12,9 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
+	"github.com/zeebo/xxh3"
+
 	"dfs/gateway/s3/s3err"
 )
 
@@ -27,6 +30,9 @@ const (
 	SHA1      Algorithm = "SHA1"
 	SHA256    Algorithm = "SHA256"
 	SHA512    Algorithm = "SHA512"
+	XXHash64  Algorithm = "XXHASH64"
+	XXHash3   Algorithm = "XXHASH3"
+	XXHash128 Algorithm = "XXHASH128"
 )
 
 const checksumPrefix = "x-amz-checksum-"
@@ -38,12 +44,10 @@ var nvmeTable = func() *crc64.Table { return crc64.MakeTable(0x9a6c9329ac4bc9b5)
 // *s3err.Error.
 func ParseAlgorithm(name string) (Algorithm, error) {
 	switch a := Algorithm(strings.ToUpper(name)); a {
-	case "", CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512:
+	case "", CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHash64, XXHash3, XXHash128:
 		return a, nil
-	case "XXHASH64", "XXHASH3", "XXHASH128":
-		return "", s3err.New(s3err.NotImplemented, "dfs does not implement the checksum %s. Use a CRC or SHA checksum.", a)
 	}
-	return "", s3err.New(s3err.InvalidRequest, "%.40q is not a checksum algorithm. Use CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256 or SHA512.", name)
+	return "", s3err.New(s3err.InvalidRequest, "%.40q is not a checksum algorithm of S3, such as CRC32, CRC64NVME or SHA256.", name)
 }
 
 // New returns a hash for the algorithm, or nil if a is empty.
@@ -63,6 +67,12 @@ func (a Algorithm) New() hash.Hash {
 		return sha256.New()
 	case SHA512:
 		return sha512.New()
+	case XXHash64:
+		return xxhash.New()
+	case XXHash3:
+		return xxh3.New()
+	case XXHash128:
+		return xxh3.New128()
 	}
 	return nil
 }

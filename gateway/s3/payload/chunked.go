@@ -82,7 +82,7 @@ func (c *chunkReader) nextChunk() error {
 	}
 	digits, signed, isSigned := strings.Cut(header, ";chunk-signature=")
 	size, err := strconv.ParseUint(digits, 16, 63)
-	if err != nil || isSigned != (c.chain != nil) {
+	if err != nil || isSigned != (c.chain != nil) || isSigned && len(signed) != 2*sha256.Size {
 		return errFraming("a chunk's header is malformed")
 	}
 	c.left, c.signature, c.inChunk = int64(size), signed, true

@@ -62,7 +62,7 @@ func v2Resource(path string, query url.Values, hostBucket string) string {
 	return path
 }
 
-// WithQueryHeaders returns the headers of a presigned request together with those that its signer
+// WithQueryHeaders returns the headers of a request together with those that its signer
 // has moved into the URL. A header that the request has itself takes precedence; the signature
 // covers it.
 func WithQueryHeaders(header http.Header, query url.Values) http.Header {
