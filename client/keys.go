@@ -205,7 +205,8 @@ type Signature struct {
 
 // Verdict is the result of Gateway.CheckSignature.
 type Verdict struct {
-	// Refusal is empty if the signature is valid. Otherwise it is the reason to show to the requester.
+	// Refusal is empty if the signature is valid. Otherwise it is the reason to show to the
+	// requester.
 	Refusal string
 	// Mismatch means that the key can sign, but has not made this signature.
 	Mismatch bool

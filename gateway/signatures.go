@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxScopes bounds the signing keys of one credential. The client chooses the region, and with it
-	// the scope.
+	// maxScopes bounds the signing keys of one credential. The client chooses the region, and with
+	// it the scope.
 	maxScopes = 16
 	// signingKeyTTL is how long the gateway verifies signatures without the master. It limits the
 	// time for which a correction of the master's clock goes unnoticed.

@@ -50,7 +50,8 @@ const (
 	maxXMLDepth = 8
 	// maxXMLTokens bounds the memory of the decoded value.
 	maxXMLTokens = 200_000
-	// maxXMLAttributes counts the "=" in a tag. The decoder holds all of a tag's attributes in memory.
+	// maxXMLAttributes counts the "=" in a tag. The decoder holds all of a tag's attributes in
+	// memory.
 	maxXMLAttributes = 100
 )
 

@@ -68,7 +68,7 @@ func TestRouting(t *testing.T) {
 		{"PUT /b/k", "x-amz-object-lock-mode", "COMPLIANCE", "NotImplemented"},
 		{"PUT /b/k", "x-amz-acl", "public-read", "NotImplemented"},
 		{"PUT /b/k", "x-amz-write-offset-bytes", "5", "NotImplemented"},
-		{"DELETE /b/k", "x-amz-if-match-size", "5", "NotImplemented"},
+		{"DELETE /b/k", "x-amz-expected-bucket-owner", "5", "NotImplemented"},
 
 		{"PUT /b/k?partNumber=1", "", "", "InvalidArgument"},
 		{"DELETE /b/k?versionId=7", "", "", "InvalidArgument"},

@@ -38,8 +38,8 @@ type Request struct {
 // The caller must then call Serve or Refuse.
 func (f *FrontEnd) Parse(w http.ResponseWriter, r *http.Request) *Request {
 	q := &Request{front: f, w: w, r: r, id: rand.Text()[:16]}
-	// A browser sends the cookies of the web UI to every port of its host. The sandbox keeps a stored
-	// page from running scripts there.
+	// A browser sends the cookies of the web UI to every port of its host. The sandbox keeps a
+	// stored page from running scripts there.
 	h := w.Header()
 	h.Set("Content-Security-Policy", "sandbox")
 	h.Set("X-Content-Type-Options", "nosniff")

@@ -2,6 +2,6 @@
 // its lock, its identity and the record of the latest backup. Packages raftlog and kv own the
 // subdirectories. It is implementation and may change.
 //
-// One process at a time has a directory open, and each file is replaced atomically. Dir.marking, Dir.seeding and
-// backups.mu are leaves. The package starts no goroutines.
+// One process at a time has a directory open, and each file is replaced atomically. Dir.marking,
+// Dir.seeding and backups.mu are leaves. The package starts no goroutines.
 package datadir

@@ -2,7 +2,8 @@
 // (docs/design/gateway.md). It is implementation and may change.
 //
 // A gateway verifies a secret once, and then names the key in each request. Package authz applies
-// the limits in the key's record to that request. The state holds only the hash of a secret. To verify an S3 signature, the leader derives the secret again (secrets.go).
+// the limits in the key's record to that request. The state holds only the hash of a secret. To
+// verify an S3 signature, the leader derives the secret again (secrets.go).
 //
 // gateways.mu is a leaf. The caller owns the goroutine that runs Run.
 package keys

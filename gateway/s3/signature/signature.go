@@ -34,7 +34,8 @@ type Signature struct {
 	Scope        string // date/region/s3/aws4_request; empty for Version 2
 	StringToSign string
 	Value        []byte
-	// Payload is the signed value of x-amz-content-sha256: the body's hash, or the name of its form.
+	// Payload is the signed value of x-amz-content-sha256: the body's hash, or the name of its
+	// form.
 	Payload string
 
 	signedAt  time.Time // zero for Version 2

@@ -33,7 +33,8 @@ func main() {
 	if len(os.Args) > 1 {
 		return
 	}
-	// The tests of ListBuckets come first: they expect no other buckets, and a failed test may leave one.
+	// The tests of ListBuckets come first: they expect no other buckets, and a failed test may
+	// leave one.
 	for _, group := range []func(*suite.TestState){
 		suite.TestListBuckets, suite.TestAuthentication, suite.TestPresignedAuthentication, suite.TestRouter,
 		suite.TestCreateBucket, suite.TestHeadBucket, suite.TestDeleteBucket, suite.TestGetBucketLocation,

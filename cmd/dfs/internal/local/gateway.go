@@ -29,8 +29,8 @@ func (c *Cluster) gatewayURL(address string) string {
 	return "http://" + address
 }
 
-// describeGateway adds the gateway's URL, certificate and S3 key to the --json fields, and returns the same
-// information as text.
+// describeGateway adds the gateway's URL, certificate and S3 key to the --json fields, and returns
+// the same information as text.
 func (c *Cluster) describeGateway(fields map[string]any) (text string) {
 	for _, n := range c.nodesOf(roleGateway) {
 		if !n.Alive() {
