@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/gateway/frontend"
 	"dfs/gateway/s3/payload"
 	"dfs/gateway/s3/s3err"
 )
@@ -47,7 +48,10 @@ func (q *Request) contentEncoding() string {
 const (
 	// maxXMLBytes admits 10,000 parts with checksums, or 1,000 keys of the greatest length.
 	maxXMLBytes = 4 << 20
-	maxXMLDepth = 8
+	// The gateway holds at most maxLargeXML bodies of more than largeXMLBytes at a time.
+	largeXMLBytes = 256 << 10
+	maxLargeXML   = 8
+	maxXMLDepth   = 8
 	// maxXMLTokens bounds the memory of the decoded value.
 	maxXMLTokens = 200_000
 	// maxXMLAttributes counts the "=" in a tag. The decoder holds all of a tag's attributes in
@@ -57,33 +61,42 @@ const (
 
 // readXML verifies the request's body and decodes it into v. An empty body is malformed.
 func (q *Request) readXML(v any) error {
-	text, err := q.readSmallBody()
-	if err != nil {
-		return err
-	}
-	return decodeXML(text, v)
-}
-
-// readSmallBody returns the verified body of a request that carries no object data.
-func (q *Request) readSmallBody() ([]byte, error) {
-	b, err := q.newReader(payload.Options{ForeignChecksum: !q.op.readsBody || q.op.name == "CompleteMultipartUpload"})
-	if err != nil {
-		return nil, err
-	}
-	var text []byte
-	if b.Size() <= maxXMLBytes {
-		text, err = io.ReadAll(io.LimitReader(b, maxXMLBytes+1))
-	}
-	if max(b.Size(), int64(len(text))) > maxXMLBytes {
-		return nil, s3err.New(s3err.MaxMessageLengthExceeded, "The body of %s may have %d bytes at most.", q.op.name, maxXMLBytes)
-	}
-	return text, err
+	return q.readSmallBody(func(text []byte) error { return decodeXML(text, v) })
 }
 
 // discardBody verifies a body that the operation does not use.
-func (q *Request) discardBody() error {
-	_, err := q.readSmallBody()
-	return err
+func (q *Request) discardBody() error { return q.readSmallBody(func([]byte) error { return nil }) }
+
+// readSmallBody passes the verified body of a request that carries no object data to use.
+func (q *Request) readSmallBody(use func(text []byte) error) error {
+	b, err := q.newReader(payload.Options{ForeignChecksum: !q.op.readsBody || q.op.name == "CompleteMultipartUpload"})
+	if err != nil {
+		return err
+	}
+	tooLong := func() error {
+		return s3err.New(s3err.MaxMessageLengthExceeded, "The body of %s may have %d bytes at most.", q.op.name, maxXMLBytes)
+	}
+	if b.Size() > maxXMLBytes {
+		return tooLong()
+	}
+	if b.Size() < 0 || b.Size() > largeXMLBytes {
+		ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
+		defer cancel()
+		select {
+		case q.front.largeXML <- struct{}{}:
+			defer func() { <-q.front.largeXML }()
+		case <-ctx.Done():
+			return s3err.New(s3err.SlowDown, "The gateway is reading too many large XML bodies. Try again.")
+		}
+	}
+	text, err := io.ReadAll(io.LimitReader(b, maxXMLBytes+1))
+	switch {
+	case err != nil:
+		return err
+	case len(text) > maxXMLBytes:
+		return tooLong()
+	}
+	return use(text)
 }
 
 func decodeXML(text []byte, v any) error {

@@ -71,10 +71,12 @@ func (q *Request) listBuckets() error {
 
 func (q *Request) createBucket(b objects.Bucket) error {
 	var configuration struct{ Tags tagSet } // Any location is accepted.
-	text, err := q.readSmallBody()
-	if err == nil && len(text) > 0 {
-		err = decodeXML(text, &configuration)
-	}
+	err := q.readSmallBody(func(text []byte) error {
+		if len(text) == 0 {
+			return nil
+		}
+		return decodeXML(text, &configuration)
+	})
 	if err != nil {
 		return err
 	}

@@ -118,6 +118,20 @@ func TestXMLBodiesAreBounded(t *testing.T) {
 	}
 }
 
+func TestLargeXMLBodiesWaitForOneAnother(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for size, refused := range map[int]bool{largeXMLBytes: false, largeXMLBytes + 1: true} {
+			q, _ := parsed("POST /b?delete", strings.Repeat(" ", size))
+			for range maxLargeXML {
+				q.front.largeXML <- struct{}{}
+			}
+			if err := q.discardBody(); (err != nil) != refused || refused && q.errorOf(err).Code != s3err.SlowDown {
+				t.Errorf("%d bytes: %v", size, err)
+			}
+		}
+	})
+}
+
 func FuzzDecodeXML(f *testing.F) {
 	f.Add([]byte(`<?xml version="1.0"?><A xmlns='x'><B>&amp;<![CDATA[<]]></B><!-- c --></A>`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -32,12 +32,13 @@ type Config struct {
 type FrontEnd struct {
 	cfg        Config
 	operations []operation
+	largeXML   chan struct{} // semaphore for large XML bodies
 	copied     atomic.Int64
 }
 
 // New returns a front end.
 func New(cfg Config) *FrontEnd {
-	f := &FrontEnd{cfg: cfg}
+	f := &FrontEnd{cfg: cfg, largeXML: make(chan struct{}, maxLargeXML)}
 	f.operations = f.allOperations()
 	return f
 }
