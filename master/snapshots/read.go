@@ -110,8 +110,16 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 			} else if page, err = dir.View.ReadDir(snapdir.Inside(r.GetCaller()), refTo(dir), r.GetAfter(), limit, r.GetNamesOnly()); err == nil {
 				page.Entries.Snapshot = slices.Repeat([]uint64{uint64(dir.Snapshot)}, len(page.Entries.GetInode()))
 			}
+			var values [][]byte
+			switch {
+			case err != nil || len(r.GetXattr()) == 0:
+			case dir.IsList(): // its entries are in different snapshots
+				values = make([][]byte, 1+len(page.Entries.GetInode()))
+			default:
+				values, err = dir.View.PageXattrs(snapdir.Inside(r.GetCaller()), &page, r.GetXattr())
+			}
 			return &dfsv1.ReadDirReply{
-				Entries: page.Entries, End: page.End, Index: uint64(dir.View.Index()), Dir: dir.Attr(),
+				XattrValues: values, Entries: page.Entries, End: page.End, Index: uint64(dir.View.Index()), Dir: dir.Attr(),
 				Parent: uint64(dir.Parent.Inode), ParentSnapshot: uint64(dir.Parent.Snapshot),
 			}, err
 		},
