@@ -415,7 +415,7 @@ func (m *machine) records() map[dfs.ChunkID]*chunks.Record {
 // deletes those in any order, and restores the master on the way.
 func TestSnapshotsEqualTheirCopies(t *testing.T) {
 	outcomes := map[string]int{}
-	for seed := range uint64(cmp.Or(*modelSeeds, suite.Scale(1, 4))) {
+	for seed := range uint64(cmp.Or(*modelSeeds, suite.Scale(t, 1, 4))) {
 		m := &snapshotModel{newMachine(t), rand.New(rand.NewPCG(seed, 14)), map[dfs.Index]treeCopy{}, map[dfs.ChunkID][]dfs.Version{}, outcomes}
 		for i := range 1200 {
 			switch i {

@@ -58,7 +58,7 @@ func TestListAgreesWithASortedModel(t *testing.T) {
 		// The bytes lie on both sides of the slash.
 		const alphabet = "aa-.0\xff/"
 		var keys []string
-		for range suite.Scale(80, 250) {
+		for range suite.Scale(t, 80, 250) {
 			key := text(alphabet, 1, 6)
 			if err := g.tryPut(key, ""); err == nil {
 				keys = append(keys, key)
@@ -74,7 +74,7 @@ func TestListAgreesWithASortedModel(t *testing.T) {
 		g.must(g.root.Commit(g.ctx, &batch))
 		slices.Sort(keys)
 		keys = slices.Compact(keys)
-		for range suite.Scale(150, 600) {
+		for range suite.Scale(t, 150, 600) {
 			q := Query{
 				Prefix: text(alphabet, 0, rng.IntN(3)), Delimiter: []string{"", "", "/", "/", "-", "a/", "\xff"}[rng.IntN(7)],
 				After: text(alphabet+"\x00", 0, 4), Limit: 1 + rng.IntN(1<<rng.IntN(7)),
@@ -86,6 +86,26 @@ func TestListAgreesWithASortedModel(t *testing.T) {
 			if want, next := modelPage(keys, q); err != nil || keysOf(l) != want || l.Next != next {
 				g.Fatalf("%#v:\n got %q, next %q, %v\nwant %q, next %q", q, keysOf(l), l.Next, err, want, next)
 			}
+		}
+	})
+}
+
+func TestSnapshotAsBucket(t *testing.T) {
+	withRig(t, func(g *rig) {
+		g.put("d/file", "key")
+		before := g.wantContent("key", []byte("key"))
+		g.must(g.root.Rename(g.ctx, dir, "/live"))
+		_, err := g.root.CreateSnapshot(g.ctx, "/live", "monday")
+		g.must(err)
+		g.must(g.root.Remove(g.ctx, "/live/key"))
+		g.must(g.root.Symlink(g.ctx, "/live/.snapshot/monday", dir))
+		l, err := g.b.List(g.ctx, Query{Limit: 10})
+		if err != nil || keysOf(l) != "d/file key" || l.Objects[1].ETag != before.ETag {
+			g.Fatalf("%+v, %v; want the ETag %s", l, err, before.ETag)
+		}
+		g.wantContent("key", []byte("key"))
+		if err := g.tryPut("new", "text"); !errors.Is(err, client.ErrReadOnly) {
+			g.Errorf("PUT: %v", err)
 		}
 	})
 }
