@@ -59,9 +59,10 @@ test-all: ## all tests, the short tier with the race detector, and the tests of 
 test-long:
 	@$(TEST) $(if $(DONE),-skip "$$(cat '$(DONE)')") $(PKGS)
 
-# The tests of internal/compat run another program, which the detector would not see.
+# The tests of internal/compat run another program, which the detector would not see. RACE_SKIP is a pattern of
+# tests to leave out.
 test-race:
-	$(TEST) -race -short $$($(GO) list $(PKGS) | grep -vx dfs/internal/compat)
+	$(TEST) -race -short $(if $(RACE_SKIP),-skip '$(RACE_SKIP)') $$($(GO) list $(PKGS) | grep -vx dfs/internal/compat)
 	cd tools && $(GO) test ./packages ./wrap
 
 compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/master"
+	"dfs/master/backup"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -227,7 +229,10 @@ func TestSalvageOfAFollower(t *testing.T) {
 			if lacks, err := master.Salvage(ctx, cl.masterDir(last), t.TempDir(), "test", &text); lacks != nil || err != nil {
 				t.Fatalf("without its %s: %v, %v", lose, lacks, err)
 			}
-			if !bytes.Contains(text.Bytes(), []byte("last")) {
+			file, err := backup.Open(bytes.NewReader(text.Bytes()), int64(text.Len()))
+			check(t, err)
+			state, err := io.ReadAll(file.State())
+			if check(t, err); !bytes.Contains(state, []byte("last")) {
 				t.Errorf("without its %s: the last name is not in the backup", lose)
 			}
 			check(t, os.WriteFile(filepath.Join(cl.cfg.Dir, "backup"), text.Bytes(), 0o600))

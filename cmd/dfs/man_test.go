@@ -74,7 +74,7 @@ func TestManual(t *testing.T) {
 			line = strings.TrimRight(line, "\n")
 			switch {
 			case line == "", passed.MatchString(line), c.HasSubCommands() && strings.HasPrefix(line, "  ") && !strings.Contains(line, " --"):
-			case strings.HasPrefix(strings.TrimSpace(line), "--") && regexp.MustCompile(`\] \(DFS_[A-Z_]+\)$`).MatchString(line): // a key
+			case strings.HasPrefix(strings.TrimSpace(line), "--") && regexp.MustCompile(`\] \(DFS_[A-Z0-9_]+\)$`).MatchString(line): // a key
 			case len(c.Aliases) > 0 && strings.HasPrefix(line, "  "+c.Name()+", "):
 			case words[0] == "mount" && strings.HasPrefix(line, "Options of -o"):
 			case words[0] == "mount" && strings.HasPrefix(line, "  ") && !strings.Contains(line, "  -"):

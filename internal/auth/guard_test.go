@@ -177,6 +177,8 @@ const table = `dfs.v1.Members Join           admin chunkserver client expired fo
 dfs.v1.Members Renew          admin chunkserver client expired foreign master monitor unknown
 dfs.v1.Master  Accessed       admin client
 dfs.v1.Master  AddChunk       admin client
+dfs.v1.Master  AdoptChunks    admin client
+dfs.v1.Master  AllowSnapshots admin
 dfs.v1.Master  AwaitLock      admin client
 dfs.v1.Master  Backup         admin
 dfs.v1.Master  Batch          admin client
@@ -188,6 +190,9 @@ dfs.v1.Master  CloseSession   admin client
 dfs.v1.Master  ClusterReport  admin client monitor
 dfs.v1.Master  CommitLength   admin client
 dfs.v1.Master  Create         admin client
+dfs.v1.Master  CreateSnapshot admin client
+dfs.v1.Master  DeleteSnapshot admin client
+dfs.v1.Master  DiffSnapshots  admin client
 dfs.v1.Master  DrainServer    admin
 dfs.v1.Master  Expel          admin
 dfs.v1.Master  ForgetServer   admin
@@ -205,6 +210,8 @@ dfs.v1.Master  ListMasters    admin client monitor
 dfs.v1.Master  ListMembers    admin
 dfs.v1.Master  ListQuotas     admin
 dfs.v1.Master  ListSettings   admin
+dfs.v1.Master  ListSnapshotDirs admin client
+dfs.v1.Master  ListSnapshots  admin client
 dfs.v1.Master  ListTokens     admin
 dfs.v1.Master  ListXattr      admin client
 dfs.v1.Master  Lock           admin client
@@ -219,9 +226,11 @@ dfs.v1.Master  RemoveKey      admin client
 dfs.v1.Master  RemoveMaster   admin
 dfs.v1.Master  RemoveXattr    admin client
 dfs.v1.Master  Rename         admin client
+dfs.v1.Master  RenameSnapshot admin client
 dfs.v1.Master  ReportFailure  admin chunkserver client
 dfs.v1.Master  Revert         admin
 dfs.v1.Master  RevokeToken    admin
+dfs.v1.Master  ScheduleSnapshots admin
 dfs.v1.Master  SetAttr        admin client
 dfs.v1.Master  SetQuota       admin
 dfs.v1.Master  SetSettings    admin
@@ -249,7 +258,7 @@ dfs.v1.Chunk   Read           admin chunkserver client
 dfs.v1.Chunk   ReadPlan       admin client
 dfs.v1.Chunk   Stat           admin chunkserver client master
 dfs.v1.Chunk   StatReplicas   master
-dfs.v1.Chunk   Sync           admin client
+dfs.v1.Chunk   Sync           admin client master
 dfs.v1.Chunk   Write          admin client
 `
 
