@@ -21,6 +21,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -74,6 +75,7 @@ func newCellSet() cellSet {
 }
 
 func TestSimulation(t *testing.T) {
+	suite.Long(t)
 	first, n := uint64(1), 1 // make sim runs many more
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
 		v, err := strconv.Atoi(s)
