@@ -39,7 +39,7 @@ type syncJob struct {
 	goal     record  // of a complete copy; zero for any other source
 	recorded record  // what the destination has
 	mirrors  bool    // an incremental run has found that the destination is a copy of the same directory
-	trusted  bool    // the record vouches for the files whose size and time are equal
+	trusted  bool    // by the record, files with equal size and time are the same
 	changes  *change // of the root; nil unless the run follows a diff
 	renames  []*move
 	root     destEntry

@@ -494,7 +494,7 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
-	if c.moves || c.durable { // the source is about to be removed, or a record will vouch for the copy
+	if c.moves || c.durable { // the source is about to be removed, or the copy will be recorded as complete
 		if err := w.Sync(); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
