@@ -21,6 +21,8 @@ func (l libraryLogger) log(level hclog.Level, msg string, args []any) {
 		"pre-vote campaign failed, waiting for election timeout",
 		"rejecting pre-vote request since we have a leader",
 		"rejecting pre-vote request since node is not in configuration",
+		"failed to appendEntries to", // the transport gives up only when this node no longer leads
+		"failed to heartbeat to",
 		"failed to decode incoming command": // the transport has logged why it ended the connection
 		level = hclog.Debug
 	}

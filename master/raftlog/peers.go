@@ -79,7 +79,7 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 			}
 			return nil
 		}
-		if !failed {
+		if !failed && o.leads(id, args.Term) {
 			o.logger.Warn("cannot reach another master", "master", id, "addr", target, "error", err)
 		}
 		select {

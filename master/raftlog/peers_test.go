@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/bubble"
@@ -68,6 +69,31 @@ func TestReturningFollowerIsContactedAtOnce(t *testing.T) {
 		g.reaches(away, last)
 		if took := time.Since(began); took > 200*time.Millisecond {
 			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// TestDeposedLeaderIsQuiet lets a leader's last messages time out after it has stepped down. It
+// must not log them: the master already says that it waits for a quorum.
+func TestDeposedLeaderIsQuiet(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		var mu sync.Mutex
+		g := newGroup(t, func(c *Config) {
+			if c.ID == "a" {
+				c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log, Mutex: &mu})
+			}
+		})
+		defer g.close()
+		propose(t, g.nodes["a"], "before")
+		release := g.network.hold("a")
+		defer release()
+		time.Sleep(time.Minute)
+		mu.Lock()
+		defer mu.Unlock()
+		_, after, ok := strings.Cut(log.String(), "stepping down")
+		if !ok || strings.Contains(after, "cannot reach") || strings.Contains(after, "[ERROR]") {
+			t.Errorf("the leader has logged:\n%s", &log)
 		}
 	})
 }
