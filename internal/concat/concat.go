@@ -39,8 +39,9 @@ type source struct {
 }
 
 // Files appends the sources to the target, in order, and removes them. All must be different
-// regular files. After any error but Unfinished, the files have their former contents. A lock of
-// another program on the target gives client.ErrWouldBlock.
+// regular files, and no other client may have the target open for writing. After any error but
+// Unfinished, the files have their former contents. A lock of another program on the target gives
+// client.ErrWouldBlock.
 func Files(ctx context.Context, c *client.Client, target string, paths []string) error {
 	sources, err := lookUp(ctx, c, target, paths)
 	if err != nil {
@@ -54,6 +55,12 @@ func Files(ctx context.Context, c *client.Client, target string, paths []string)
 	f := lock.File().WithContext(held)
 	if slices.ContainsFunc(sources, func(s source) bool { return s.info.Attr.Inode == f.Inode() }) {
 		return BadOperand(target + " has been replaced by one of the sources")
+	}
+	// A writer that takes no lock would lose what it appends during the copy.
+	if _, otherWriters, err := c.Inodes().GetAttrShared(held, f.Inode()); err != nil {
+		return err
+	} else if otherWriters {
+		return BadOperand("another client may have " + target + " open for writing; try again when it has closed the file")
 	}
 	before, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
