@@ -26,7 +26,9 @@ func (b Bucket) Delete(ctx context.Context, key string, c Conditions) error {
 			return retryable(briefly(ctx, func(ctx context.Context) error { return b.FS.Unlink(ctx, e.path) }))
 		}
 		var batch client.Batch
-		batch.If(e.unchanged())
+		if err := e.addUnchanged(&batch); err != nil {
+			return err
+		}
 		if isDirKey(key) && !e.empty { // The keys below it stay.
 			batch.Setxattr(e.path, recordAttr, (&record{implicit: true}).encode())
 		} else {

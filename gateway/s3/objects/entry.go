@@ -102,12 +102,17 @@ func (s *Store) readRecord(ctx context.Context, path string, info *client.FileIn
 	return value, err
 }
 
-// unchanged returns the condition that the entry is still as it was.
-func (e *entry) unchanged() client.Condition {
-	if e.info == nil {
-		return client.Absent(e.path)
+// addUnchanged adds the condition that the entry is still as it was to a batch.
+func (e *entry) addUnchanged(batch *client.Batch) error {
+	switch {
+	case e.info == nil:
+		batch.If(client.Absent(e.path))
+	case client.InSnapshot(e.info.Attr.Inode): // Commit would return the same error as for a file that is being written.
+		return &fs.PathError{Op: "change", Path: e.path, Err: client.ErrReadOnly}
+	default:
+		batch.If(client.Unchanged(e.path, e.info))
 	}
-	return client.Unchanged(e.path, e.info)
+	return nil
 }
 
 // mayWrite applies the master's check for writing to an inode.

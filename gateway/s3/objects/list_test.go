@@ -104,8 +104,17 @@ func TestSnapshotAsBucket(t *testing.T) {
 			g.Fatalf("%+v, %v; want the ETag %s", l, err, before.ETag)
 		}
 		g.wantContent("key", []byte("key"))
-		if err := g.tryPut("new", "text"); !errors.Is(err, client.ErrReadOnly) {
-			g.Errorf("PUT: %v", err)
+		same := Conditions{ETags: []string{before.ETag}}
+		_, replaceErr := g.b.Put(g.ctx, "key", bodyOf(nil), Metadata{}, same)
+		_, tagErr := g.b.Update(g.ctx, "key", Conditions{}, func(*Object) (Metadata, error) { return Metadata{}, nil })
+		_, uploadErr := g.b.CreateUpload(g.ctx, "new", Metadata{}, "", "")
+		for change, err := range map[string]error{
+			"PUT": g.tryPut("new", "text"), "conditional PUT": replaceErr, "tags": tagErr, "upload": uploadErr,
+			"DELETE": g.b.Delete(g.ctx, "key", Conditions{}), "conditional DELETE": g.b.Delete(g.ctx, "key", same),
+		} {
+			if !errors.Is(err, client.ErrReadOnly) {
+				g.Errorf("%s: %v", change, err)
+			}
 		}
 	})
 }

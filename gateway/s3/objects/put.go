@@ -186,7 +186,9 @@ func (b Bucket) tryPublish(ctx context.Context, d *draft) error {
 		return err
 	}
 	if d.conditions.any() {
-		batch.If(to.unchanged())
+		if err := to.addUnchanged(&batch); err != nil {
+			return err
+		}
 	}
 	now := b.now()
 	d.record.mtime = now.UnixNano()
@@ -270,7 +272,9 @@ func (b Bucket) Update(ctx context.Context, key string, c Conditions, change fun
 		}
 		o.record.Metadata = o.Metadata
 		var batch client.Batch
-		batch.If(e.unchanged())
+		if err := e.addUnchanged(&batch); err != nil {
+			return err
+		}
 		batch.Setxattr(e.path, recordAttr, o.record.encode())
 		return retryable(b.commit(ctx, &batch))
 	})
