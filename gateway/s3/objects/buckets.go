@@ -103,7 +103,11 @@ func (b Bucket) Remove(ctx context.Context) error {
 	switch {
 	case err != nil:
 	case info.IsDir():
-		err = b.clear(ctx, b.dir, true)
+		// The master checks permissions before emptiness, so a user who may not remove the bucket
+		// loses no uploads.
+		if err = b.rmdir(ctx, b.dir); errors.Is(err, client.ErrNotEmpty) {
+			err = b.clear(ctx, b.dir, true)
+		}
 	default:
 		err = briefly(ctx, func(ctx context.Context) error { return b.FS.Unlink(ctx, b.dir) })
 	}
@@ -122,7 +126,7 @@ func (b Bucket) clear(ctx context.Context, dir string, remove bool) error {
 	err := b.eachEntry(ctx, dir, "", func(e client.XattrInfo) (bool, error) {
 		entry := dir + "/" + e.Name()
 		switch {
-		case e.IsDir() && strings.HasPrefix(e.Name(), reservedPrefix):
+		case e.IsDir() && isUploadsDir(e.Name()):
 			if !remove {
 				return true, nil
 			}
@@ -135,7 +139,7 @@ func (b Bucket) clear(ctx context.Context, dir string, remove bool) error {
 	if err != nil || !remove {
 		return err
 	}
-	return briefly(ctx, func(ctx context.Context) error { return b.FS.Rmdir(ctx, dir) })
+	return b.rmdir(ctx, dir)
 }
 
 // BucketInfo describes a bucket.

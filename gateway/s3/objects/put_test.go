@@ -62,6 +62,38 @@ func TestKeysAndDirectories(t *testing.T) {
 	})
 }
 
+func TestRefusedBucketRemovalRemovesNothing(t *testing.T) {
+	withRig(t, func(g *rig) {
+		u := g.upload("key")
+		p := g.part(u, 1, []byte("text"))
+		g.must(g.root.Chmod(g.ctx, "/s3", 0o755))
+		if err := g.b.Remove(g.ctx); !errors.Is(err, client.ErrPermission) {
+			g.Errorf("without access to the directory of the buckets: %v", err)
+		}
+		g.must(g.complete(u, p))
+	})
+}
+
+// Listings hide every name with the reserved prefix, but not all of them hold uploads.
+func TestBucketRemovalKeepsOtherHiddenNames(t *testing.T) {
+	withRig(t, func(g *rig) {
+		const saved = reservedPrefix + "-1000.saved"
+		g.must(g.b.FS.Mkdir(g.ctx, dir+"/"+saved, 0o755))
+		g.must(g.b.FS.WriteFile(g.ctx, dir+"/"+saved+"/file", []byte("text"), 0o644))
+		g.wantCode("removal", g.b.Remove(g.ctx), s3err.BucketNotEmpty)
+		g.wantNames(dir+"/"+saved, "file")
+	})
+}
+
+// A directory that gets a quota, an ACL or another mode must not lose them with its last object.
+func TestPutMakesADirectoryPermanent(t *testing.T) {
+	withRig(t, func(g *rig) {
+		g.put("team/file", "team/")
+		g.must(g.b.Delete(g.ctx, "team/file", Conditions{}))
+		g.wantNames(dir, "team")
+	})
+}
+
 func TestLongestKey(t *testing.T) {
 	suite.Long(t)
 	withRig(t, func(g *rig) {

@@ -66,6 +66,10 @@ func closeFile(ctx context.Context, f *client.File) {
 	}
 }
 
+func (s *Store) rmdir(ctx context.Context, path string) error {
+	return briefly(ctx, func(ctx context.Context) error { return s.FS.Rmdir(ctx, path) })
+}
+
 // readDir returns a page of a directory, with the records of its entries.
 func (s *Store) readDir(ctx context.Context, path, after string, limit int) (client.XattrPage, error) {
 	ctx, cancel := frontend.WithMasterTimeout(ctx)

@@ -55,6 +55,13 @@ func (b Bucket) uploadsDir(home string) string {
 	return b.path(fmt.Sprintf("%s%s-%d", home, reservedPrefix, b.caller().UID))
 }
 
+// isUploadsDir reports whether a name is that of some user's uploads directory.
+func isUploadsDir(name string) bool {
+	uid, reserved := strings.CutPrefix(name, reservedPrefix+"-")
+	_, notNumber := strconv.ParseUint(uid, 10, 32)
+	return reserved && notNumber == nil
+}
+
 func (u *Upload) path(name string) string { return path.Join(u.b.uploadsDir(u.home), u.ID, name) }
 
 // newUploadID returns an id that sorts by time, and ends with the depth of the upload's home.
