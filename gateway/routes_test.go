@@ -36,6 +36,8 @@ func TestWithCertificates(t *testing.T) {
 		"behind a proxy":        testProxy,
 		"a new certificate":     testNewCertificate,
 		"many slow connections": testSlowConnections,
+		"a stored web page":     testStoredPage,
+		"scopes of signatures":  testS3Scopes,
 	} {
 		t.Run(name, func(t *testing.T) { test(r.in(t)) })
 	}

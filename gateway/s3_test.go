@@ -45,7 +45,7 @@ func presignedV2(p client.Proof) with {
 
 // wantS3 makes a request to the S3 endpoint, and checks its error code or else its body. A PUT
 // sends "new".
-func (r *rig) wantS3(want, line string, changes ...with) {
+func (r *rig) wantS3(want, line string, changes ...with) answer {
 	r.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	a := r.ask(method, path, append([]with{func(q *http.Request) {
@@ -57,6 +57,7 @@ func (r *rig) wantS3(want, line string, changes ...with) {
 	if _ = xml.Unmarshal([]byte(a.text), &failure); failure.Code != want {
 		r.Errorf("%s: %d %.400s, want %q", line, a.StatusCode, a.text, want)
 	}
+	return a
 }
 
 func TestS3Keys(t *testing.T) {
@@ -131,6 +132,47 @@ func TestS3Keys(t *testing.T) {
 				t.Errorf("the access log is\n%s", lines)
 			}
 		})
+	}
+}
+
+// testStoredPage plays a signed-in browser that opens an object. The browser
+// sends the cookie to both ports, because they are on one host.
+func testStoredPage(r *rig) {
+	cfg := r.g.cfg
+	cfg.S3 = S3{Listen: "127.0.0.1:0"}
+	r.serve(cfg)
+	r.must(r.admin.MkdirAll(r.Context(), "/s3/site", 0o755))
+	r.must(r.admin.Chmod(r.Context(), "/s3/site", 0o777))
+	key := r.key(r.on("page", auth.AllButRoot(), ann), client.KeyOptions{})
+	signIn := cookie(r.signIn(keyForm(key)))
+	r.wantS3("", "PUT /site/page", header("Content-Type", "text/html"), signed(key))
+
+	h := r.wantS3("new", "GET /site/page", presigned(key, time.Now()), signIn).Header
+	if h.Get("Content-Type") != "text/html" || h.Get("Content-Security-Policy") != "sandbox" || h.Get("X-Content-Type-Options") != "nosniff" {
+		r.Errorf("the page may run scripts or send forms: %v", h)
+	}
+	r.wantS3("AccessDenied", "GET /site/page", signIn)
+	r.wantS3("AccessDenied", "PUT /site/other", signIn)
+
+	// The web UI refuses the page's requests even if the browser ignores the sandbox.
+	tryEveryRoute(r, []requester{
+		{"the web UI", []with{signIn, header("Sec-Fetch-Site", "same-origin")}, []audience{signedIn}},
+		{"a page in the sandbox", []with{signIn, header("Sec-Fetch-Site", "cross-site"), header("Origin", "null")}, nil},
+		{"a page outside it", []with{signIn, header("Sec-Fetch-Site", "same-site"), header("Origin", r.g.S3URL())}, nil},
+	})
+}
+
+// A signing key is itself a signature, made with the key of the scope without its last part. The
+// master must not accept it as one, and return that wider key.
+func testS3Scopes(r *rig) {
+	key := r.key(r.on("scopes", auth.AllButRoot(), ann), client.KeyOptions{})
+	for scope, valid := range map[string]bool{
+		"20260131/here/s3/aws4_request": true, "20260131/here/s3": false, "20260131": false, "20260131/here/iam/aws4_request": false,
+	} {
+		s := client.Signature{ID: key.ID, Scope: scope, StringToSign: "text", Value: awssig.V4(awssig.SigningKey(key.Secret, scope), "text")}
+		if verdict, err := r.g.cfg.Cluster.Gateway().CheckSignature(r.Context(), s); err != nil || (verdict.SigningKey != nil) != valid {
+			r.Errorf("%s: refusal %q, %v", scope, verdict.Refusal, err)
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
+	"strings"
 
 	"dfs/internal/awssig"
 	"dfs/master/pki"
@@ -18,6 +19,9 @@ import (
 func (s *Service) CheckSignature(ctx context.Context, r *dfsv1.CheckSignatureRequest) (*dfsv1.CheckSignatureReply, error) {
 	if err := CheckGateway(ctx); err != nil {
 		return nil, err
+	}
+	if r.GetScope() != "" && !isS3Scope(r.GetScope()) {
+		return &dfsv1.CheckSignatureReply{Refusal: "the scope must have the form DATE/REGION/s3/aws4_request"}, nil
 	}
 	v, err := s.Read(ctx, 0)
 	if err != nil {
@@ -56,6 +60,12 @@ func (s *Service) CheckSignature(ctx context.Context, r *dfsv1.CheckSignatureReq
 		return &dfsv1.CheckSignatureReply{Refusal: refusal}, err
 	}
 	return &dfsv1.CheckSignatureReply{Key: s.infoAt(pki.PeerUsers(ctx), k), SigningKey: signingKey}, nil
+}
+
+// isS3Scope reports whether a scope is complete. Each part of a scope is signed with the key of the
+// parts before it, so a gateway could otherwise trade a signing key for that of a shorter scope.
+func isS3Scope(scope string) bool {
+	return strings.Count(scope, "/") == 3 && strings.HasSuffix(scope, "/s3/aws4_request")
 }
 
 func isSecretOf(record *dfsv1.KeyRecord, secret string) bool {
