@@ -94,6 +94,15 @@ func TestRouting(t *testing.T) {
 	}
 }
 
+func TestAccessLogNamesTheSourceOfACopy(t *testing.T) {
+	for header, want := range map[string]string{"/b/a%20b?versionId=null": "/s3/b/a b", "b/why?.txt": "/s3/b/why?.txt"} {
+		q, _ := parsed("PUT /b/k", "", copySource, header)
+		if _, source, dst := q.Describe(); source != want || dst != "/s3/b/k" {
+			t.Errorf("%s: from %q to %q", header, source, dst)
+		}
+	}
+}
+
 func TestXMLBodiesAreBounded(t *testing.T) {
 	for body, want := range map[string]s3err.Code{
 		"\ufeff" + xml.Header + `<A xmlns="x"><B>` + strings.Repeat("a=", 500) + "</B></A>\n": "",

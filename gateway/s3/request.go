@@ -86,7 +86,7 @@ func (q *Request) Describe() (op, path, dst string) {
 	case q.op == nil:
 		return "s3:unknown", path, ""
 	case q.op.copies:
-		source, _, _ := strings.Cut(q.r.Header.Get(copySource), "?")
+		source, _, _ := strings.Cut(q.r.Header.Get(copySource), "?versionId=")
 		source, _ = url.PathUnescape(source)
 		return "s3:" + q.op.name, root + strings.TrimPrefix(source, "/"), path
 	}
