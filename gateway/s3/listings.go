@@ -51,8 +51,9 @@ type listing struct {
 	IsTruncated    bool
 	CommonPrefixes []struct{ Prefix string }
 
-	query objects.Query
-	err   error // of the first key that cannot be returned
+	query  objects.Query
+	marker string // the start of the page as the request has named it, encoded
+	err    error  // of the first key that cannot be returned
 }
 
 // newListing reads the common parameters. limit and after name those of the page's size and start.
@@ -61,7 +62,7 @@ func (q *Request) newListing(limit, after string) (l listing, err error) {
 	if l.EncodingType = strings.ToLower(q.query.Get("encoding-type")); l.EncodingType != "" && l.EncodingType != "url" {
 		return l, s3err.New(s3err.InvalidArgument, "The only encoding-type is url.")
 	}
-	l.Prefix, l.Delimiter = l.encode(l.query.Prefix), l.encode(l.query.Delimiter)
+	l.Prefix, l.Delimiter, l.marker = l.encode(l.query.Prefix), l.encode(l.query.Delimiter), l.encode(l.query.After)
 	l.query.Limit, err = q.limit(limit, maxPage)
 	return l, err
 }
@@ -118,13 +119,17 @@ func (q *Request) list(b objects.Bucket, l *listing, withOwners bool) (entries [
 	return entries, page.Next, l.err
 }
 
-func (q *Request) listObjects(b objects.Bucket) error {
-	l, err := q.newListing("max-keys", "marker")
-	if err != nil {
-		return err
+// listFromMarker reads the page of objects, with their owners, that follows the key in the
+// parameter marker. next is encoded.
+func (q *Request) listFromMarker(b objects.Bucket, marker string) (l listing, entries []listedObject, next string, err error) {
+	if l, err = q.newListing("max-keys", marker); err == nil {
+		entries, next, err = q.list(b, &l, true)
 	}
-	marker := l.encode(l.query.After)
-	entries, next, err := q.list(b, &l, true)
+	return l, entries, l.encode(next), err
+}
+
+func (q *Request) listObjects(b objects.Bucket) error {
+	l, entries, next, err := q.listFromMarker(b, "marker")
 	if err != nil {
 		return err
 	}
@@ -136,7 +141,7 @@ func (q *Request) listObjects(b objects.Bucket) error {
 		MaxKeys    int
 		listing
 		Contents []listedObject
-	}{elementName("ListBucketResult"), q.bucket, marker, l.encode(next), l.query.Limit, l, entries})
+	}{elementName("ListBucketResult"), q.bucket, l.marker, next, l.query.Limit, l, entries})
 }
 
 // listObjectsV2 uses the escaped last key as the continuation token, so any gateway can continue.
@@ -145,7 +150,7 @@ func (q *Request) listObjectsV2(b objects.Bucket) error {
 	if err != nil {
 		return err
 	}
-	token, startAfter := q.query.Get("continuation-token"), l.encode(l.query.After)
+	token := q.query.Get("continuation-token")
 	last, err := url.PathUnescape(token)
 	switch {
 	case q.query.Get("list-type") != "2":
@@ -167,17 +172,12 @@ func (q *Request) listObjectsV2(b objects.Bucket) error {
 		KeyCount, MaxKeys     int
 		listing
 		Contents []listedObject
-	}{elementName("ListBucketResult"), q.bucket, startAfter, token, escapeKey(next), len(entries) + len(l.CommonPrefixes), l.query.Limit, l, entries})
+	}{elementName("ListBucketResult"), q.bucket, l.marker, token, escapeKey(next), len(entries) + len(l.CommonPrefixes), l.query.Limit, l, entries})
 }
 
 // listObjectVersions returns each object as its only version.
 func (q *Request) listObjectVersions(b objects.Bucket) error {
-	l, err := q.newListing("max-keys", "key-marker")
-	if err != nil {
-		return err
-	}
-	marker := l.encode(l.query.After)
-	entries, next, err := q.list(b, &l, true)
+	l, entries, next, err := q.listFromMarker(b, "key-marker")
 	if err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func (q *Request) listObjectVersions(b objects.Bucket) error {
 		MaxKeys             int
 		listing
 		Version []listedObject
-	}{elementName("ListVersionsResult"), q.bucket, marker, q.query.Get("version-id-marker"), l.encode(next), nextVersion, l.query.Limit, l, entries})
+	}{elementName("ListVersionsResult"), q.bucket, l.marker, q.query.Get("version-id-marker"), next, nextVersion, l.query.Limit, l, entries})
 }
 
 func (q *Request) listMultipartUploads(b objects.Bucket) error {
@@ -205,7 +205,7 @@ func (q *Request) listMultipartUploads(b objects.Bucket) error {
 	if err != nil {
 		return err
 	}
-	marker, idMarker := l.encode(l.query.After), q.query.Get("upload-id-marker")
+	idMarker := q.query.Get("upload-id-marker")
 	page, err := b.Uploads(q.r.Context(), l.query, idMarker)
 	type upload struct {
 		Key       string
@@ -231,5 +231,5 @@ func (q *Request) listMultipartUploads(b objects.Bucket) error {
 		MaxUploads         int
 		listing
 		Upload []upload
-	}{elementName("ListMultipartUploadsResult"), q.bucket, marker, idMarker, l.encode(page.NextKey), page.NextID, l.query.Limit, l, uploads})
+	}{elementName("ListMultipartUploadsResult"), q.bucket, l.marker, idMarker, l.encode(page.NextKey), page.NextID, l.query.Limit, l, uploads})
 }

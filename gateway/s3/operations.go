@@ -124,7 +124,7 @@ func (q *Request) checkSupported() error {
 	if q.bucket == "" && q.key != "" {
 		return s3err.New(s3err.InvalidBucketName, "The name of the bucket is empty.")
 	}
-	if q.op == nil || q.op.serve == nil {
+	if q.op == nil {
 		return q.noOperation()
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.r.Header)) {
