@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dfs/client/masters"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -288,7 +289,7 @@ func (c *Client) Rmdir(ctx context.Context, path string) error {
 func (c *Client) RemoveAll(ctx context.Context, path string) error {
 	parent, name, err := parentRef(ctx, path)
 	if err == nil {
-		err = removal{c, make(chan struct{}, removalsAtOnce)}.tree(ctx, parent, name)
+		err = removal{c, make(async.Slots, removalsAtOnce)}.tree(ctx, parent, name)
 	}
 	return pathErr("removeall", path, err)
 }
@@ -296,10 +297,10 @@ func (c *Client) RemoveAll(ctx context.Context, path string) error {
 // removalsAtOnce bounds the parts of a tree that are removed concurrently.
 const removalsAtOnce = 16
 
-// removal is one call of RemoveAll. slots is the semaphore for its concurrent workers.
+// removal is one call of RemoveAll.
 type removal struct {
 	c     *Client
-	slots chan struct{}
+	slots async.Slots
 }
 
 // tree removes a name and everything below it, in one step if the leader can check all permissions
@@ -370,16 +371,8 @@ func (r removal) entries(ctx context.Context, dir *dfsv1.Ref, dirs bool) (some b
 				}
 				return nil
 			}
-			select {
-			case r.slots <- struct{}{}:
-				g.Go(func() error {
-					defer func() { <-r.slots }()
-					return one()
-				})
-			default:
-				if err := one(); err != nil {
-					return some, err
-				}
+			if err := r.slots.Run(g.Go, one); err != nil {
+				return some, err
 			}
 		}
 		if p.last {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -60,7 +61,7 @@ type RestoreTotals struct {
 // is ErrExist if dst exists and either path is not a directory. The totals are valid even after an
 // error.
 func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
-	r := &restore{c: c, o: o, slots: make(chan struct{}, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
+	r := &restore{c: c, o: o, slots: make(async.Slots, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
 	err := r.run(ctx, src, dst)
 	return r.totals, err
 }
@@ -82,11 +83,11 @@ func (c *Client) Undelete(ctx context.Context, name string, at time.Time, o Rest
 // restoresAtOnce bounds the entries that are restored concurrently.
 const restoresAtOnce = 16
 
-// restore is one call of Restore. slots is the semaphore for its concurrent workers.
+// restore is one call of Restore.
 type restore struct {
 	c     *Client
 	o     RestoreOptions
-	slots chan struct{}
+	slots async.Slots
 
 	mu      sync.Mutex // guards the fields below, and serialises the functions of o
 	totals  RestoreTotals
@@ -297,16 +298,8 @@ func (r *restore) entries(ctx context.Context, from *Attr, dir *dfsv1.Ref, name 
 		one := func() error {
 			return r.tolerate(ctx, r.entry(ctx, &e.Attr, place{dir, []byte(e.name), path.Join(name, e.name)}, false))
 		}
-		select {
-		case r.slots <- struct{}{}:
-			g.Go(func() error {
-				defer func() { <-r.slots }()
-				return one()
-			})
-		default:
-			if failed = one(); failed != nil {
-				return fs.SkipAll
-			}
+		if failed = r.slots.Run(g.Go, one); failed != nil {
+			return fs.SkipAll
 		}
 		return nil
 	})

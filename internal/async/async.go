@@ -1,5 +1,5 @@
-// Package async has the primitives of background loops: waits that a context can end, and a wake-up
-// that never blocks.
+// Package async has the primitives of background loops: waits that a context can end, a wake-up
+// that never blocks, and a bound on the goroutines of a walk.
 package async
 
 import (

@@ -16,6 +16,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -49,7 +50,7 @@ type syncJob struct {
 	// Each side's root and the directories above it. A mount can lead the walk of one side there.
 	aroundSrc, aroundDst map[fileID]bool
 
-	walkers   chan struct{}           // semaphore for the goroutines that walk subdirectories
+	walkers   async.Slots             // for the goroutines that walk subdirectories; nil in a plan
 	abort     context.CancelCauseFunc // ends the run after a fatal error
 	firstCopy func()                  // starts the survey for the progress bar
 	totals    syncTotals
@@ -66,7 +67,9 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	c.force = true // -f means something else here
-	s.copyJob, s.walkers = c, make(chan struct{}, 2*cap(c.large))
+	if s.copyJob = c; !s.plan {
+		s.walkers = make(async.Slots, 2*cap(c.large))
+	}
 	work, s.abort = context.WithCancelCause(work)
 	defer s.abort(nil)
 	src, dst, closeDst, err := s.operands(work, args[0], args[1])

@@ -82,18 +82,8 @@ func (s *syncJob) start(ctx context.Context, dir *syncedDir, one func() error) {
 
 // descend is like start for a subdirectory. If all walkers are busy, the caller does the work.
 func (s *syncJob) descend(ctx context.Context, dir *syncedDir, walk func() error) {
-	if !s.plan {
-		select {
-		case s.walkers <- struct{}{}:
-			dir.pending.Go(func() {
-				defer func() { <-s.walkers }()
-				s.fail(ctx, walk())
-			})
-			return
-		default:
-		}
-	}
-	s.fail(ctx, walk())
+	start := func(walk func() error) { dir.pending.Go(func() { s.fail(ctx, walk()) }) }
+	s.fail(ctx, s.walkers.Run(start, walk))
 }
 
 // fail reports and counts a failure. A fatal one ends the run.
