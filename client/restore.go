@@ -133,13 +133,16 @@ func (r *restore) run(ctx context.Context, src, dst string) error {
 	if err != nil {
 		return pathErr("restore", src, stripPath(err))
 	}
-	dir, snapshot, rest, ok := SplitSnapshotPath(src)
+	in, ok, err := r.c.LocateSnapshot(ctx, src)
+	if err != nil {
+		return pathErr("restore", src, stripPath(err))
+	}
 	if !InSnapshot(from.Attr.Inode) || r.c.masters.Snapshots.IsList(from.Attr.Inode) || !ok && dst == "" {
 		return pathErr("restore", src, dfserr.Errorf(dfserr.ErrInvalid, "the path is not in a snapshot: expected DIR/.snapshot/NAME/PATH"))
 	}
 	if dst == "" {
-		dst = path.Join(dir, rest)
-		if err := r.parents(ctx, path.Join(dir, SnapshotDirName, snapshot), dir, path.Dir(rest)); err != nil {
+		dst = in.Live()
+		if err := r.parents(ctx, path.Join(in.Dir, SnapshotDirName, in.Name), in.Dir, path.Dir(in.Rest)); err != nil {
 			return err
 		}
 	}

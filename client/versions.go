@@ -22,6 +22,31 @@ func SplitSnapshotPath(p string) (dir, name, rest string, ok bool) {
 	return cmp.Or(dir, "/"), name, rest, true
 }
 
+// SnapshotPath is a path of the form Dir/.snapshot/Name/Rest. Rest may be empty.
+type SnapshotPath struct{ Dir, Name, Rest string }
+
+// Live returns the same path in the live tree.
+func (p SnapshotPath) Live() string { return path.Join(p.Dir, p.Rest) }
+
+// LocateSnapshot is like SplitSnapshotPath, but asks the cluster, and passes over real entries that
+// are called .snapshot. ok is false if the path names no snapshot.
+func (c *Client) LocateSnapshot(ctx context.Context, p string) (_ SnapshotPath, ok bool, err error) {
+	names := strings.Split(path.Clean(p), "/")
+	for i := 1; i < len(names)-1; i++ {
+		if names[i] != SnapshotDirName {
+			continue
+		}
+		list := strings.Join(names[:i+1], "/")
+		switch info, err := c.Lstat(ctx, list); {
+		case err != nil:
+			return SnapshotPath{}, false, err
+		case c.masters.Snapshots.IsList(info.Attr.Inode):
+			return SnapshotPath{path.Dir(list), names[i+1], path.Join(names[i+2:]...)}, true, nil
+		}
+	}
+	return SnapshotPath{}, false, nil
+}
+
 // FileVersion is what a path led to in one snapshot.
 type FileVersion struct {
 	Snapshot Snapshot

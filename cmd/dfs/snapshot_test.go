@@ -151,3 +151,18 @@ func TestSnapshotsNeedPermission(t *testing.T) {
 	r.login, r.env.IDs.UID = machine, 1001
 	r.expectAll(typed{"snapshot create /d mine", 0, "Created"}, typed{"snapshot rm /d mine", 0, "Deleted"}, typed{"snapshot rename /d kept x", 1, "administrator"})
 }
+
+// A path below a real directory called .snapshot was restored to another place.
+func TestUndeleteBelowRealSnapshotDir(t *testing.T) {
+	r := newRig(t)
+	r.place("/nas/.snapshot/x/", "", recordedAt)
+	r.place("/nas/.snapshot/x/f", "text", recordedAt)
+	r.expectAll(
+		typed{"snapshot create /nas/.snapshot/x s", 0, "Created"},
+		typed{"rm /nas/.snapshot/x/f", 0, "Deleted"},
+		typed{"undelete /nas/.snapshot/x/f", 0, "Restored /nas/.snapshot/x/f from"},
+		typed{"cat /nas/.snapshot/x/f", 0, "text"},
+		typed{"sync --incremental /nas/.snapshot/x/.snapshot/s /copy", 0, "Copied 1 file"},
+		typed{"snapshot rm /nas/.snapshot/x/.snapshot/s", 0, "Deleted snapshot s under /nas/.snapshot/x"},
+	)
+}

@@ -57,11 +57,14 @@ func runRemove(ctx context.Context, sh *shell.Shell, args []string) error {
 // wildcards.
 func removeByPath(ctx context.Context, sh *shell.Shell, args []string) error {
 	return sh.EachOperand(ctx, args, false, nil, func(o shell.Operand) error {
-		live, name, rest, ok := client.SplitSnapshotPath(o.Path)
-		if !ok || rest != "" || !client.InSnapshot(o.Info.Inode) {
+		in, ok, err := sh.FS.LocateSnapshot(ctx, o.Path)
+		if err != nil {
+			return err
+		}
+		if !ok || in.Rest != "" || !client.InSnapshot(o.Info.Inode) {
 			return cli.Failuref(o.Shown, "is not a snapshot: expected DIR/%s/NAME", client.SnapshotDirName)
 		}
-		return remove(ctx, sh, shell.Operand{Shown: live, Path: live}, name)
+		return remove(ctx, sh, shell.Operand{Shown: in.Dir, Path: in.Dir}, in.Name)
 	})
 }
 

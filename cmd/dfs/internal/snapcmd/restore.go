@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path"
 	"time"
 
 	"dfs/client"
@@ -76,6 +75,14 @@ func undelete(ctx context.Context, sh *shell.Shell, o shell.Operand, at time.Tim
 
 // restore restores src as dst, or in its old place if dst is empty, and prints the totals.
 func restore(ctx context.Context, sh *shell.Shell, src, dst string) error {
+	shown := dst
+	if dst == "" {
+		in, _, err := sh.FS.LocateSnapshot(ctx, src)
+		if err != nil {
+			return cli.WithPath(src, err)
+		}
+		shown = in.Live()
+	}
 	failed := 0
 	totals, err := sh.FS.Restore(ctx, src, dst, client.RestoreOptions{
 		Replace: sh.Opts.On("f"),
@@ -94,9 +101,6 @@ func restore(ctx context.Context, sh *shell.Shell, src, dst string) error {
 	if err != nil {
 		return restoreError(src, err)
 	}
-	if dir, _, rest, _ := client.SplitSnapshotPath(src); dst == "" {
-		dst = path.Join(dir, rest)
-	}
 	if totals.Incomplete > 0 {
 		sh.Notify("%s: warning: only root can restore the owner, group, flags or some attributes of %s", sh.As, wording.Count(totals.Incomplete, "file"))
 	}
@@ -104,10 +108,10 @@ func restore(ctx context.Context, sh *shell.Shell, src, dst string) error {
 		sh.PrintJSON(object{
 			"files": totals.Files, "directories": totals.Directories, "kept": totals.Kept, "unchanged": totals.Unchanged, "failed": failed,
 			"incomplete": totals.Incomplete, "reused_bytes": totals.Adopted, "copied_bytes": totals.Copied,
-		}.withPath("path", dst).withPath("source", src))
+		}.withPath("path", shown).withPath("source", src))
 		return nil
 	}
-	sh.Printf("Restored %s from %s: %s\n", dst, src, summaryOf(totals, failed))
+	sh.Printf("Restored %s from %s: %s\n", shown, src, summaryOf(totals, failed))
 	return nil
 }
 

@@ -92,12 +92,12 @@ func (s *syncJob) findSnapshot(ctx context.Context, src source) (dir string, all
 	if !ok || !client.InSnapshot(remote.o.Info.Inode) {
 		return "", nil, -1, nil
 	}
-	dir, _, rest, ok := client.SplitSnapshotPath(remote.o.Path)
-	if !ok || rest != "" {
-		return "", nil, -1, nil
+	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.o.Path)
+	if !ok || in.Rest != "" {
+		return "", nil, -1, err
 	}
-	all, _, err = s.sh.FS.Snapshots(ctx, dir)
-	return dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.o.Info.Inode }), err
+	all, _, err = s.sh.FS.Snapshots(ctx, in.Dir)
+	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.o.Info.Inode }), err
 }
 
 // loadChanges fetches the diff from the snapshot that dst equals. If there is no such snapshot, it
