@@ -209,7 +209,7 @@ func (r *restore) parents(ctx context.Context, old, live, rel string) error {
 	r.awaitFreed(ctx, &from.Attr)
 	at, err := r.placeOf(ctx, name)
 	if err == nil {
-		_, err = r.mkdir(ctx, &from.Attr, at)
+		_, err = r.mkdir(ctx, &from.Attr, at, false)
 	}
 	return pathErr("restore", name, stripPath(err))
 }
@@ -232,13 +232,7 @@ func (r *restore) entry(ctx context.Context, from *Attr, at place, top bool) err
 	case live != nil && live.Mode.IsDir():
 		err = dfserr.ErrIsDir
 	case from.Mode.IsDir():
-		if live != nil {
-			err = r.c.removeName(ctx, at.dir, at.name, dfsv1.RemoveRequest_FILE)
-		}
-		if err == nil {
-			live, err = r.mkdir(ctx, from, at)
-		}
-		if err == nil {
+		if live, err = r.mkdir(ctx, from, at, live != nil); err == nil {
 			return r.fill(ctx, from, live, at.path, r.modeAndTimes)
 		}
 	default:
@@ -269,8 +263,8 @@ func (r *restore) keep(name string) {
 
 // mkdir creates a directory with all attributes at once, so that it has them even if the restore is
 // interrupted. Only the owner's permissions are wider, so that the owner can fill it.
-func (r *restore) mkdir(ctx context.Context, from *Attr, at place) (*Attr, error) {
-	made, err := r.create(ctx, at, &dfsv1.CreateRequest{Mode: namespace.TypeDir | 0o700})
+func (r *restore) mkdir(ctx context.Context, from *Attr, at place, replace bool) (*Attr, error) {
+	made, err := r.create(ctx, at, replace, &dfsv1.CreateRequest{Mode: namespace.TypeDir | 0o700})
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"io/fs"
@@ -148,12 +149,7 @@ func (r *restore) adopt(ctx context.Context, src, dst *File, a *dfsv1.Attr) (ado
 
 // special creates a symbolic link, a fifo, a socket or a device.
 func (r *restore) special(ctx context.Context, from *Attr, at place, replace bool) (*Attr, error) {
-	if replace {
-		if err := r.c.removeName(ctx, at.dir, at.name, dfsv1.RemoveRequest_FILE); err != nil {
-			return nil, err
-		}
-	}
-	made, err := r.create(ctx, at, &dfsv1.CreateRequest{
+	made, err := r.create(ctx, at, replace, &dfsv1.CreateRequest{
 		Mode: namespace.StatMode(from.Mode.Type() | from.Mode.Perm()), Rdev: from.Rdev, SymlinkTarget: []byte(from.Target),
 	})
 	if err != nil {
@@ -162,10 +158,31 @@ func (r *restore) special(ctx context.Context, from *Attr, at place, replace boo
 	return r.attributes(ctx, from, made)
 }
 
-// create completes and sends a request that creates an inode under a free name.
-func (r *restore) create(ctx context.Context, at place, req *dfsv1.CreateRequest) (*Attr, error) {
-	req.Parent, req.Name, req.Exclusive = at.dir, at.name, true
-	return changeInode(ctx, r.c, dfsv1.MasterClient.Create, req, &req.Header)
+// discardTime bounds the removal of a temporary name, which runs even after the context has ended.
+const discardTime = 5 * time.Second
+
+// create completes and sends a request that creates an inode. To replace a file, it creates the
+// inode under a temporary name first, so that a failure leaves that file. A batch could create it
+// in place, but does not return the inode, and a lookup could find another user's.
+func (r *restore) create(ctx context.Context, at place, replace bool, req *dfsv1.CreateRequest) (*Attr, error) {
+	if req.Parent, req.Name, req.Exclusive = at.dir, at.name, true; !replace {
+		return changeInode(ctx, r.c, dfsv1.MasterClient.Create, req, &req.Header)
+	}
+	req.Name = []byte(".restoring-" + rand.Text())
+	made, err := changeInode(ctx, r.c, dfsv1.MasterClient.Create, req, &req.Header)
+	if err == nil {
+		swap := &dfsv1.BatchRequest{Changes: []*dfsv1.BatchChange{
+			{Change: &dfsv1.BatchChange_Remove{Remove: &dfsv1.RemoveRequest{Parent: at.dir, Name: at.name}}},
+			{Change: &dfsv1.BatchChange_Rename{Rename: &dfsv1.RenameRequest{OldParent: at.dir, OldName: req.GetName(), NewParent: at.dir, NewName: at.name}}},
+		}}
+		err = mutate(ctx, r.c, dfsv1.MasterClient.Batch, swap, &swap.Header)
+	}
+	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTime)
+		defer cancel()
+		_ = r.c.removeName(ctx, at.dir, req.GetName(), dfsv1.RemoveRequest_ANY) // it may not exist
+	}
+	return made, err
 }
 
 func (r *restore) link(ctx context.Context, file *dfsv1.Ref, at place, replace bool) error {

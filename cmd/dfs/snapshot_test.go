@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/master/fsm"
 )
@@ -165,4 +167,34 @@ func TestUndeleteBelowRealSnapshotDir(t *testing.T) {
 		typed{"sync --incremental /nas/.snapshot/x/.snapshot/s /copy", 0, "Copied 1 file"},
 		typed{"snapshot rm /nas/.snapshot/x/.snapshot/s", 0, "Deleted snapshot s under /nas/.snapshot/x"},
 	)
+}
+
+// A restore removed the live file before it knew that it could create the link or directory.
+func TestRestoreReplacesAtomically(t *testing.T) {
+	r := newRig(t)
+	r.place("/d/dir/", "", recordedAt)
+	r.succeed(r.root().Symlink(t.Context(), "dir", "/d/link"))
+	r.ok("snapshot", "create", "/d", "s")
+	want := r.treeAt("/d")
+	r.ok("rm", "-r", "/d/dir", "/d/link")
+	r.place("/d/dir", "one", recordedAt)
+	r.place("/d/link", "two", recordedAt)
+	before := r.names()
+	for _, failing := range []string{"Create", "Batch"} {
+		r.hook = func(op, _ string) error {
+			if op == failing {
+				return dfserr.ErrPermission
+			}
+			return nil
+		}
+		r.expect("snapshot restore -f /d/.snapshot/s", 1, "2 failed")
+		r.hook = nil
+		if r.expect("cat /d/dir /d/link", 0, "onetwo"); !slices.Equal(r.names(), before) {
+			t.Fatalf("after a failed %s, the names are %q", failing, r.names())
+		}
+	}
+	r.ok("snapshot", "restore", "-f", "/d/.snapshot/s")
+	if diff := cmp.Diff(want, r.treeAt("/d")); diff != "" {
+		t.Errorf("after the restore (-want +got):\n%s", diff)
+	}
 }
