@@ -469,3 +469,28 @@ func TestSyncWithoutBatchesOrSpace(t *testing.T) {
 	refusal = dfserr.ErrNoSpace
 	r.syncFails("`/b/f': No space left", "file://src", "/b")
 }
+
+// Each of these commands emptied a directory that the user had not meant.
+func TestSyncRefusesMistakenDestinations(t *testing.T) {
+	r := newRig(t)
+	for _, path := range []string{"/p/a/site/", "/p/a/site/index", "/p/a/other", "/copy/"} {
+		r.place(path, "x", recordedAt)
+	}
+	r.ok("snapshot", "create", "/p", "1")
+	r.ok("rm", "-r", "/p/a/site")
+	addr := r.start().Masters()[0]
+	r.succeed(r.env.SetCurrent([]string{"127.0.0.1:7401"})) // only a name: the rig always dials its own master
+	other := cli.Scheme + addr
+	r.expectAll(
+		typed{"sync --delete /p/.snapshot/1/a/site /p/a", 1, "the destination contains the source"},
+		typed{"sync --delete /p/a/.snapshot/1 /p", 1, "the destination contains the source"},
+		typed{"sync --delete " + other + "/p /copy", 1, "`/copy': would be looked up in the cluster " + other},
+		typed{"sync --delete /p " + other + "/copy", 1, "`/p': would be looked up"},
+		typed{"-D fs.defaultFS=hdfs://prod rm hdfs://prod/p/a/other " + other + "/x", 1, "must be in the same cluster"},
+		typed{"cat /p/a/other", 0, "x"},
+		typed{"sync /p/.snapshot/1/a/site /p/a/site", 0, "Copied 1 file"},
+		typed{"sync /p/.snapshot/1/a/other /p", 0, "Copied 1 file"},
+		typed{"sync --masters " + addr + " /p " + other + "/copy", 0, "Copied 3 files"},
+		typed{"sync " + other + "/p " + other + "/copy", 0, "Copied 0 files"},
+	)
+}

@@ -67,16 +67,21 @@ func (p Properties) FindCluster(env *Env, opts Options, operands []string) (t Ta
 		}
 		t.logLevel = strings.ToLower(strings.TrimSpace(level))
 	}
-	named := ""
+	named, byService := "", ""
 	for _, o := range operands {
 		authority, _, ok := SplitURI(o)
-		if !ok || authority == "" || p.isNameService(o) {
-			continue
+		switch {
+		case !ok || authority == "":
+		case p.isNameService(o):
+			byService = o
+		case named != "" && named != authority:
+			return t, notInCluster(o, named)
+		default:
+			named = authority
 		}
-		if named != "" && named != authority {
-			return t, Failuref(o, "is not in the cluster %s%s; all paths of a command must be in the same cluster", Scheme, named)
-		}
-		named = authority
+	}
+	if byService != "" && named != "" {
+		return t, notInCluster(byService, named)
 	}
 	list, source := named, "the path's address"
 	// An empty option or variable counts as not given. A user who sets it from a shell variable may
@@ -126,6 +131,10 @@ func (p Properties) FindCluster(env *Env, opts Options, operands []string) (t Ta
 	}
 	t.Source = source
 	return t, nil
+}
+
+func notInCluster(operand, authority string) error {
+	return Failuref(operand, "is not in the cluster %s%s; all paths of a command must be in the same cluster", Scheme, authority)
 }
 
 // isMasterRunning is the hint after a refused connection to a multi-machine cluster.

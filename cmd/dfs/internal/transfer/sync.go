@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -59,6 +60,9 @@ type syncJob struct {
 func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 	s, err := parseSync(sh.Opts, args)
 	if err != nil {
+		return err
+	}
+	if err := checkOneCluster(sh, args); err != nil {
 		return err
 	}
 	all, toCluster := sh.Opts.On("p"), !strings.HasPrefix(args[1], localScheme)
@@ -129,6 +133,22 @@ func parseSync(opts cli.Options, args []string) (*syncJob, error) {
 		s.window = time.Duration(seconds * float64(time.Second))
 	}
 	return s, nil
+}
+
+// checkOneCluster refuses a path without an address if the other path names a cluster other than
+// the current one. Both would be looked up there, although the user expects a copy between the two.
+func checkOneCluster(sh *shell.Shell, args []string) error {
+	current, err := sh.Properties.FindCluster(sh.Env, sh.Opts, nil)
+	if hasCurrent := err == nil; !hasCurrent || slices.Equal(current.Masters, sh.At.Masters) {
+		return nil
+	}
+	for _, arg := range args {
+		if authority, _, _ := cli.SplitURI(arg); authority == "" && !strings.HasPrefix(arg, localScheme) {
+			return cli.Failuref(arg, "would be looked up in the cluster %s%s too; give both paths that address, or reach one of two clusters through its mount",
+				cli.Scheme, strings.Join(sh.At.Masters, ","))
+		}
+	}
+	return nil
 }
 
 // syncLocalDestination puts a local destination on stable storage.
@@ -218,10 +238,11 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (source, map[fileI
 	if !o.Exists() {
 		return nil, nil, missingInCluster(o.Shown, arg)
 	}
-	if client.InSnapshot(o.Info.Inode) { // no destination can change it, not even its live directory
-		return remoteSource{s.sh, o}, nil, nil
+	lineage := s.clusterLineage
+	if client.InSnapshot(o.Info.Inode) {
+		lineage = s.snapshotLineage
 	}
-	around, err := s.clusterLineage(ctx, o)
+	around, err := lineage(ctx, o)
 	return remoteSource{s.sh, o}, around, err
 }
 
@@ -301,6 +322,26 @@ func (s *syncJob) clusterLineage(ctx context.Context, o shell.Operand) (map[file
 		ids[fileID{inode: inode}] = true
 	}
 	return ids, cli.WithPath(o.Shown, err)
+}
+
+// snapshotLineage returns the directories above the live path of a source in a snapshot. It omits
+// that path itself, which is the destination of a rollback.
+func (s *syncJob) snapshotLineage(ctx context.Context, o shell.Operand) (map[fileID]bool, error) {
+	in, ok, err := s.sh.FS.LocateSnapshot(ctx, o.Path)
+	if !ok {
+		return nil, cli.WithPath(o.Shown, err)
+	}
+	for above := in.Live(); above != "/"; {
+		above = shell.ParentOf(above)
+		dir := shell.Operand{Shown: above, Path: above}
+		// Below in.Dir, the live directories may be gone or unreadable.
+		if s.sh.Fill(ctx, &dir, false) == nil && dir.IsDir() {
+			if around, err := s.clusterLineage(ctx, dir); !errors.Is(err, fs.ErrPermission) {
+				return around, err
+			}
+		}
+	}
+	return nil, nil
 }
 
 func (s *syncJob) localLineage(path string) map[fileID]bool {
