@@ -157,3 +157,18 @@ func TestSyncFollowsSnapshots(t *testing.T) {
 		}
 	}
 }
+
+// An incremental run deleted, without --delete, the files that only a pattern had protected.
+func TestSyncKeepsFormerlyExcludedFiles(t *testing.T) {
+	r := newRig(t)
+	for _, path := range []string{"/s/", "/s/f", "/m/", "/m/notes"} {
+		r.place(path, "x", recordedAt)
+	}
+	r.ok("snapshot", "create", "/s", "1")
+	r.expectAll(
+		typed{"sync --incremental --exclude notes /s/.snapshot/1 /m", 0, "Copied 1 file"},
+		typed{"sync --incremental /s/.snapshot/1 /m", 1, "once with --delete"},
+		typed{"cat /m/notes", 0, "x"},
+		typed{"sync --incremental --delete /s/.snapshot/1 /m", 0, "deleted 1"},
+	)
+}

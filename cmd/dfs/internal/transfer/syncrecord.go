@@ -25,21 +25,41 @@ type record struct {
 	// Source identifies a directory and its cluster. The destination has nothing else, except what
 	// is excluded, so a later run may delete what that directory no longer has.
 	Source string `json:"source"`
+	// Excluded is a digest of the patterns that were excluded, or empty if there were none.
+	Excluded string `json:"excluded,omitempty"`
 	// Snapshot identifies the snapshot that the destination equals. It is empty if that is not
 	// known.
 	Snapshot string `json:"snapshot,omitempty"`
 	Options  string `json:"options,omitempty"` // a digest of the options that decide what is copied
 }
 
+// withoutSnapshot returns what is still true of a destination while a run changes it.
+func (r record) withoutSnapshot() record { return record{Source: r.Source, Excluded: r.Excluded} }
+
+// mirrors reports whether everything in the destination that the run for goal does not exclude has
+// come from that run's source. Other patterns may have protected files of the destination's own.
+func (r record) mirrors(goal record) bool {
+	return r.Source == goal.Source && (r.Excluded == "" || r.Excluded == goal.Excluded)
+}
+
 // recordFor returns the record of a complete copy of a snapshot. It includes times, because another
 // cluster, or a restored master, uses the same numbers for other things.
 func (s *syncJob) recordFor(of client.Snapshot) record {
-	options := sha256.Sum256(fmt.Appendf(nil, "%t %q", s.keep.owner, slices.Sorted(slices.Values(s.sh.Opts.All("exclude")))))
-	return record{
+	patterns := slices.Sorted(slices.Values(s.sh.Opts.All("exclude")))
+	r := record{
 		Source:   fmt.Sprintf("%d-%d", s.sh.FS.LiveInode(of.Info.Attr.Inode), of.Info.Attr.Btime.UnixNano()),
 		Snapshot: fmt.Sprintf("%d-%d", of.ID, of.Time.UnixNano()),
-		Options:  fmt.Sprintf("%x", options[:8]),
+		Options:  digestOf("%t %q", s.keep.owner, patterns),
 	}
+	if len(patterns) > 0 {
+		r.Excluded = digestOf("%q", patterns)
+	}
+	return r
+}
+
+func digestOf(format string, args ...any) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, format, args...))
+	return fmt.Sprintf("%x", sum[:8])
 }
 
 // readRecord returns the record of dst. A damaged one counts as none.
@@ -112,8 +132,8 @@ func (s *syncJob) openRecord(ctx context.Context, dst destEntry) error {
 	switch {
 	case s.plan:
 		return nil
-	case s.recorded.Source == s.goal.Source:
-		return s.writeRecord(ctx, dst, record{Source: s.goal.Source})
+	case s.recorded.mirrors(s.goal):
+		return s.writeRecord(ctx, dst, s.goal.withoutSnapshot())
 	}
 	return s.writeRecord(ctx, dst, record{})
 }
@@ -129,7 +149,7 @@ func (s *syncJob) closeRecord(ctx context.Context, dst destEntry) error {
 	case s.totals.extra.Load():
 		return s.writeRecord(ctx, dst, record{})
 	case s.totals.assumed.Load() && !s.trusted:
-		reached = record{Source: reached.Source}
+		reached = reached.withoutSnapshot()
 	}
 	if err := flushDestination(dst); err != nil {
 		return err

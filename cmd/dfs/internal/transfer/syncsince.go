@@ -76,7 +76,7 @@ func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err e
 	}
 	s.trusted = at >= 0 && s.recorded == s.goal
 	if s.incremental {
-		s.mirrors = s.recorded.Source == s.goal.Source
+		s.mirrors = s.recorded.mirrors(s.goal)
 		s.deletes = s.deletes || s.mirrors
 		if err := s.loadChanges(ctx, dir, snapshots, snapshots[at], dst); err != nil {
 			return err
@@ -108,7 +108,7 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 	switch since := s.sh.Opts["since"]; {
 	case s.byChecksum || !dst.exists():
 		return nil
-	case !s.mirrors:
+	case s.recorded.Source != s.goal.Source:
 		why = "has no record of an earlier copy of this directory"
 	case s.recorded.Snapshot == "":
 		why = "is not known to equal any snapshot"
