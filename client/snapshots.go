@@ -38,8 +38,10 @@ type Snapshot struct {
 	Creator   uint32        // the user who took it
 	Every     time.Duration // the interval of the schedule that took it; 0 if it was taken on request
 	Protected bool          // only an administrator may delete or rename it
-	Retained  int64         // an upper bound on the bytes that it keeps and the live tree no longer has
 	Info      *FileInfo     // the directory as it is in the snapshot
+	// Retained is an upper bound on the bytes that it keeps, and that neither the live tree nor a
+	// later snapshot of Dir has.
+	Retained int64
 }
 
 // SnapshotDir describes what is set up for the snapshots of one directory.

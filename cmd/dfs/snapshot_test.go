@@ -198,3 +198,23 @@ func TestRestoreReplacesAtomically(t *testing.T) {
 		t.Errorf("after the restore (-want +got):\n%s", diff)
 	}
 }
+
+func TestCountOfSnapshots(t *testing.T) {
+	r := newRig(t)
+	for path, size := range map[string]int{"/d/f": 100, "/d/sub/f": 20, "/d2/f": 3} {
+		r.place(path[:len(path)-1], "", recordedAt)
+		r.place(path, strings.Repeat("x", size), recordedAt)
+	}
+	r.place("/d/sub/kept", "1", recordedAt)
+	r.ok("snapshot", "create", "/d/sub", "s")
+	r.ok("truncate", "0", "/d/sub/f")
+	for _, line := range []string{"snapshot create /d old", "snapshot create /d new", "snapshot create /d2 s", "truncate 0 /d/f /d2/f"} {
+		r.ok(strings.Fields(line)...)
+	}
+	r.expectAll(
+		typed{"count -s /d", 0, "2 3 1 120 0 0 360 /d"},
+		typed{"count -s /d/sub /d/sub/kept", 0, "1 2 1 20 0 0 60 /d/sub 0 1 1 0 0 0 0 /d/sub/kept"},
+		typed{"count -s /d/.snapshot/old", 0, "2 3 101 0 0 0 0"},
+		typed{"count -s --json /", 0, `"snapshot_length":123`},
+	)
+}

@@ -2,6 +2,7 @@ package fscmd
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
 )
 
 // The formats of the groups of columns, as in HDFS.
@@ -42,13 +44,20 @@ func runCount(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	return sh.EachOperand(ctx, args, true, nil, func(o shell.Operand) error {
 		s, err := countOf(ctx, sh, o, l.counts || sh.JSON)
+		var retained int64
+		if l.snapshots && err == nil {
+			retained, err = retainedBelow(ctx, sh, o)
+		}
 		switch {
 		case err != nil:
 		case sh.JSON:
 			line := map[string]any{"path": o.Shown, "directories": s.Directories, "files": s.Files, "length": s.Length, "disk_bytes": s.Space}
+			if l.snapshots {
+				line["snapshot_length"] = retained
+			}
 			sh.PrintJSON(cli.AddQuotaFields(line, s.Quota))
 		default:
-			l.printRow(sh, o, s)
+			l.printRow(sh, o, s, retained)
 		}
 		return err
 	})
@@ -83,6 +92,44 @@ func countOf(ctx context.Context, sh *shell.Shell, o shell.Operand, totals bool)
 	return summarize(ctx, sh, o)
 }
 
+// retainedBelow sums what the snapshots of o, and of the directories below it, retain. Of the
+// latter, a user who is not an administrator finds only their own.
+func retainedBelow(ctx context.Context, sh *shell.Shell, o shell.Operand) (int64, error) {
+	if !o.IsDir() || client.InSnapshot(o.Info.Inode) {
+		return 0, nil
+	}
+	total, top, err := retainedBy(ctx, sh, o.Path)
+	if errors.Is(err, client.ErrUnsupported) { // the cluster cannot have snapshots yet
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	dirs, err := sh.FS.SnapshotDirs(ctx)
+	for _, d := range dirs {
+		if d.Path == top || d.Snapshots == 0 || !strings.HasPrefix(d.Path, strings.TrimSuffix(top, "/")+"/") {
+			continue
+		}
+		n, _, err := retainedBy(ctx, sh, d.Path)
+		if err != nil && !cli.IsGone(err) {
+			return 0, err
+		}
+		total += n
+	}
+	return total, err
+}
+
+// retainedBy sums what a directory's own snapshots retain, and returns its path without links.
+func retainedBy(ctx context.Context, sh *shell.Shell, dir string) (total int64, resolved string, err error) {
+	all, about, err := sh.FS.Snapshots(ctx, dir)
+	for _, s := range all {
+		if !s.Inherited {
+			total += s.Retained
+		}
+	}
+	return total, about.Path, err
+}
+
 func (l countLayout) printHeader(sh *shell.Shell) {
 	for _, t := range l.storageTypes {
 		sh.Printf(storageTypeColumns, t+"_QUOTA", "REM_"+t+"_QUOTA")
@@ -102,7 +149,7 @@ func (l countLayout) printHeader(sh *shell.Shell) {
 	sh.Printf("PATHNAME\n")
 }
 
-func (l countLayout) printRow(sh *shell.Shell, o shell.Operand, s client.Summary) {
+func (l countLayout) printRow(sh *shell.Shell, o shell.Operand, s client.Summary, retained int64) {
 	for range l.storageTypes {
 		sh.Printf(storageTypeColumns, "none", "inf")
 	}
@@ -118,7 +165,8 @@ func (l countLayout) printRow(sh *shell.Shell, o shell.Operand, s client.Summary
 		sh.Printf(policyColumn, "Replicated")
 	}
 	if l.snapshots {
-		sh.Printf(snapshotColumns, "0", "0", "0", "0")
+		// The master records neither the number nor the replication of the retained files.
+		sh.Printf(snapshotColumns, cli.SizeText(retained, l.human), "0", "0", cli.SizeText(retained*dfs.DefaultReplication, l.human))
 	}
 	sh.Printf("%s\n", o.Shown)
 }

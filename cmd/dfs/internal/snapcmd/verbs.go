@@ -12,7 +12,7 @@ Administrators may take snapshots anywhere, and a directory's owner may after 'd
 Example:
   dfs snapshot create /projects before-upgrade`
 
-const listHelp = `The list includes the snapshots of the directories above, because they contain this one. RETAINS is an upper bound on the data that a snapshot keeps and the live tree no longer has; several snapshots can retain the same data.
+const listHelp = `The list includes the snapshots of the directories above, because they contain this one. RETAINS is an upper bound on the data that a snapshot keeps and the live tree no longer has. Data that several snapshots of one directory keep counts only for the newest of them.
 Without a path, the command lists the directories that have snapshots or schedules. Users other than administrators see only their own.`
 
 const scheduleHelp = `The leader takes a snapshot at each interval, unless nothing has changed, and then deletes the schedule's oldest ones beyond the number to keep. A directory can have one schedule for each interval. Only administrators can change schedules, or delete their snapshots.
