@@ -88,6 +88,9 @@ func (r *restore) regular(ctx context.Context, from *Attr, at place, replace boo
 	return made, r.link(ctx, made.ref(), at, replace)
 }
 
+// progressBytes is how much of a file is copied between two reports of progress.
+const progressBytes = 16 * dfs.MiB
+
 // content gives dst the chunks and the length of src, whose attributes are a, and syncs it.
 func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) error {
 	if a.GetLengthIsBound() {
@@ -105,10 +108,14 @@ func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) er
 		if _, err := src.Seek(from, io.SeekStart); err != nil {
 			return err
 		}
-		n, err := io.CopyN(w, src, to-from)
-		written = to
-		r.count(func(t *RestoreTotals) { t.Copied += n })
-		return err
+		for written = from; written < to; {
+			n, err := io.CopyN(w, src, min(to-written, progressBytes))
+			if r.count(func(t *RestoreTotals) { t.Copied += n }); err != nil {
+				return err
+			}
+			written += n
+		}
+		return nil
 	}
 	for _, index := range append(adopted, a.GetChunks()) {
 		if from, to := next*a.GetChunkSize(), min(index*a.GetChunkSize(), a.GetLength()); from < to {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -217,4 +219,27 @@ func TestCountOfSnapshots(t *testing.T) {
 		typed{"count -s /d/.snapshot/old", 0, "2 3 101 0 0 0 0"},
 		typed{"count -s --json /", 0, `"snapshot_length":123`},
 	)
+}
+
+func TestRestoreShowsProgress(t *testing.T) {
+	r := newRig(t)
+	r.place("/d/", "", recordedAt)
+	r.place("/d/f", "text", recordedAt)
+	r.ok("snapshot", "create", "/d", "s")
+	p := newTerminal(t)
+	r.hook = func(op, _ string) error {
+		for op == "Batch" && !slices.ContainsFunc(p.fills(), func(fill int) bool { return fill > 900 }) { // the file is copied, but has no name yet
+			select {
+			case <-p.news:
+			case <-time.After(time.Minute):
+				return errors.New("the bar is not drawn")
+			}
+		}
+		return nil
+	}
+	env := *r.env
+	env.Out, env.Err, env.ErrIsTerminal = io.Discard, p.File, true
+	if code := run(t.Context(), &env, []string{"snapshot", "restore", "/d/.snapshot/s", "/copy"}); code != 0 {
+		t.Errorf("exit %d", code)
+	}
 }

@@ -83,9 +83,14 @@ func restore(ctx context.Context, sh *shell.Shell, src, dst string) error {
 		}
 		shown = in.Live()
 	}
+	update, stop := transfer.ShowProgress(ctx, sh, func(ctx context.Context) int64 {
+		s, _ := sh.FS.Client.Summary(ctx, src) // the restore reports what cannot be read
+		return s.Length
+	})
 	failed := 0
 	totals, err := sh.FS.Restore(ctx, src, dst, client.RestoreOptions{
-		Replace: sh.Opts.On("f"),
+		Replace:  sh.Opts.On("f"),
+		Progress: func(t client.RestoreTotals) { update(t.Files, t.Adopted+t.Copied) },
 		Failed: func(err error) error {
 			if transfer.Fatal(err) {
 				return err
@@ -95,6 +100,7 @@ func restore(ctx context.Context, sh *shell.Shell, src, dst string) error {
 			return nil
 		},
 	})
+	stop()
 	sh.Stored = func() string {
 		return "restored " + wording.Count(totals.Files, "file") + "; run the command again to continue"
 	}

@@ -34,7 +34,7 @@ type Progress struct {
 // above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
 // total is known, so that it never moves backwards.
 func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
-	return c.showProgressOf(ctx, func(ctx context.Context) (total int64) {
+	return c.progress.show(ctx, c.sh, func(ctx context.Context) (total int64) {
 		for _, src := range sources {
 			total += sizeOf(ctx, src, nil, nil)
 		}
@@ -42,9 +42,20 @@ func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func
 	})
 }
 
-// showProgressOf is showProgress for sources whose total size the caller computes.
-func (c *copyJob) showProgressOf(ctx context.Context, size func(context.Context) int64) (stop func()) {
-	sh, p := c.sh, &c.progress
+// ShowProgress shows the same bar for work that another package does. size computes the total in
+// the background. The caller passes the totals so far to update, one call at a time.
+func ShowProgress(ctx context.Context, sh *shell.Shell, size func(context.Context) int64) (update func(files, bytes int64), stop func()) {
+	p, shown := &Progress{}, int64(0)
+	update = func(files, bytes int64) {
+		p.Files.Store(files)
+		p.moved(bytes - shown)
+		shown = bytes
+	}
+	return update, p.show(ctx, sh, size)
+}
+
+// show is showProgress for sources whose total size the caller computes.
+func (p *Progress) show(ctx context.Context, sh *shell.Shell, size func(context.Context) int64) (stop func()) {
 	if !sh.Env.ErrIsTerminal {
 		return func() {}
 	}

@@ -360,7 +360,7 @@ func (s *syncJob) showSyncProgress(ctx context.Context, src source) (stop func()
 	if s.plan || s.verbose && s.sh.Env.OutIsTerminal { // the bar would overwrite the actions
 		return func() {}
 	}
-	return s.showProgressOf(ctx, func(ctx context.Context) int64 {
+	return s.progress.show(ctx, s.sh, func(ctx context.Context) int64 {
 		if s.changes != nil { // a survey would list the whole source
 			return 0
 		}
