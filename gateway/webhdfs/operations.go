@@ -40,6 +40,8 @@ func (q *request) operation(name string) operation {
 		return q.homeDirectory
 	case "GET GETTRASHROOT":
 		return q.trashRoot
+	case "GET GETTRASHROOTS":
+		return q.trashRoots
 	case "GET GETSTATUS":
 		return q.space
 	case "GET GETSERVERDEFAULTS":

@@ -3,7 +3,6 @@ package webhdfs
 import (
 	"context"
 	"io/fs"
-	"path"
 	"strconv"
 	"strings"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/hadoop"
 	"dfs/internal/namespace"
-	"dfs/internal/trash"
 )
 
 // fileStatus is the protocol's FileStatus.
@@ -181,10 +179,6 @@ func (q *request) home() string {
 }
 
 func (q *request) homeDirectory(context.Context) error { return q.reply(object{"Path": q.home()}) }
-
-func (q *request) trashRoot(context.Context) error {
-	return q.reply(object{"Path": path.Join(q.home(), trash.Dir)})
-}
 
 func (q *request) space(ctx context.Context) error {
 	s, err := q.FS.StatFS(ctx)

@@ -11,3 +11,20 @@ func TestTrashInterval(t *testing.T) {
 		g.play(t, "", do("GET /?op=GETSERVERDEFAULTS", 200, `"trashInterval":`+minutes+","))
 	}
 }
+
+// Hadoop's -expunge finds the trash by GETTRASHROOTS, and does nothing if that fails.
+func TestTrashRoots(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	g.play(t, "", do("GET /?op=GETTRASHROOTS", 200, `={"Paths":[]}`), do("GET /?op=GETTRASHROOTS&allusers=true", 200, `={"Paths":[]}`))
+	for _, dir := range []string{"/user/ann/.Trash", "/user/bob/.Trash", "/user/carl", "/user/private/.Trash"} {
+		must(t, g.root.MkdirAll(t.Context(), dir, 0o755))
+	}
+	must(t, g.root.Chmod(t.Context(), "/user/private", 0o700))
+	g.play(t, "",
+		do("GET /?op=GETTRASHROOTS&allusers=false", 200, `"path":"/user/ann/.Trash"`, `"isdir":true`, `"permission":"755"`, `!bob`),
+		do("GET /?op=GETTRASHROOTS&allusers=true", 200, `/user/ann/.Trash`, `/user/bob/.Trash`, `!carl`, `!private`),
+		do("GET /?op=GETTRASHROOTS&allusers=true&user.name=root", 200, `/user/private/.Trash`),
+		do("GET /?op=GETTRASHROOTS&allusers=some", 400, "allusers"),
+	)
+}
