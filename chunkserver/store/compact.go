@@ -71,6 +71,15 @@ func (r *Replica) wantCompaction(size int64) {
 	}
 }
 
+// compactReleased queues a background compaction for the bytes of released pins. If one is running,
+// it may have kept those bytes, so another follows.
+func (r *Replica) compactReleased() {
+	r.s.mu.Lock()
+	r.released = true
+	r.s.mu.Unlock()
+	r.queueCompaction()
+}
+
 // queueCompaction queues a background compaction, whatever the log's size.
 func (r *Replica) queueCompaction() {
 	s := r.s
@@ -129,12 +138,16 @@ func (s *Store) compactDisk(d *disk) {
 			return
 		}
 		r := d.toCompact[0]
-		d.toCompact = d.toCompact[1:]
+		d.toCompact, r.released = d.toCompact[1:], false
 		s.mu.Unlock()
 		_ = s.compact(r) // compact logs the error
 		s.mu.Lock()
 		r.queued = false
+		again := r.released
 		s.mu.Unlock()
+		if again {
+			r.queueCompaction()
+		}
 	}
 }
 

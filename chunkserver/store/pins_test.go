@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -250,6 +251,35 @@ func TestReleasedSpaceReturns(t *testing.T) {
 	}
 	_, err = readAsOf(t, r, 30)
 	wantErr(t, err, dfserr.ErrStateLost)
+}
+
+// TestReleaseDuringCompaction: the space of a pin that went while the log was being compacted did
+// not return.
+func TestReleaseDuringCompaction(t *testing.T) {
+	const size = 64 * dfs.KiB
+	opts := testOptions()
+	opts.NoCompaction = false
+	meanwhile, nonce := func() {}, opts.Nonce
+	opts.Nonce = func() uint64 { meanwhile(); return nonce() } // a compaction asks for one after it has chosen the layers
+	s := openStore(t, formatted(t, vfstest.NewMem()), opts)
+	r, err := s.Create(testChunk, 1)
+	must(t, err)
+	pins := []dfs.Index{10, 20}
+	next(t, r, write(0, fill(0, size)))
+	for i, pin := range pins {
+		must(t, r.SetVersion(dfs.Version(pin+1), pins[:i+1]...))
+		must(t, r.SetCommitted(next(t, r, write(0, fill(byte(pin), size)))))
+	}
+	meanwhile = sync.OnceFunc(func() {
+		if err := r.SetVersion(31); err != nil {
+			t.Error(err)
+		}
+	})
+	must(t, r.SetVersion(30, 20))
+	s.wg.Wait()
+	if got := state(t, r).DiskBytes / size; got != 1 {
+		t.Errorf("without pins the log has %d copies of the chunk", got)
+	}
 }
 
 // TestLateMutationsNeedNoPin: a seed or truncation that is appended under a version above a

@@ -52,6 +52,7 @@ type Replica struct {
 	recent        bool // used since the last PackIdle
 	gone          bool // deleted
 	queued        bool // for compaction
+	released      bool // a pin has gone since the last queued compaction began
 	preallocTicks int8 // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
 	garbage       *garbage
 	pins          int32 // calls in progress
