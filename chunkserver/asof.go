@@ -86,12 +86,16 @@ func (c *chunk) answerFinal(ctx context.Context, want readState) error {
 	return err
 }
 
-// lengthAsOf returns the length of the local replica in a snapshot.
-func (c *chunk) lengthAsOf(asOf dfs.Index) (int64, error) {
+// lengthAsOf returns the length of the local replica in a snapshot. With complete, it returns
+// ErrStateLost even if only some of the snapshot's bytes are lost, so that fsck can report them.
+func (c *chunk) lengthAsOf(asOf dfs.Index, complete bool) (int64, error) {
 	rep, err := c.open()
 	if err != nil {
 		return 0, err
 	}
 	length, err := rep.LengthAsOf(asOf)
+	if err == nil && complete {
+		err = rep.CheckAsOf(asOf)
+	}
 	return length, c.reportIfCorrupt(err)
 }

@@ -44,7 +44,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 			c.id, req.GetVersion(), state.GetVersion())
 	}
 	if req.GetAsOf() != 0 {
-		if state.Length, err = c.lengthAsOf(dfs.Index(req.GetAsOf())); err != nil {
+		if state.Length, err = c.lengthAsOf(dfs.Index(req.GetAsOf()), !req.GetExact()); err != nil {
 			return nil, err
 		}
 	}

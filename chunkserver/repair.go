@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -42,7 +43,9 @@ func (c *chunk) repair(ctx context.Context) error {
 			asOf = 0
 		}
 		b, err := c.readFromPeers(ctx, cfg, asOf, off, n)
-		if err == nil && !c.viewValid(v) { // the peer may have committed mutations that this log will never get
+		// Under a later view, the peer may have committed mutations that this log will never get,
+		// and a new member may have the bytes that the others lack.
+		if !c.viewValid(v) {
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 		}
 		return b, err
@@ -57,20 +60,23 @@ func (c *chunk) repair(ctx context.Context) error {
 
 // readFromPeers returns n bytes at off, all within one block and as of an index, from the first
 // other replica that has them intact. If the chunk was truncated meanwhile, bytes beyond its end
-// are zero.
+// are zero. It returns ErrStateLost if every other replica has answered that it lacks them.
 func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, asOf dfs.Index, off, n int64) ([]byte, error) {
-	err := dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has no other replica", c.id)
+	failure := dfserr.Errorf(dfserr.ErrStateLost, "chunk %s: no other replica has %d bytes at %d intact", c.id, n, off)
 	for _, server := range cfg.replicas {
 		if server == c.srv.ID() {
 			continue
 		}
-		var b []byte
 		req := &dfsv1.ReadRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), AsOf: uint64(asOf), Offset: off, Length: n}
-		if b, err = c.srv.readBlock(ctx, server, req); err == nil {
+		b, err := c.srv.readBlock(ctx, server, req)
+		if err == nil {
 			return append(b, make([]byte, n-int64(len(b)))...), nil
 		}
+		if !errors.Is(err, dfserr.ErrCorrupt) && !errors.Is(err, dfserr.ErrStateLost) {
+			failure = err
+		}
 	}
-	return nil, err
+	return nil, failure
 }
 
 // readBlock reads a part of one block from another server.
@@ -94,7 +100,7 @@ func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, req *dfsv1.
 	defer frame.Free()
 	b := slices.Clone(frame.Bytes())
 	if header.GetOffset() != off || int64(len(b)) > n || !slices.Equal(header.GetCrcs(), dfs.BlockCRCs(off, b)) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %d bytes at %d from server %s fail their checksum", id, len(b), off, server)
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: %d bytes at %d from server %s were damaged in transit", id, len(b), off, server)
 	}
 	return b, nil
 }

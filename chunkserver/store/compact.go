@@ -185,11 +185,13 @@ func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rew
 
 // Fetch returns n bytes at off, all within one block, as another replica has them as of an index.
 // They must reflect all committed mutations below that index. Further mutations below it do no
-// harm: this log has them too, or will get them, and no snapshot lies between.
+// harm: this log has them too, or will get them, and no snapshot lies between. The error
+// ErrStateLost means that no other replica has the bytes intact.
 type Fetch func(asOf dfs.Index, off, n int64) ([]byte, error)
 
 // Repair is like Compact, but replaces corrupt blocks with the bytes that fetch reads from another
-// replica. Errors are those of Compact and fetch. Repair also returns ErrCorrupt if the damage is
+// replica. It gives up the bytes that no replica has if only snapshots need them. Errors are those
+// of Compact and fetch. Repair also returns ErrCorrupt if the damage is
 // outside the chunk's committed bytes, or in a record header of a log with a pinned state.
 func (r *Replica) Repair(ctx context.Context, fetch Fetch) error {
 	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
@@ -241,6 +243,10 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 		}
 		st.markCorruptIf(src.log, err)
 		return err
+	}
+	if how.fetch != nil && src.lostBytes > 0 {
+		r.s.logger.Error("snapshots have lost bytes that were corrupt on every replica; 'dfs fsck -includeSnapshots' names the files",
+			"chunk", r.id, "bytes", src.lostBytes)
 	}
 	return nil
 }

@@ -286,7 +286,7 @@ func (r *record) verify(payload []byte) (at int64, ok bool) {
 	off := r.off
 	for _, want := range r.crcs {
 		n := min(dfs.BlockSize-off%dfs.BlockSize, r.rangeEnd()-off)
-		if dfs.CRC(payload[:n]) != want {
+		if dfs.CRC(payload[:n]) != want && (r.typ != recExtent || !isLost(payload[:n], want)) {
 			return off, false
 		}
 		payload, off = payload[n:], off+n

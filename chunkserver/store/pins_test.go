@@ -350,6 +350,56 @@ func TestRepairOfLayers(t *testing.T) {
 	}
 }
 
+// TestRepairGivesUpOnlyOldBytes damages bytes that no other replica has. They used to keep the log
+// from being copied, although only a snapshot needed them.
+func TestRepairGivesUpOnlyOldBytes(t *testing.T) {
+	const off, size = 5000, 3 * dfs.BlockSize
+	kept, damaged, later := fill(1, size), bytes.Repeat([]byte("old."), 25), bytes.Repeat([]byte("now."), 25)
+	present := slices.Concat(kept[:off], later, kept[off+len(later):])
+	fsys := formatted(t, vfstest.NewMem())
+	s := openStore(t, fsys, testOptions())
+	r, err := s.Create(testChunk, 1)
+	must(t, err)
+	next(t, r, write(0, kept))
+	next(t, r, write(off, damaged)) // it shares its block with bytes that the present needs
+	must(t, r.SetVersion(11, 10))
+	must(t, r.SetCommitted(next(t, r, write(off, later))))
+	flip := func(in []byte) {
+		must(t, fsys.Corrupt(chunkFile(testChunk), func(b []byte) { b[bytes.Index(b, in[1:])-1] ^= 1 }))
+	}
+	repair := func(answer error) error {
+		return r.Repair(t.Context(), func(dfs.Index, int64, int64) ([]byte, error) { return nil, answer })
+	}
+	flip(damaged)
+	wantErr(t, repair(dfserr.ErrUnavailable), dfserr.ErrUnavailable)
+	flip(later)
+	wantErr(t, repair(dfserr.ErrStateLost), dfserr.ErrCorrupt)
+	flip(later)
+	must(t, repair(dfserr.ErrStateLost))
+
+	compactAll(t, r)
+	must(t, s.Close())
+	r = replica(t, openStore(t, fsys, testOptions()), testChunk)
+	copied, err := copyLog(t, r, openStore(t, formatted(t, vfstest.NewMem()), testOptions()), 0, true)
+	must(t, err)
+	for _, r := range []*Replica{r, copied} {
+		_, err = r.ReadAsOf(10, off+10, 1)
+		wantErr(t, err, dfserr.ErrStateLost)
+		wantErr(t, r.CheckAsOf(10), dfserr.ErrStateLost)
+		for _, span := range []dfs.Range{{Len: off}, {Off: off + 100, Len: size - off - 100}} {
+			res, err := r.ReadAsOf(10, span.Off, span.Len)
+			if err != nil || !bytes.Equal(res.Data, kept[span.Off:span.End()]) {
+				t.Errorf("the snapshot has lost the intact range %v: %v", span, err)
+			}
+		}
+		wantAsOf(t, r, 0, present)
+		must(t, errors.Join(r.CheckAsOf(20), r.Verify(t.Context(), nil)))
+		if state(t, r).Corrupt {
+			t.Error("a read of lost bytes has marked the replica as corrupt")
+		}
+	}
+}
+
 // TestFirstPinAtEveryFault fails each disk operation of a disk's first pin, an overwrite and a
 // compaction, and then cuts the power.
 func TestFirstPinAtEveryFault(t *testing.T) {

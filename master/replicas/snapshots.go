@@ -161,9 +161,9 @@ func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
 	}
 }
 
-// HasLost reports whether the replicas of a chunk that answer have all merged away its state in a
-// snapshot. The record does not show that if the master was restored from a backup, and the
-// snapshot had been deleted after the backup.
+// HasLost reports whether the replicas of a chunk that answer all lack its state in a snapshot, or
+// a part of it. The record does not show that if a repair has given up corrupt bytes, or if the
+// master was restored from a backup and the snapshot had been deleted after the backup.
 func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()
