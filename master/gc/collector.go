@@ -52,7 +52,10 @@ type Collector struct {
 
 // New returns the collector for a term.
 func New(t *term.Term, sessions *session.Table) *Collector {
-	return &Collector{Term: t, sessions: sessions, wake: make(chan struct{}, 1), claimed: map[dfs.InodeID]struct{}{}, pacer: pacer{limit: reclaimFirstKeys}}
+	return &Collector{
+		Term: t, sessions: sessions, wake: make(chan struct{}, 1), claimed: map[dfs.InodeID]struct{}{},
+		pacer: pacer{target: reclaimTime, limit: reclaimFirstKeys},
+	}
 }
 
 // Wake makes Run look for orphans soon. It does not block, and any goroutine may call it.

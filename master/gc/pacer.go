@@ -2,8 +2,9 @@ package gc
 
 import "time"
 
-// pacer sizes a series of commands so that each blocks others for about reclaimTime.
+// pacer sizes a series of commands so that each blocks others for about the target time.
 type pacer struct {
+	target time.Duration // how long one command may take
 	limit  int           // keys that the next command may change
 	perKey time.Duration // estimated time of a command per key
 }
@@ -18,5 +19,5 @@ func (p *pacer) pace(took time.Duration) {
 	} else {
 		p.perKey += (perKey - p.perKey) / 16
 	}
-	p.limit = min(max(int(reclaimTime/max(p.perKey, 1)), reclaimMinKeys), reclaimMaxKeys, 2*p.limit)
+	p.limit = min(max(int(p.target/max(p.perKey, 1)), reclaimMinKeys), reclaimMaxKeys, 2*p.limit)
 }

@@ -9,8 +9,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Purger frees what only deleted snapshots needed, during one term. It keeps the pace of a
-// Collector.
+// purgeTime is how long one command may block others. Deleting a snapshot must not delay clients
+// more than removing its tree does, and with steps of reclaimTime they waited 1.7 times as long.
+const purgeTime = reclaimTime / 2
+
+// Purger frees what only deleted snapshots needed, during one term.
 type Purger struct {
 	*term.Term
 	unpinned func([]*dfsv1.ChunkConfig)
@@ -21,7 +24,7 @@ type Purger struct {
 // NewPurger returns the purger for a term. It calls unpinned with the chunks that have lost a pin
 // and still exist.
 func NewPurger(t *term.Term, unpinned func([]*dfsv1.ChunkConfig)) *Purger {
-	return &Purger{Term: t, unpinned: unpinned, wake: make(chan struct{}, 1), pacer: pacer{limit: reclaimFirstKeys}}
+	return &Purger{Term: t, unpinned: unpinned, wake: make(chan struct{}, 1), pacer: pacer{target: purgeTime, limit: reclaimFirstKeys}}
 }
 
 // Wake makes Run look for deleted snapshots. It does not block, and any goroutine may call it.
