@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -126,7 +127,8 @@ func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
 	db.mu.Lock()
 	db.gen, db.size = gen, size
 	db.visible.Store(&rec)
-	clear(db.pins) // the pinned states belonged to the previous generation
+	// Of the pinned states, gen has only the one at its own index.
+	maps.DeleteFunc(db.pins, func(index dfs.Index, _ int) bool { return index != rec.index })
 	db.readFloor = rec.floor
 	db.discard = synced.floor
 	db.wantFloor = max(db.wantFloor, rec.floor)

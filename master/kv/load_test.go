@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -118,6 +119,22 @@ func TestStagedSnapshot(t *testing.T) {
 			t.Fatalf("install %v: generations %v with %d keys", install, gens, db.Keys())
 		}
 	}
+}
+
+// TestSameSnapshotTwiceKeepsItsPins installs a snapshot again, as a follower does whose answer the
+// leader has missed. The follower pins the index again and then undoes its first pin, which used to
+// leave the state unpinned.
+func TestSameSnapshotTwiceKeepsItsPins(t *testing.T) {
+	db := mustOpen(t, t.TempDir(), small)
+	defer db.Close()
+	for range 2 {
+		must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(streamOf(t, 10, 1))))
+		must(t, db.Pin(9))
+	}
+	db.Unpin(9)
+	put(t, db, 10, "later", "1")
+	must(t, db.Renew(t.Context()))
+	must(t, db.WriteSnapshot(t.Context(), 9, io.Discard))
 }
 
 // BenchmarkBulkLoad installs a snapshot of one key per iteration.
