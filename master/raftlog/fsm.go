@@ -127,9 +127,7 @@ func (m *stateMachine) Restore(io.ReadCloser) error {
 		return errors.Join(dfserr.Errorf(dfserr.ErrInvalid, "restore without a snapshot"), r.Close())
 	}
 	if err := m.cfg.FSM.Restore(r); err != nil {
-		if m.cfg.State.Applied() < rec.state {
-			return errors.Join(err, m.snaps.dropReceived()) // the old state is untouched, and the leader will resend
-		}
+		// The disk may hold either state now. The record stays, and takeReceived finds out which.
 		return m.latch.fail(err)
 	}
 	if got := m.cfg.State.Applied(); got != rec.state {

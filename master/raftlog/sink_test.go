@@ -68,3 +68,43 @@ func TestRestartDuringSnapshotFromTheLeader(t *testing.T) {
 		})
 	}
 }
+
+// failingRestore is a state machine whose disk fails while it switches to a snapshot.
+type failingRestore struct{ *listState }
+
+func (failingRestore) Restore(r io.ReadCloser) error {
+	return errors.Join(dfserr.Errorf(dfserr.ErrDiskFailed, "sync the directory"), r.Close())
+}
+
+// TestRestartAfterFailedSwitchToSnapshot checks that a node starts with whichever state its disk
+// has kept. It used to remove the snapshot's record, and then refused the new state as being ahead
+// of its log.
+func TestRestartAfterFailedSwitchToSnapshot(t *testing.T) {
+	leader := newListState()
+	leader.list = []applied{{99, "from the leader"}}
+	var stream bytes.Buffer
+	must(t, leader.WriteSnapshot(t.Context(), 99, &stream))
+	for _, switched := range []bool{false, true} {
+		disk, state := vfstest.NewMem(), newListState()
+		cfg := config(disk, state, newPipes().host("a"))
+		cfg.FSM = failingRestore{state}
+		n := open(t, cfg)
+		want := propose(t, n, "own")
+		k, err := n.snaps.Create(raft.SnapshotVersionMax, 100, n.Term(), n.raft.GetConfiguration().Configuration(), 1, nil)
+		must(t, err)
+		_, err = k.Write(stream.Bytes())
+		must(t, errors.Join(err, k.Close()))
+		wantErr(t, n.fsm.Restore(io.NopCloser(nil)), dfserr.ErrDiskFailed)
+		_ = n.Close() // it has failed
+		if switched {
+			want = 99
+			must(t, state.Restore(io.NopCloser(bytes.NewReader(stream.Bytes()))))
+		}
+		n = open(t, config(disk, state, newPipes().host("a")))
+		if got := state.Applied(); got != want {
+			t.Errorf("switched %v: the state is at index %d, want %d", switched, got, want)
+		}
+		propose(t, n, "next")
+		must(t, n.Close())
+	}
+}
