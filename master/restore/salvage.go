@@ -19,19 +19,19 @@ import (
 )
 
 // salvageState returns the latest state that can be recovered from a directory, which may be empty.
-// done releases it.
-func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.DB, done func() error, lacks, err error) {
+// opts configures the copy in scratch, and done releases it.
+func salvageState(ctx context.Context, disk *vfs.Disk, scratch string, opts kv.Options) (db *kv.DB, done func() error, lacks, err error) {
 	tmp, err := os.MkdirTemp(scratch, "salvage-")
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("a copy of the state: %w", err)
 	}
-	if db, err = kv.Open(tmp, kv.Options{}); err != nil {
+	if db, err = kv.Open(tmp, opts); err != nil {
 		return nil, nil, nil, errors.Join(err, os.RemoveAll(tmp))
 	}
 	done = func() error { return errors.Join(db.Close(), os.RemoveAll(tmp)) }
 	f := fsm.New(db, fsm.Config{})
 	stateErr := copyState(ctx, filepath.Join(disk.Dir(), datadir.StateDir), f)
-	if stateErr != nil {
+	if stateErr != nil && !errors.Is(stateErr, dfserr.ErrNoSpace) {
 		stateErr = fmt.Errorf("the state cannot be used: %w", stateErr)
 		_, in, err := raftlog.Checkpoint(ctx, disk, datadir.LogDir)
 		if err == nil {
@@ -40,6 +40,9 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 		if err != nil {
 			stateErr = errors.Join(stateErr, err)
 		}
+	}
+	if errors.Is(stateErr, dfserr.ErrNoSpace) { // no sign of damage, so no reason to accept an older state
+		return nil, nil, nil, errors.Join(fmt.Errorf("copy the state to %s: %w", scratch, stateErr), done())
 	}
 	from := db.Applied()
 	logErr := raftlog.Replay(ctx, disk, datadir.LogDir, from, f)
@@ -71,7 +74,8 @@ func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
 		err = to.Restore(r)
 		wg.Wait()
 	}
-	return errors.Join(err, db.Close())
+	_ = db.Close() // the disk may be full or failing, which does not make the copy wrong
+	return err
 }
 
 // salvagedHeader returns the header for a backup of a salvaged state.
@@ -111,7 +115,7 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	db, done, lacks, err := salvageState(ctx, disk, scratch)
+	db, done, lacks, err := salvageState(ctx, disk, scratch, kv.Options{})
 	if err != nil {
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
