@@ -40,7 +40,7 @@ type fleet struct {
 	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks created in this term and never leased; at most maxFresh
 	registrations map[dfs.ServerID]*registration                  // guarded by mu
 	onHost        map[string][]dfs.ServerID                       // guarded by mu; the registered servers of each host, ascending
-	gaps          ranking                                         // guarded by mu; minus the gap of each registration
+	gapSum        time.Duration                                   // guarded by mu; of all registrations
 	notKeeping    int                                             // guarded by mu; registrations without keepsDeleted
 	noSnapshots   map[dfs.ServerID]struct{}                       // guarded by mu; servers whose last registration did not support snapshots
 	excludedFrom  map[dfs.ChunkID][]dfs.ServerID                  // guarded by mu; the keys of excluded, by chunk
@@ -162,7 +162,7 @@ func (f *fleet) dropRegistrationLocked(id dfs.ServerID, s *registration) {
 	delete(f.registrations, id)
 	removeSorted(f.onHost, s.host, id)
 	f.notKeeping -= btoi(!s.keepsDeleted)
-	f.gaps.remove(id)
+	f.gapSum -= s.gap
 }
 
 // serverOn returns the chunkserver with the lowest id that calls from a host, or 0.
@@ -198,10 +198,6 @@ func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	defer f.mu.Unlock()
 	delete(f.placing.recent, id)
 	s.heardAt, s.prevHeardAt = time.Now(), s.heardAt
-	s.gap -= s.gap / 32
-	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
-		s.gap = max(s.gap, gap)
-	}
 	if before, ok := f.state.Lookup(id, time.Now()); ok {
 		failed := 0
 		for _, d := range b.Disks {
@@ -216,7 +212,7 @@ func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	if err := f.state.Heartbeat(s.stream, b, s.heardAt); err != nil {
 		return err
 	}
-	f.gaps.set(id, -int64(s.gap))
+	f.recordGapLocked(s)
 	f.syncLocked(s.heardAt)
 	return nil
 }
@@ -546,25 +542,6 @@ func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.notKeeping == 0
-}
-
-// frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
-// Such a gap says nothing about how busy it is.
-const frozenGap = 3 * time.Second
-
-// gapLocked returns the longest recent heartbeat interval of any server. On a busy machine all
-// heartbeats are late, so silence is weaker evidence of a failure.
-func (f *fleet) gapLocked() time.Duration {
-	_, negated, _ := f.gaps.least()
-	return -time.Duration(negated)
-}
-
-// busy reports whether heartbeats have been so late that a report of an unreachable server is weak
-// evidence.
-func (f *fleet) busy() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.gapLocked() >= recentFor/2
 }
 
 // addressLocked fills in a server's address, rack and liveness.

@@ -154,13 +154,13 @@ func checkRegistrations(f *fleet, check checkFunc) {
 	keep, gap, onHost := true, time.Duration(0), dfs.ServerID(0)
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(f.registrations))) {
 		reg := f.registrations[id]
-		keep, gap = keep && reg.keepsDeleted, max(gap, reg.gap)
+		keep, gap = keep && reg.keepsDeleted, gap+reg.gap
 		if reg.host == "1" {
 			onHost = id
 		}
 	}
 	check("allKeepDeleted", f.allKeepDeleted(), keep)
-	check("gap", f.gapLocked(), gap)
+	check("gapSum", f.gapSum, gap)
 	check("serverOn", f.serverOn("1"), onHost)
 }
 

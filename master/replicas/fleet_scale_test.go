@@ -89,6 +89,47 @@ func TestWorkDoesNotGrowWithServers(t *testing.T) {
 	})
 }
 
+// The leader waits longer for a silent server if its own or all heartbeats have been late, but not
+// because of one other server.
+func TestLateHeartbeats(t *testing.T) {
+	const silent, interval = dfs.ServerID(1), 500 * time.Millisecond
+	for _, c := range []struct {
+		name    string
+		late    func(dfs.ServerID) bool
+		stopped bool
+	}{
+		{"none", func(dfs.ServerID) bool { return false }, true},
+		{"another server", func(id dfs.ServerID) bool { return id == 2 }, true},
+		{"the silent server", func(id dfs.ServerID) bool { return id == silent }, false},
+		{"all other servers", func(id dfs.ServerID) bool { return id != silent }, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := largeFleet(t, 100, 5)
+				beats := func(n int, skip func(dfs.ServerID) bool) {
+					for range n {
+						time.Sleep(interval)
+						for id := range f.registrations {
+							if !skip(id) {
+								beatFrom(t, f, id)
+							}
+						}
+					}
+				}
+				beats(4, c.late)
+				beats(10, func(dfs.ServerID) bool { return false })
+				beats(6, func(id dfs.ServerID) bool { return id == silent })
+				if _, stopped, _ := f.liveness(silent); stopped != c.stopped {
+					t.Errorf("after 3 s of silence, the server counts as stopped: %v", stopped)
+				}
+				if busy := f.busy(3, silent); busy == c.stopped {
+					t.Errorf("a timeout of the server is put down to load: %v", busy)
+				}
+			})
+		})
+	}
+}
+
 func TestRegistrationsShareRingBuilds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const servers = 300

@@ -238,7 +238,7 @@ func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Re
 		rs.repairs.observe(c.chunk)
 		return r, nil
 	}
-	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy() &&
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy(c.reporter, c.server) &&
 		!rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
 		return r, nil // the reporter may have timed out only because machines are busy
 	}
