@@ -116,7 +116,7 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 		slower = slower || c.verdict < 0
 		fmt.Fprintf(w, "%s\t%.4g %s\t%.4g\t%.2f\t±%.0f %%\t%s\t%s\n", r.name, c.time.base, r.unit, c.time.now,
 			c.time.now/c.time.base, 100*c.time.spread, c.cpu.columns(), c.String()+perFileChange(runs))
-		fmt.Fprintf(os.Stderr, "%-60s %.2f  %s\n", r.name, c.time.now/c.time.base, c)
+		fmt.Fprintf(os.Stderr, "%-60s %.2f  CPU %s  %s\n", r.name, c.time.now/c.time.base, c.cpu.columns(), c)
 	}
 	if err := w.Flush(); err != nil {
 		return err

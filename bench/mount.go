@@ -53,6 +53,7 @@ func mountRows() []row {
 		figure("random write 4 KiB, 8 threads, one fsync", 5000, randomWrites),
 		{name: "mount: append 4 KiB + fsync", unit: "/s", target: 0.25, run: onMount(appendFsync), base: onDisk(appendFsync)},
 		figure("create + close, 8 threads", 6500, creating(0)),
+		figure("create five levels deep, 8 threads", 6500, below("a/b/c", creating(0))),
 		figure("create + write 4 KiB + close, 8 threads", 2000, creating(4*dfs.KiB)),
 		figure("open + read 4 KiB + close, cold, 8 threads", 4000, readingCold),
 		figure("stat, cold, 8 threads", 12_000, statCold),
@@ -245,6 +246,17 @@ func creating(n int) work {
 			}
 			return errors.Join(err, f.Close())
 		})
+	}
+}
+
+// below returns a workload that runs w in a new subdirectory.
+func below(path string, w work) work {
+	return func(ctx context.Context, e *env, dir string) (float64, error) {
+		dir = filepath.Join(dir, path)
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return 0, err
+		}
+		return w(ctx, e, dir)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"slices"
 	"time"
 
@@ -25,7 +26,8 @@ func rows(plain bool) []row {
 		{name: "append 4 KiB, one at a time", unit: "/s", target: 0.3, run: appendOne, base: baseUnary(1, 0)},
 		{name: "append 4 KiB + Sync, one at a time", unit: "/s", target: 0.35, run: appendSync, base: baseAppendSync},
 		{name: "record append 4 KiB, 16 writers on one file", unit: "/s", target: 1, run: recordAppend(16), base: recordAppend(1)},
-		{name: "create empty file, 64 callers", unit: "/s", target: 2, run: createEmpty, base: baseAppendSync},
+		{name: "create empty file, 64 callers", unit: "/s", target: 2, run: createEmpty("create"), base: baseAppendSync},
+		{name: "create five levels deep, 64 callers", unit: "/s", target: 2, run: createEmpty("deep/a/b/create"), base: baseAppendSync},
 		{name: "mkdir, 64 callers", unit: "/s", target: 3.5, run: mkdirMany, base: baseAppendSync},
 		{name: "rename, 64 callers", unit: "/s", target: 3.5, run: renameMany, base: baseAppendSync},
 		{name: "remove, 64 callers", unit: "/s", target: 3.5, run: removeMany, base: baseAppendSync},
@@ -191,6 +193,9 @@ const callers = 64
 // contention on one directory.
 func perCaller(ctx context.Context, e *env, prefix string) (string, error) {
 	base := e.fresh(prefix)
+	if err := e.c.MkdirAll(ctx, path.Dir(base), 0o755); err != nil { // clear leaves these
+		return "", err
+	}
 	before, err := e.c.StatFS(ctx)
 	if err != nil {
 		return "", err
@@ -237,14 +242,17 @@ func namesRate(ctx context.Context, e *env, prefix string, call func(ctx context
 	return rate, errors.Join(err, e.clear(ctx, base))
 }
 
-func createEmpty(ctx context.Context, e *env) (float64, error) {
-	return namesRate(ctx, e, "create", func(ctx context.Context, path string) error {
-		f, err := e.c.OpenFile(ctx, path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-		if err != nil {
-			return err
-		}
-		return f.Close()
-	})
+// createEmpty creates files in the callers' directories, whose parent begins with prefix.
+func createEmpty(prefix string) func(context.Context, *env) (float64, error) {
+	return func(ctx context.Context, e *env) (float64, error) {
+		return namesRate(ctx, e, prefix, func(ctx context.Context, path string) error {
+			f, err := e.c.OpenFile(ctx, path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+			if err != nil {
+				return err
+			}
+			return f.Close()
+		})
+	}
 }
 
 func mkdirMany(ctx context.Context, e *env) (float64, error) {
