@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"dfs/client"
+	"dfs/gateway/s3/s3err"
 	"dfs/internal/dfs"
 )
 
@@ -94,7 +95,13 @@ type lister struct {
 	Listing
 	from string // keys before this are not wanted; it only grows
 	last string // the last key or common prefix of the page
+	// links counts the links to directories that the walk has followed since last.
+	links int
 }
+
+// maxFruitlessLinks bounds lister.links. A few directories that link to one another have
+// exponentially many paths, and without keys the page would never fill.
+const maxFruitlessLinks = 1000
 
 // level is the walk's state in one directory.
 type level struct {
@@ -214,7 +221,8 @@ func (l *lister) visit(ctx context.Context, dir *level, e client.XattrInfo) (err
 	if strings.HasPrefix(e.Name(), reservedPrefix) || l.isPast(key+"/") && key < l.from {
 		return nil
 	}
-	if e.Type() == fs.ModeSymlink {
+	linked := e.Type() == fs.ModeSymlink
+	if linked {
 		if e.FileInfo, err = l.linkTarget(ctx, l.path(key)); e.FileInfo == nil {
 			return err
 		}
@@ -231,6 +239,11 @@ func (l *lister) visit(ctx context.Context, dir *level, e client.XattrInfo) (err
 		for above := dir; above != nil; above = above.parent {
 			if above.inode == e.Attr.Inode {
 				return nil
+			}
+		}
+		if linked {
+			if l.links++; l.links > maxFruitlessLinks {
+				return s3err.New(s3err.InvalidRequest, "The listing has followed %d symbolic links to directories without finding a key.", maxFruitlessLinks)
 			}
 		}
 		dir.postponed = append(dir.postponed, key+"/")
@@ -268,6 +281,7 @@ func (l *lister) add(key string, o *Object) error {
 		l.Next = l.last
 		return fs.SkipAll
 	}
+	l.links = 0
 	if prefix := l.commonPrefix(key); prefix != "" {
 		l.Prefixes, l.last, l.from = append(l.Prefixes, prefix), prefix, afterAll(prefix)
 	} else {

@@ -145,6 +145,21 @@ func TestListLinksAndPermissions(t *testing.T) {
 	})
 }
 
+// Each directory has two links to the next, so there are a million paths and no key.
+func TestListMazeOfLinks(t *testing.T) {
+	withRig(t, func(g *rig) {
+		for i := range 20 {
+			at := fmt.Sprint(dir, "/", i)
+			g.must(g.root.Mkdir(g.ctx, at, 0o755))
+			for _, link := range []string{"/a", "/b"} {
+				g.must(g.root.Symlink(g.ctx, fmt.Sprint("../", i+1), at+link))
+			}
+		}
+		_, err := g.b.List(g.ctx, Query{Limit: 10})
+		g.wantCode("listing", err, s3err.InvalidRequest)
+	})
+}
+
 // fill creates n empty objects with names as Spark makes them, and the given record.
 func (g *rig) fill(n int, r record) (names []string) {
 	rng := rand.New(rand.NewPCG(1, 2))
