@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -354,3 +355,10 @@ func IsAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) 
 
 // IsLocked reports whether err says that a non-blocking lock request found the lock held.
 func IsLocked(err error) bool { return errors.Is(err, syscall.EWOULDBLOCK) }
+
+// MentionsShortage reports whether err says that the process lacks space, memory, file descriptors
+// or write access. It searches the text, because Badger keeps only that of most causes.
+func MentionsShortage(err error) bool {
+	shortages := []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE, syscall.EROFS, syscall.EACCES}
+	return err != nil && slices.ContainsFunc(shortages, func(n syscall.Errno) bool { return strings.Contains(err.Error(), n.Error()) })
+}

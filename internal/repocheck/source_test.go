@@ -179,9 +179,10 @@ func checkExit(s *source) (found []finding) {
 	return found
 }
 
-// checkErrorText finds comparisons and searches of what Error returns.
+// checkErrorText finds comparisons and searches of what Error returns. Only the error table may do
+// that, for libraries that do not wrap their causes.
 func checkErrorText(s *source) (found []finding) {
-	if s.test {
+	if s.test || s.path == "internal/dfserr/table.go" {
 		return nil
 	}
 	searches := strings.Fields("Contains ContainsAny ContainsFunc HasPrefix HasSuffix Index IndexByte LastIndex EqualFold Compare Count Cut CutPrefix CutSuffix")

@@ -6,8 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
-	"syscall"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -40,8 +38,11 @@ func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, 
 		}
 	}
 	bdb, err := openBadger(path, opts)
+	if dfserr.MentionsShortage(err) { // the master must not discard a good state
+		return nil, rec, synced, false, fmt.Errorf("open metadata generation %s: %w", path, err)
+	}
 	if err != nil {
-		return nil, rec, synced, false, openError(path, err)
+		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "open metadata generation %s: %v", path, err)
 	}
 	defer func() {
 		if err != nil {
@@ -61,20 +62,6 @@ func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, 
 		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s is empty", path)
 	}
 	return newGeneration(path, bdb), rec, synced, clean, nil
-}
-
-// openError returns the error for a generation that Badger could not open. That is ErrCorrupt,
-// unless the machine lacked something: the master must not discard a good state then. Badger keeps
-// only the text of most causes.
-func openError(path string, err error) error {
-	for _, errno := range []syscall.Errno{
-		syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EROFS, syscall.EACCES,
-	} {
-		if strings.Contains(err.Error(), errno.Error()) {
-			return fmt.Errorf("open metadata generation %s: %w", path, err)
-		}
-	}
-	return dfserr.Errorf(dfserr.ErrCorrupt, "open metadata generation %s: %v", path, err)
 }
 
 // openBadger verifies the tables in path and opens Badger there.
