@@ -147,6 +147,7 @@ func TestListLinksAndPermissions(t *testing.T) {
 
 // Each directory has two links to the next, so there are a million paths and no key.
 func TestListMazeOfLinks(t *testing.T) {
+	suite.Long(t)
 	withRig(t, func(g *rig) {
 		for i := range 20 {
 			at := fmt.Sprint(dir, "/", i)
