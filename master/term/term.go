@@ -1,6 +1,7 @@
 package term
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -89,8 +90,20 @@ func (t *Term) Close() {
 }
 
 // ReadBarrier returns once a quorum has confirmed this leader, and the state has everything that
-// was committed before the call.
-func (t *Term) ReadBarrier(ctx context.Context) (dfs.Index, error) { return t.Raft.ReadBarrier(ctx) }
+// was committed before the call. It returns ErrNotLeader once the term has ended.
+func (t *Term) ReadBarrier(ctx context.Context) (dfs.Index, error) {
+	index, err := t.Raft.ReadBarrier(ctx)
+	if err == nil && t.ctx.Err() != nil {
+		return 0, t.errEnded()
+	}
+	return index, err
+}
+
+// errEnded is the error for a request that has outlasted its term. Raft may accept it, if the
+// master leads again, but the request relies on leases and pauses that the new term does not know.
+func (t *Term) errEnded() error {
+	return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s lost the leadership in the meantime", t.Addr)
+}
 
 // Go runs f in a goroutine that Close joins. It does nothing once the term has ended.
 func (t *Term) Go(f func(ctx context.Context)) {
@@ -157,6 +170,10 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return nil, err
+	}
+	// The order matters: the node can lead again only after the context has ended.
+	if !t.Raft.IsLeader() || t.ctx.Err() != nil {
+		return nil, cmp.Or(t.Raft.Err(), t.errEnded())
 	}
 	began := time.Now()
 	answer, _, err := t.Raft.Propose(ctx, b)
