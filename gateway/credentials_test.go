@@ -30,6 +30,12 @@ func (k *fakeKeyService) set(away, removed bool) {
 	k.away, k.removed = away, removed
 }
 
+func (k *fakeKeyService) checked() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.checks
+}
+
 func (k *fakeKeyService) ask(ctx context.Context, checks int) (removed bool, err error) {
 	k.mu.Lock()
 	k.checks += checks
@@ -80,8 +86,8 @@ func TestCredentialCache(t *testing.T) {
 			go cache.confirmLoop(t.Context(), "", hclog.NewNullLogger())
 			p, _ := cache.acquire(t.Context(), proof)
 			time.Sleep(time.Hour + time.Second)
-			if again, _ := cache.acquire(t.Context(), proof); again != p || master.checks != 1 || !cache.masterAnswered() {
-				t.Fatalf("%d checks of a key that is in use", master.checks)
+			if again, _ := cache.acquire(t.Context(), proof); again != p || master.checked() != 1 || !cache.masterAnswered() {
+				t.Fatalf("%d checks of a key that is in use", master.checked())
 			}
 			if _, refused := cache.acquire(t.Context(), client.Proof{ID: "id", Secret: "guessed"}); refused == nil {
 				t.Fatal("the id alone is enough")

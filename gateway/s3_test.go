@@ -203,8 +203,8 @@ func TestSigningKeyCache(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if master.checks != 2 {
-			t.Errorf("%d checks in 90 s", master.checks)
+		if master.checked() != 2 {
+			t.Errorf("%d checks in 90 s", master.checked())
 		}
 		var cred *credential
 		for i := range 3 * maxScopes {
