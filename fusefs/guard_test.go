@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -25,12 +27,15 @@ import (
 
 var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
 
-// stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. statfs
-// invalidates the name /p/sub, and reports one inode until that has finished.
+// stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. An
+// attempt to create /notifyN invalidates the name /p/sub. statfs counts the calls of mkdir that
+// hang and the invalidations that have finished as inodes. It changes nothing, because any program
+// on the machine may call it.
 type stuck struct {
 	fusefs.Backend
 	holder client.NameHolder
-	making atomic.Bool
+	events atomic.Int64
+	seen   sync.Map // the names of mkdir; an interrupted call is sent again, and must count once
 }
 
 const stuckP, stuckSub = 1000, 1001
@@ -50,18 +55,26 @@ func (s *stuck) Lookup(ctx context.Context, _ client.Caller, _ dfs.InodeID, name
 	return fusefs.Attr{}, dfserr.ErrNotExist
 }
 
-func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, _ []byte, _ client.NewNode) (fusefs.Attr, error) {
-	s.making.Store(true)
+func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, name []byte, _ client.NewNode) (fusefs.Attr, error) {
+	_, repeated := s.seen.LoadOrStore(string(name), true)
+	if strings.HasPrefix(string(name), "notify") {
+		if !repeated {
+			go func() {
+				s.holder.ForgetName(stuckSub)
+				s.events.Add(1)
+			}()
+		}
+		return fusefs.Attr{}, dfserr.ErrPermission
+	}
+	if !repeated {
+		s.events.Add(1)
+	}
 	<-ctx.Done()
 	return fusefs.Attr{}, ctx.Err()
 }
 
 func (s *stuck) StatFS(context.Context) (fusefs.Totals, error) {
-	named := len(s.holder.Named(stuckSub))
-	if named > 0 || s.making.Load() {
-		go s.holder.ForgetName(stuckSub)
-	}
-	return fusefs.Totals{Inodes: int64(named)}, nil
+	return fusefs.Totals{Inodes: s.events.Load()}, nil
 }
 
 // states returns the letters of the states of a process's threads, and its parent.
@@ -134,15 +147,28 @@ func killWhileItNotifies(t *testing.T, guardFirst bool) {
 	}
 	defer mount.kill()
 	defer unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) // unblocks everything if the test fails
+	// The directory stays open. Otherwise the kernel could evict its name, and a notification would
+	// have nothing to wait for.
 	look := func() {
-		if _, err := os.Stat(filepath.Join(dir, "p", "sub")); err != nil {
-			t.Fatal(err)
-		}
+		fd, err := unix.Open(filepath.Join(dir, "p", "sub"), unix.O_PATH|unix.O_CLOEXEC, 0)
+		must(t, err)
+		t.Cleanup(func() { unix.Close(fd) })
+	}
+	var events uint64
+	awaitEvent := func(what string) {
+		events++
+		eventually(t, what, func() error {
+			var st unix.Statfs_t
+			if err := unix.Statfs(dir, &st); err != nil || st.Files-st.Ffree != events {
+				return errors.Join(err, fmt.Errorf("statfs counts %d events, want %d", st.Files-st.Ffree, events))
+			}
+			return nil
+		})
 	}
 	guard := 0
 	notify := func() {
-		if err := unix.Statfs(dir, &unix.Statfs_t{}); err != nil {
-			t.Fatal(err)
+		if err := os.Mkdir(filepath.Join(dir, fmt.Sprint("notify", events)), 0o777); !errors.Is(err, os.ErrPermission) {
+			t.Fatalf("asking for a notification: %v", err)
 		}
 		eventually(t, "a guard is there", func() error {
 			if guard = guardOf(mount); guard == 0 {
@@ -153,13 +179,7 @@ func killWhileItNotifies(t *testing.T, guardFirst bool) {
 	}
 	if look(); guardFirst {
 		notify()
-		eventually(t, "the name is forgotten", func() error {
-			var st unix.Statfs_t
-			if unix.Statfs(dir, &st) != nil || st.Files != st.Ffree {
-				return errors.New("it is kept")
-			}
-			return nil
-		})
+		awaitEvent("the name is forgotten")
 		if err := unix.Kill(guard, unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
@@ -175,6 +195,7 @@ func killWhileItNotifies(t *testing.T, guardFirst bool) {
 		go cmd.Wait()
 		programs = append(programs, cmd.Process.Pid)
 	}
+	awaitEvent("one program holds the lock")
 	eventually(t, "three programs stand in line", func() error {
 		n := 0
 		for _, pid := range programs {
