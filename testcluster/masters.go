@@ -131,6 +131,9 @@ func (c *Cluster) startMaster(ctx context.Context, i int) error {
 		if err := master.Join(cfg.Dir, c.cluster, 0); err != nil {
 			return err
 		}
+		if err := c.copyKeySeed(i); err != nil {
+			return err
+		}
 		node.joins, node.empty = true, false
 	}
 	if node.joins {
@@ -151,6 +154,17 @@ func (c *Cluster) startMaster(ctx context.Context, i int) error {
 		return err
 	}
 	node.running, node.addr, c.cluster = m, m.Addr(), m.ClusterID()
+	return nil
+}
+
+// copyKeySeed gives master i the key seed of the others, as the administrator of a cluster without
+// certificates does. The caller holds c.mu.
+func (c *Cluster) copyKeySeed(i int) error {
+	for other, m := range c.masters {
+		if other != i && m.addr != "" && !m.empty && !c.cfg.Certificates {
+			return master.CopyKeySeed(c.masterDir(other), c.masterDir(i))
+		}
+	}
 	return nil
 }
 
