@@ -19,7 +19,7 @@ func lostCRC(n int64) uint32 { return ^dfs.ZeroCRC(n) }
 
 // isLost reports whether a piece with the stored checksum crc was given up.
 func isLost(piece []byte, crc uint32) bool {
-	return crc == lostCRC(int64(len(piece))) && !slices.ContainsFunc(piece, func(b byte) bool { return b != 0 })
+	return crc == lostCRC(int64(len(piece))) && allZero(piece)
 }
 
 // nextByPieces is nextOfLayer for a range with corrupt or lost pieces. A lost piece gets a record

@@ -514,6 +514,18 @@ func newTerminal(t *testing.T) *terminal {
 
 var barPattern = regexp.MustCompile(`\[(=*)>?(-*)\]`)
 
+// awaitBars waits until the fill levels of the bars drawn so far are as wanted.
+func (p *terminal) awaitBars(wanted func(fills []int) bool) error {
+	for !wanted(p.fills()) {
+		select {
+		case <-p.news:
+		case <-time.After(time.Minute):
+			return errors.New("the bar is not drawn")
+		}
+	}
+	return nil
+}
+
 // fills returns the fill level of each bar drawn so far, in thousandths.
 func (p *terminal) fills() []int {
 	p.mu.Lock()
@@ -545,14 +557,8 @@ func TestProgressNeverGoesBack(t *testing.T) {
 			if op != "data" {
 				return nil
 			}
-			for seen := len(p.fills()); len(p.fills()) == seen; {
-				select {
-				case <-p.news:
-				case <-time.After(time.Minute):
-					return errors.New("the bar is not drawn")
-				}
-			}
-			return nil
+			seen := len(p.fills())
+			return p.awaitBars(func(fills []int) bool { return len(fills) != seen })
 		}
 		env := *r.env
 		env.Out, env.Err, env.ErrIsTerminal = &bytes.Buffer{}, p.File, true

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -228,14 +227,11 @@ func TestRestoreShowsProgress(t *testing.T) {
 	r.ok("snapshot", "create", "/d", "s")
 	p := newTerminal(t)
 	r.hook = func(op, _ string) error {
-		for op == "Batch" && !slices.ContainsFunc(p.fills(), func(fill int) bool { return fill > 900 }) { // the file is copied, but has no name yet
-			select {
-			case <-p.news:
-			case <-time.After(time.Minute):
-				return errors.New("the bar is not drawn")
-			}
+		if op != "Batch" {
+			return nil
 		}
-		return nil
+		// The file is copied, but has no name yet.
+		return p.awaitBars(func(fills []int) bool { return slices.ContainsFunc(fills, func(fill int) bool { return fill > 900 }) })
 	}
 	env := *r.env
 	env.Out, env.Err, env.ErrIsTerminal = io.Discard, p.File, true

@@ -38,19 +38,28 @@ func (q *Request) putObject(b objects.Bucket) error {
 	return nil
 }
 
+// splitCopySource returns the path in x-amz-copy-source, without a leading slash, and the version,
+// which is "null" if the header names none. The error says that the path is badly escaped.
+func splitCopySource(header string) (path, version string, err error) {
+	// A client that does not escape the key may leave a question mark in it.
+	path, version, named := strings.Cut(header, "?versionId=")
+	if !named {
+		version = "null"
+	}
+	path, err = url.PathUnescape(path)
+	return strings.TrimPrefix(path, "/"), version, err
+}
+
 // parseCopySource reads x-amz-copy-source.
 func parseCopySource(header string) (bucket, key string, _ error) {
-	// A client that does not escape the key may leave a question mark in it.
-	if source, version, ok := strings.Cut(header, "?versionId="); ok && version != "null" {
+	path, version, err := splitCopySource(header)
+	if version != "null" {
 		return "", "", s3err.New(s3err.InvalidArgument, "dfs does not keep versions of objects, so versionId must be null.")
-	} else if ok {
-		header = source
 	}
-	path, err := url.PathUnescape(header)
 	if err != nil {
 		return "", "", s3err.New(s3err.InvalidArgument, "Invalid copy source encoding")
 	}
-	bucket, key, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	bucket, key, _ = strings.Cut(path, "/")
 	if !objects.IsBucketName(bucket) {
 		return "", "", s3err.New(s3err.InvalidArgument, "Invalid copy source bucket name")
 	}

@@ -86,9 +86,8 @@ func (q *Request) Describe() (op, path, dst string) {
 	case q.op == nil:
 		return "s3:unknown", path, ""
 	case q.op.copies:
-		source, _, _ := strings.Cut(q.r.Header.Get(copySource), "?versionId=")
-		source, _ = url.PathUnescape(source)
-		return "s3:" + q.op.name, root + strings.TrimPrefix(source, "/"), path
+		source, _, _ := splitCopySource(q.r.Header.Get(copySource)) // the operation refuses a bad one
+		return "s3:" + q.op.name, root + source, path
 	}
 	return "s3:" + q.op.name, path, ""
 }

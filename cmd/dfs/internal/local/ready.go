@@ -29,7 +29,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	begin := c.env.Now()
-	specified := begin
+	loggedAt := begin
 	tick := time.NewTicker(cli.ReadyPoll)
 	defer tick.Stop()
 	var fsys *client.Client
@@ -69,8 +69,8 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 				readyTimeout, waiting, c.path(logsName), tailOf(c.Nodes[0].LogFile, 10))
 		case <-tick.C:
 		}
-		if now := c.env.Now(); now.Sub(specified) >= time.Second {
-			specified = now
+		if now := c.env.Now(); now.Sub(loggedAt) >= time.Second {
+			loggedAt = now
 			c.Logf("waiting for %s (%.0f s)", waiting, now.Sub(begin).Seconds())
 		}
 	}
