@@ -50,7 +50,8 @@ func (b Bucket) prune(ctx context.Context, dirKey string) {
 	}
 }
 
-// removeIfUnused removes a directory if it is implicit and empty, and reports whether it is gone.
+// removeIfUnused removes a directory if it is implicit and empty and has no quota, and reports
+// whether it is gone.
 func (b Bucket) removeIfUnused(ctx context.Context, dirKey string) bool {
 	path := b.path(dirKey)
 	page, err := b.readDir(ctx, path, "", 1)
@@ -58,6 +59,9 @@ func (b Bucket) removeIfUnused(ctx context.Context, dirKey string) bool {
 		return false
 	}
 	if info, err := b.lstat(ctx, path); err != nil || !info.IsDir() { // A link to such a directory stays.
+		return false
+	}
+	if sums, _, err := b.FS.Sums(ctx, path); err != nil || sums.Quota.IsSet() {
 		return false
 	}
 	var batch client.Batch

@@ -94,6 +94,19 @@ func TestPutMakesADirectoryPermanent(t *testing.T) {
 	})
 }
 
+// A user could get rid of an administrator's quota by deleting the last object below it.
+func TestImplicitDirectoryKeepsItsQuota(t *testing.T) {
+	withRig(t, func(g *rig) {
+		g.put("team/sub/file")
+		g.must(g.root.SetQuota(g.ctx, dir+"/team", client.QuotaChange{Names: new(int64(3))}))
+		g.must(g.b.Delete(g.ctx, "team/sub/file", Conditions{}))
+		g.wantNames(dir+"/team", "")
+		if err := g.tryPut("team/a/b/file", ""); !errors.Is(err, client.ErrQuota) {
+			g.Errorf("beyond the quota: %v", err)
+		}
+	})
+}
+
 func TestLongestKey(t *testing.T) {
 	suite.Long(t)
 	withRig(t, func(g *rig) {
