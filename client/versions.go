@@ -11,25 +11,14 @@ import (
 	"time"
 )
 
-// SplitSnapshotPath splits a path of the form dir/.snapshot/name/rest at its first .snapshot. rest
-// may be empty. It looks only at the text, and ok is false for a path of another form.
-func SplitSnapshotPath(p string) (dir, name, rest string, ok bool) {
-	dir, below, ok := strings.Cut(path.Clean(p), "/"+SnapshotDirName+"/")
-	if !ok {
-		return "", "", "", false
-	}
-	name, rest, _ = strings.Cut(below, "/")
-	return cmp.Or(dir, "/"), name, rest, true
-}
-
 // SnapshotPath is a path of the form Dir/.snapshot/Name/Rest. Rest may be empty.
 type SnapshotPath struct{ Dir, Name, Rest string }
 
 // Live returns the same path in the live tree.
 func (p SnapshotPath) Live() string { return path.Join(p.Dir, p.Rest) }
 
-// LocateSnapshot is like SplitSnapshotPath, but asks the cluster, and passes over real entries that
-// are called .snapshot. ok is false if the path names no snapshot.
+// LocateSnapshot splits a path at the snapshot that it names. It asks the cluster, and passes over
+// real entries that are called .snapshot. ok is false if the path names no snapshot.
 func (c *Client) LocateSnapshot(ctx context.Context, p string) (_ SnapshotPath, ok bool, err error) {
 	names := strings.Split(path.Clean(p), "/")
 	for i := 1; i < len(names)-1; i++ {

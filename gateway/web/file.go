@@ -50,7 +50,7 @@ type replicaCell struct {
 // file renders the page about a file. unread says why a symbolic link cannot be followed.
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
-		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread, History: q.historyOf(p, info),
+		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread, History: q.historyOf(ctx, p, info),
 		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{

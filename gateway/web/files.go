@@ -75,7 +75,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	self := q.link("/files", p)
 	page := directory{
 		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p),
-		Alert: alert, History: q.historyOf(p, info), Command: "dfs ls " + quote.Operand(p),
+		Alert: alert, History: q.historyOf(ctx, p, info), Command: "dfs ls " + quote.Operand(p),
 		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"),
 		TimeHeader: v.header(self, "Modified", "-time"),
 	}

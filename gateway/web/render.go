@@ -130,7 +130,7 @@ func (q *request) fail(p string, err error) {
 	status, why := q.explain(err)
 	body := q.d.refusalOf(status, why)
 	body.Crumbs = q.crumbs("/files", p)
-	if _, _, _, inSnapshot := client.SplitSnapshotPath(p); status == http.StatusNotFound && !inSnapshot {
+	if status == http.StatusNotFound && !q.namesSnapshot(p) {
 		body.Versions = q.link("/snapshots", p)
 	}
 	q.d.render(q.w, status, "refusal", q.frame("files", headline(status), body))

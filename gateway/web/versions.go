@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"time"
@@ -73,15 +74,21 @@ type history struct {
 	Restore  string // shell command
 }
 
-func (q *request) historyOf(p string, info *client.FileInfo) history {
-	dir, name, rest, ok := client.SplitSnapshotPath(p)
-	switch {
-	case !client.InSnapshot(info.Attr.Inode):
+func (q *request) historyOf(ctx context.Context, p string, info *client.FileInfo) history {
+	if !client.InSnapshot(info.Attr.Inode) {
 		return history{Versions: q.link("/snapshots", p)}
-	case !ok: // the list of snapshots, or a symbolic link into one
-		return history{}
-	case rest != "":
-		dir = child(dir, rest)
 	}
-	return history{Versions: q.link("/snapshots", dir), Snapshot: name, Restore: "dfs snapshot restore " + quote.Operand(p)}
+	in, ok, err := q.FS.LocateSnapshot(ctx, p)
+	if !ok || err != nil { // the list of snapshots, or a symbolic link into one
+		return history{}
+	}
+	return history{Versions: q.link("/snapshots", in.Live()), Snapshot: in.Name, Restore: "dfs snapshot restore " + quote.Operand(p)}
+}
+
+// namesSnapshot reports whether a path, which need not exist, leads through a list of snapshots.
+func (q *request) namesSnapshot(p string) bool {
+	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
+	defer cancel()
+	_, ok, err := q.FS.LocateSnapshot(ctx, p)
+	return ok && err == nil
 }

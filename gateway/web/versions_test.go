@@ -30,6 +30,18 @@ func TestVersions(t *testing.T) {
 	if got := follow("/snapshots/d/f", "/download/d/.snapshot/first").Body.String(); got != "a" {
 		t.Errorf("the first version is %q", got)
 	}
+	s.ann.get("/files/d/.snapshot/first/missing").is(http.StatusNotFound).lacks("/snapshots/")
+
+	// A real directory called .snapshot, as in a copy from a NAS, is part of the live path.
+	const copied = "/d/nas/.snapshot/daily"
+	s.must(root.MkdirAll(s.ctx, copied, 0o755))
+	s.must(root.WriteFile(s.ctx, copied+"/f", nil, 0o644))
+	_, err := root.CreateSnapshot(s.ctx, copied, "third")
+	s.must(err)
+	s.must(root.Remove(s.ctx, copied+"/f"))
+	s.ann.get("/files"+copied+"/.snapshot/third/f").is(http.StatusOK, "read-only snapshot third")
+	follow("/files"+copied+"/f", "/snapshots/").is(http.StatusOK, "dfs undelete "+copied+"/f")
+
 	s.must(root.Chmod(s.ctx, "/d", 0o700))
 	s.bob.get("/snapshots/d/f").is(http.StatusForbidden).lacks("first")
 }

@@ -53,10 +53,8 @@ func runUndelete(ctx context.Context, sh *shell.Shell, args []string) (err error
 }
 
 func undelete(ctx context.Context, sh *shell.Shell, o shell.Operand, at time.Time) error {
-	if _, _, _, ok := client.SplitSnapshotPath(o.Path); ok {
-		if info, err := sh.FS.Lstat(ctx, o.Path); err == nil && client.InSnapshot(info.Inode) {
-			return cli.Failuref(o.Shown, "is in a snapshot; to restore this version, use 'dfs snapshot restore'")
-		}
+	if info, err := sh.FS.Lstat(ctx, o.Path); err == nil && client.InSnapshot(info.Inode) {
+		return cli.Failuref(o.Shown, "is in a snapshot; to restore this version, use 'dfs snapshot restore'")
 	}
 	for v, err := range sh.FS.Versions(ctx, o.Path, at) {
 		if err != nil {
