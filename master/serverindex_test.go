@@ -165,6 +165,13 @@ func TestSlowAndStalledReports(t *testing.T) {
 			_, err = stream.CloseAndRecv()
 			wantErr(t, fmt.Sprint("pauses of ", c.pause), err, c.want)
 		}
+		silent, err := s.cluster().ReportChunks(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(150 * time.Second)
+		_, err = silent.CloseAndRecv()
+		wantErr(t, "no first message", err, dfserr.ErrUnavailable)
 	})
 }
 

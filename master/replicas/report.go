@@ -39,7 +39,7 @@ const (
 // the report determines their defects.
 func (rs *Replicas) ReportChunks(stream reportStream) error {
 	ctx := stream.Context()
-	first, err := stream.Recv()
+	first, err := rs.receiveReport(stream)
 	if errors.Is(err, io.EOF) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunk report names no server")
 	}
@@ -116,7 +116,7 @@ func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.Ch
 			}
 		}
 		var err error
-		msg, err = j.receive(stream)
+		msg, err = j.rs.receiveReport(stream)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -132,11 +132,11 @@ func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.Ch
 	return j.flush(ctx)
 }
 
-// receive returns the report's next message, or fails if none arrives within reportStall.
-func (j *reportJoin) receive(stream reportStream) (*dfsv1.ChunkReport, error) {
+// receiveReport returns a report's next message, or fails if none arrives within reportStall.
+func (rs *Replicas) receiveReport(stream reportStream) (*dfsv1.ChunkReport, error) {
 	var msg *dfsv1.ChunkReport
 	done := make(chan error, 1)
-	j.rs.background(func(context.Context) { // Recv returns at the latest when the handler does
+	rs.background(func(context.Context) { // Recv returns at the latest when the handler does
 		var err error
 		msg, err = stream.Recv()
 		done <- err
@@ -147,9 +147,9 @@ func (j *reportJoin) receive(stream reportStream) (*dfsv1.ChunkReport, error) {
 	case err := <-done:
 		return msg, err
 	case <-stall.C:
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s: no message for %v", j.server, reportStall)
-	case <-j.rs.ctx.Done():
-		return nil, j.rs.ctx.Err()
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the chunk report has had no message for %v", reportStall)
+	case <-rs.ctx.Done():
+		return nil, rs.ctx.Err()
 	}
 }
 

@@ -10,6 +10,10 @@ import (
 	"dfs/master/repair"
 )
 
+// newerLogged is how many replicas that are newer than their records one report logs. Its last line
+// has their total.
+const newerLogged = 10
+
 // dropStrays stops a server from serving the given strays. Those of deleted chunks are deleted
 // lazily, and those that are not needed at once. A stray is only fenced if its chunk lacks
 // replicas, because it is the cheapest to complete, or if it is to be reused. Each record is read
@@ -89,7 +93,9 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 		return err
 	}
 	if dfs.Version(state.GetVersion()) > it.version {
-		*newer++
+		if *newer++; *newer > newerLogged {
+			return nil
+		}
 		rs.cfg.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
 			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
 		return nil
