@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 
 	"dfs/client"
@@ -61,6 +62,33 @@ func TestConcatFailures(t *testing.T) {
 				t.Errorf("the target has %d bytes, want %d; /a has %d; /b exists: %t", len(target), len(c.target), len(a), hasB)
 			}
 		})
+	}
+}
+
+// A writer that takes no lock can overwrite the copied bytes, so the sources must stay.
+func TestConcatMeetsAWriter(t *testing.T) {
+	r := newRig(t)
+	big := seqText(2000)
+	for path, content := range map[string]string{"/t": "head", "/a": big, "/b": "tail"} {
+		r.place(path, content, recordedAt)
+	}
+	other := r.root()
+	open := sync.OnceValue(func() error {
+		f, err := other.OpenFile(t.Context(), "/t", os.O_WRONLY, 0)
+		if err == nil {
+			t.Cleanup(func() { _ = f.Close() })
+		}
+		return err
+	})
+	r.hook = func(op, _ string) error {
+		if op != "AddChunk" {
+			return nil
+		}
+		return open()
+	}
+	r.expect("concat /t /a /b", 1, "no source was removed")
+	if a, _ := r.content("/a"); a != big {
+		t.Errorf("/a has %d bytes, want %d", len(a), len(big))
 	}
 }
 

@@ -69,6 +69,10 @@ func Files(ctx context.Context, c *client.Client, target string, paths []string)
 	if err := appendAll(held, c, f, sources); err != nil {
 		return cutBack(ctx, c, f, before, err)
 	}
+	if err := checkSoleWriter(held, c, f, before, sources); err != nil {
+		// Cutting the target back could remove the other writer's bytes.
+		return Unfinished(fmt.Sprintf("%v; no source was removed, but their bytes were appended to %s", err, target))
+	}
 	removed := 0
 	for part := range slices.Chunk(sources, client.MaxBatch-1) {
 		var b client.Batch
@@ -130,6 +134,19 @@ func appendAll(ctx context.Context, c *client.Client, to *client.File, sources [
 		return err
 	}
 	return to.Record(ctx, func() time.Time { return time.Time{} })
+}
+
+// checkSoleWriter returns an error if another client has the target open for writing, or has
+// changed its length. That client may overwrite the copied bytes.
+func checkSoleWriter(ctx context.Context, c *client.Client, f *client.File, length int64, sources []source) error {
+	for _, s := range sources {
+		length += s.info.Size()
+	}
+	now, otherWriters, err := c.Inodes().GetAttrShared(ctx, f.Inode())
+	if err == nil && (otherWriters || now.Size != length) {
+		return errors.New("another client has opened the target for writing during the copy")
+	}
+	return err
 }
 
 func appendOne(ctx context.Context, c *client.Client, to *client.File, s source) error {
