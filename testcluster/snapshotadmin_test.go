@@ -79,6 +79,36 @@ func TestScheduleKeepsItsSnapshots(t *testing.T) {
 	})
 }
 
+// While one directory's snapshot waited for frozen chunkservers, no other schedule ran.
+func TestStuckScheduleDelaysNoOther(t *testing.T) {
+	withDirD(t, Config{Chunkservers: 2}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
+		const every, periods = 2 * time.Second, 4
+		check(t, c.Mkdir(ctx, "/other", 0o777))
+		writer := cl.dial(ctx, t)
+		defer writer.Close()
+		f, err := writer.Create(ctx, "/d/open", 0o644)
+		check(t, err)
+		writeAtStart(t, f, make([]byte, 100_000))
+		check(t, f.Sync(ctx))
+		check(t, errors.Join(cl.PauseChunkserver(ctx, 0), cl.PauseChunkserver(ctx, 1)))
+		check(t, errors.Join(c.ScheduleSnapshots(ctx, "/d", every, 10), c.ScheduleSnapshots(ctx, "/other", every, 10)))
+		time.Sleep(time.Until(time.Now().Truncate(every).Add(every * 3 / 2))) // the middle of a period
+		for i := range periods {
+			check(t, c.Mkdir(ctx, fmt.Sprint("/other/", i), 0o777))
+			time.Sleep(every)
+		}
+		if stuck, other := snapshotNames(ctx, t, c, "/d"), snapshotNames(ctx, t, c, "/other"); len(stuck) > 0 || len(other) != 1+periods {
+			t.Errorf("/d has the snapshots %q, want none; /other has %q, want %d", stuck, other, 1+periods)
+		}
+		check(t, errors.Join(cl.ResumeChunkserver(ctx, 0), cl.ResumeChunkserver(ctx, 1)))
+		check(t, f.Close())
+		time.Sleep(time.Minute)
+		if len(snapshotNames(ctx, t, c, "/d")) == 0 {
+			t.Error("/d has no snapshot after its chunkservers have returned")
+		}
+	})
+}
+
 func TestPathsThroughDotSnapshot(t *testing.T) {
 	withDirD(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
 		check(t, c.MkdirAll(ctx, "/d/sub", 0o755))

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -53,10 +51,26 @@ type ruleState struct {
 
 // scheduler is the soft state of the schedules.
 type scheduler struct {
-	wake chan struct{} // signals that a schedule has changed
+	wake  chan struct{} // signals that a schedule has changed, or that runDue has ended
+	slots chan struct{} // has a token for each directory that is getting its snapshots
 
 	mu    sync.Mutex
 	rules map[ruleID]ruleState // guarded by mu
+	busy  map[dfs.InodeID]bool // guarded by mu; directories whose rules are running or wait for a slot
+}
+
+func newScheduler() *scheduler {
+	return &scheduler{wake: make(chan struct{}, 1), slots: make(chan struct{}, scheduleParallel), busy: map[dfs.InodeID]bool{}}
+}
+
+func (sc *scheduler) setBusy(dir dfs.InodeID, busy bool) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if busy {
+		sc.busy[dir] = true
+	} else {
+		delete(sc.busy, dir)
+	}
 }
 
 // runSchedules takes and deletes the scheduled snapshots. It sleeps while there are no schedules.
@@ -78,7 +92,11 @@ func (s *Service) runSchedules(ctx context.Context) {
 		case len(due) == 0 || s.replicas.Settings().ManualSafeMode():
 			_, _ = async.WaitFor(ctx, s.scheduler.wake, wait)
 		default:
-			s.runDue(ctx, due)
+			// In the background, because a snapshot can wait for a chunkserver for several periods.
+			for dir := range due {
+				s.scheduler.setBusy(dir, true)
+			}
+			s.Go(func(ctx context.Context) { s.runDue(ctx, due) })
 		}
 	}
 }
@@ -117,7 +135,7 @@ func (sc *scheduler) plan(all map[dfs.InodeID][]*dfsv1.Schedule, now time.Time) 
 			switch left := time.Until(state.retryAt); {
 			case left > 0:
 				wait = min(wait, left)
-			case state.period.Equal(period) && state.keep == rule.GetKeep():
+			case sc.busy[dir], state.period.Equal(period) && state.keep == rule.GetKeep():
 				wait = min(wait, period.Add(id.every).Sub(now))
 			default:
 				due[dir] = append(due[dir], rule)
@@ -127,26 +145,33 @@ func (sc *scheduler) plan(all map[dfs.InodeID][]*dfsv1.Schedule, now time.Time) 
 	return due, wait
 }
 
-// runDue runs rules, those of one directory one after the other.
+// runDue runs the rules of directories that are marked as busy, and removes the marks.
 func (s *Service) runDue(ctx context.Context, due map[dfs.InodeID][]*dfsv1.Schedule) {
-	var g errgroup.Group
-	g.SetLimit(scheduleParallel)
+	var running sync.WaitGroup
 	for _, dir := range slices.Sorted(maps.Keys(due)) {
-		g.Go(func() error {
-			for _, rule := range due[dir] {
-				id, now := ruleID{dir, time.Duration(rule.GetEveryNs())}, s.Now()
-				err := s.runRule(ctx, id, now)
-				if ctx.Err() != nil {
-					break
-				}
-				if failures := s.scheduler.record(id, rule.GetKeep(), now, err); failures == 1 || failures == failuresToReport {
-					s.Log.Warn("cannot take a scheduled snapshot; trying again", "directory", uint64(dir), "every", id.every, "error", err)
-				}
-			}
-			return nil
+		s.scheduler.slots <- struct{}{} // its holders end with ctx
+		running.Go(func() {
+			s.runRules(ctx, dir, due[dir])
+			s.scheduler.setBusy(dir, false)
+			<-s.scheduler.slots
 		})
 	}
-	_ = g.Wait() // the functions return no errors
+	running.Wait()
+	async.Wake(s.scheduler.wake)
+}
+
+// runRules runs rules of one directory, one after the other.
+func (s *Service) runRules(ctx context.Context, dir dfs.InodeID, rules []*dfsv1.Schedule) {
+	for _, rule := range rules {
+		id, now := ruleID{dir, time.Duration(rule.GetEveryNs())}, s.Now()
+		err := s.runRule(ctx, id, now)
+		if ctx.Err() != nil {
+			return
+		}
+		if failures := s.scheduler.record(id, rule.GetKeep(), now, err); failures == 1 || failures == failuresToReport {
+			s.Log.Warn("cannot take a scheduled snapshot; trying again", "directory", uint64(dir), "every", id.every, "error", err)
+		}
+	}
 }
 
 // runRule takes a rule's snapshot for the period of now, if it needs one, and then deletes those

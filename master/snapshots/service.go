@@ -42,15 +42,16 @@ type Service struct {
 	replicas  *replicas.Replicas
 	audit     func(ctx context.Context, request, reply any)
 	purger    *gc.Purger
-	scheduler scheduler
+	scheduler *scheduler
 	lengths   lengths
 }
 
 // New returns the service for a term.
 func New(t *term.Term, cfg Config) *Service {
-	s := &Service{Term: t, meta: cfg.Meta, replicas: cfg.Replicas, audit: cfg.Audit, purger: gc.NewPurger(t, cfg.Replicas.Changed)}
-	s.scheduler.wake = make(chan struct{}, 1)
-	return s
+	return &Service{
+		Term: t, meta: cfg.Meta, replicas: cfg.Replicas, audit: cfg.Audit,
+		purger: gc.NewPurger(t, cfg.Replicas.Changed), scheduler: newScheduler(),
+	}
 }
 
 // Start starts the background loops, which end with the term.
