@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 
@@ -19,9 +20,9 @@ import (
 // order of age. Index 0 stands for the live tree. The changes are sorted by their new paths, or by
 // their old ones if they have none. Errors: those of Snapshot; ErrNotExist if a snapshot does not
 // contain the directory; ErrPermission if the caller may not list a directory in which something
-// differs; ErrNamesHeld as for CheckDelegationsFor.
-func (v *View) Diff(c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]*dfsv1.SnapshotChange, error) {
-	d := differ{touched: map[dfs.InodeID]bool{}}
+// differs; ErrNamesHeld as for CheckDelegationsFor; that of ctx, which ends the work.
+func (v *View) Diff(ctx context.Context, c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]*dfsv1.SnapshotChange, error) {
+	d := differ{ctx: ctx, touched: map[dfs.InodeID]bool{}}
 	var err error
 	if d.from, err = v.diffSide(c, dir, from); err != nil {
 		return nil, err
@@ -32,6 +33,9 @@ func (v *View) Diff(c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]
 	if from != to {
 		d.readLists(v, min(d.from.index, d.to.index), max(d.from.index, d.to.index))
 		d.compare(v)
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
 	}
 	if err := v.checkDelegations(cmp.Or(v.err, d.from.err, d.to.err, d.denied)); err != nil {
 		return nil, err
@@ -50,6 +54,7 @@ func (v *View) Diff(c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]
 
 // differ is one call of Diff.
 type differ struct {
+	ctx      context.Context
 	from, to *diffSide
 	// touched holds the inodes that have changed. The value says that data or extended attributes
 	// were replaced, which the inode need not show.
@@ -68,7 +73,7 @@ func (d *differ) readLists(v *View, older, newer dfs.Index) {
 			if key, until := splitOldKey(oldKey); first <= older && until <= newer {
 				d.touched[inodeOfKey(key)] = d.touched[inodeOfKey(key)] || key[0] == kindFile || key[0] == kindXattr
 			}
-			return true
+			return d.ctx.Err() == nil
 		})
 	}
 }
@@ -77,6 +82,9 @@ func (d *differ) readLists(v *View, older, newer dfs.Index) {
 func (d *differ) compare(v *View) {
 	modified := map[dfs.InodeID]*namespace.Inode{} // as they are in d.to
 	for _, id := range slices.Sorted(maps.Keys(d.touched)) {
+		if d.ctx.Err() != nil {
+			return
+		}
 		a, b := d.from.peek(id), d.to.peek(id)
 		if a == nil || b == nil || a.IsDir() && (d.from.place(id) == nil || d.to.place(id) == nil) {
 			continue
@@ -140,7 +148,7 @@ func (d *differ) compareEntries(dir dfs.InodeID) bool {
 // recordOnly records a name that the other side lacks. If the other side also lacks the directory
 // that it names, the names in there are recorded too, because some may be the ends of renames.
 func (d *differ) recordOnly(side, other *diffSide, first link) {
-	for todo := []link{first}; len(todo) > 0; {
+	for todo := []link{first}; len(todo) > 0 && d.ctx.Err() == nil; {
 		l := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
 		if _, touched := d.touched[l.Inode]; touched || !l.implied {

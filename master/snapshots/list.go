@@ -174,7 +174,7 @@ func (s *Service) Diff(ctx context.Context, r *dfsv1.DiffSnapshotsRequest) (*dfs
 		}
 		ids[i] = found.Index
 	}
-	changes, err := v.Diff(fsm.CallerOf(r.GetCaller()), dir, ids[0], ids[1])
+	changes, err := v.Diff(ctx, fsm.CallerOf(r.GetCaller()), dir, ids[0], ids[1])
 	return &dfsv1.DiffSnapshotsReply{Changes: changes, From: uint64(ids[0]), To: uint64(ids[1])}, err
 }
 
