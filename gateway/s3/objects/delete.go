@@ -61,7 +61,12 @@ func (b Bucket) removeIfUnused(ctx context.Context, dirKey string) bool {
 	if info, err := b.lstat(ctx, path); err != nil || !info.IsDir() { // A link to such a directory stays.
 		return false
 	}
-	if sums, _, err := b.FS.Sums(ctx, path); err != nil || sums.Quota.IsSet() {
+	var sums client.Summary
+	err = briefly(ctx, func(ctx context.Context) (err error) {
+		sums, _, err = b.FS.Sums(ctx, path)
+		return err
+	})
+	if err != nil || sums.Quota.IsSet() {
 		return false
 	}
 	var batch client.Batch
