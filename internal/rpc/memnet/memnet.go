@@ -1,7 +1,7 @@
 // Package memnet is an in-memory implementation of rpc.Network for tests, with partitions, delays,
 // slow links, and hosts that pause or die. It starts no goroutines, only timers.
 //
-// Lock order: Mem.mu, pipe.mu, line.mu.
+// Lock order: Mem.mu, pipe.mu, fabric.mu.
 package memnet
 
 import (
@@ -27,6 +27,8 @@ import (
 // bytes are buffered (up to the window) and arrive after healing. Neither end gets an error; only
 // keepalives and deadlines detect the fault.
 type Mem struct {
+	fabric fabric
+
 	mu    sync.Mutex
 	cond  sync.Cond              // on mu: signals any change that Dial or Accept waits for
 	hosts map[string]*memHost    // guarded by mu
@@ -94,22 +96,22 @@ func (m *Mem) SetDelay(from, to string, d time.Duration) {
 	m.change(func() { m.linkLocked(from, to).delay = d })
 }
 
-// SetRate limits a host's bandwidth in each direction, shared by all its connections. It applies to
-// bytes written from now on. 0 means no limit.
+// SetRate limits a host's bandwidth in each direction, shared fairly by its connections. What one of
+// them cannot use, because its other end is slower, goes to the others. 0 means no limit.
 func (m *Mem) SetRate(host string, bytesPerSecond int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := m.hostLocked(host)
-	h.out.setRate(bytesPerSecond)
-	h.in.setRate(bytesPerSecond)
+	m.fabric.setRate(bytesPerSecond, h.out, h.in)
 }
 
-// Carried returns how many bytes a host has sent and received, over connections.
+// Carried returns how many bytes a host has sent and received, over connections. A byte counts at
+// both ends once it has been read.
 func (m *Mem) Carried(host string) (sent, received int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := m.hostLocked(host)
-	return h.out.bytes(), h.in.bytes()
+	return h.out.carried.Load(), h.in.carried.Load()
 }
 
 // Pause simulates SIGSTOP as peers see it: the host neither sends nor receives, its connections

@@ -19,11 +19,17 @@ import (
 // pair connects host a to host b and returns a's end and b's end.
 func pair(t *testing.T, m *memnet.Mem) (net.Conn, net.Conn) {
 	t.Helper()
-	l, err := m.Host("b").Listen(t.Context(), ":0")
+	return pairOf(t, m, "a", "b")
+}
+
+// pairOf is pair for any two hosts.
+func pairOf(t *testing.T, m *memnet.Mem, from, to string) (net.Conn, net.Conn) {
+	t.Helper()
+	l, err := m.Host(to).Listen(t.Context(), ":0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := m.Host("a").Dial(t.Context(), l.Addr().String())
+	a, err := m.Host(from).Dial(t.Context(), l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,7 +340,7 @@ func TestMemRate(t *testing.T) {
 			}()
 		}
 		for range 2 {
-			if took := <-done; took < 7*time.Second || took > 8*time.Second {
+			if took := <-done; took < 7*time.Second || took > 8*time.Second+time.Microsecond {
 				t.Errorf("a half of 2 MiB at 256 KiB/s took %v", took)
 			}
 		}

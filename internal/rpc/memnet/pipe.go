@@ -16,21 +16,25 @@ import (
 // those that fill the path (windowLocked).
 const pipeWindow = 256 * dfs.KiB
 
+// packet is the most bytes of a connection that arrive at a time.
+const packet = 16 * dfs.KiB
+
 // pipe is one direction of a connection.
 //
-// Lock order: Mem.mu, then pipe.mu, then line.mu. A pipe never takes Mem.mu while it holds its own.
+// Lock order: Mem.mu, then pipe.mu, then fabric.mu. A pipe never takes Mem.mu while it holds its
+// own.
 type pipe struct {
-	m     *Mem
-	id    uint64 // in order of creation
-	link  memLink
-	lines [2]*line // the writer's and the reader's
+	m    *Mem
+	id   uint64 // in order of creation
+	link memLink
+	flow flow
 
 	mu   sync.Mutex
 	cond sync.Cond // on mu: any change below, and timers
 
-	segs      []segment // guarded by mu, as all below: oldest first
-	size      int       // bytes in segs
-	stalled   bool      // nothing arrives: the direction is cut or an end is paused
+	segs      []*segment // guarded by mu, as all below: oldest first
+	size      int        // bytes in segs
+	stalled   bool       // nothing arrives: the direction is cut or an end is paused
 	delay     time.Duration
 	closed    bool // by the writer: io.EOF after segs
 	abandoned bool // by the reader: writes fail
@@ -44,11 +48,13 @@ type pipe struct {
 type segment struct {
 	data    []byte
 	readyAt time.Time // zero: at once
-	carried bool      // queued on the lines; readyAt includes their delay
+	sending bool      // the fabric has not transmitted it yet, so readyAt is not known
 }
 
+func (s *segment) arrived(now time.Time) bool { return !s.sending && !now.Before(s.readyAt) }
+
 func newPipe(m *Mem, from, to *memHost) *pipe {
-	p := &pipe{m: m, link: memLink{from.name, to.name}, lines: [2]*line{from.out, to.in}}
+	p := &pipe{m: m, link: memLink{from.name, to.name}, flow: flow{lines: [2]*line{from.out, to.in}}}
 	p.cond.L = &p.mu
 	return p
 }
@@ -67,7 +73,7 @@ func (p *pipe) reset(writerDied bool) {
 	defer p.mu.Unlock()
 	p.broken = true
 	if writerDied {
-		p.segs, p.size = nil, 0
+		p.discardLocked()
 	}
 	p.cond.Broadcast()
 }
@@ -79,10 +85,11 @@ func (p *pipe) end() {
 	defer p.mu.Unlock()
 	p.ended = true
 	if p.stalled {
-		p.segs, p.size = nil, 0
+		p.discardLocked()
 	}
-	for i := range p.segs {
-		p.segs[i].readyAt, p.segs[i].carried = time.Time{}, true
+	p.m.fabric.drop(&p.flow)
+	for _, s := range p.segs {
+		s.readyAt, s.sending = time.Time{}, false
 	}
 	p.cond.Broadcast()
 }
@@ -92,8 +99,14 @@ func (p *pipe) abandon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.abandoned = true
-	p.segs, p.size = nil, 0
+	p.discardLocked()
 	p.cond.Broadcast()
+}
+
+// discardLocked drops the bytes that the pipe holds.
+func (p *pipe) discardLocked() {
+	p.segs, p.size = nil, 0
+	p.m.fabric.drop(&p.flow)
 }
 
 func (p *pipe) closeWrite() {
@@ -128,10 +141,10 @@ func (p *pipe) read(b []byte) (int, error) {
 		case p.broken:
 			return 0, p.errReset("read")
 		case len(p.segs) > 0:
-			due = p.carryLocked(&p.segs[0])
-			if p.segs[0].carried && !time.Now().Before(due) {
+			if p.segs[0].arrived(time.Now()) {
 				return p.takeLocked(b), nil
 			}
+			due = p.segs[0].readyAt
 		case p.closed:
 			return 0, io.EOF
 		case p.ended:
@@ -155,39 +168,25 @@ func (p *pipe) waitLocked(due time.Time) {
 	t.Stop()
 }
 
-// carryLocked queues the first segment on the lines, unless it is already queued, and returns its
-// arrival time. Queueing one segment at a time makes connections share a line fairly, as TCP does.
-// A segment is queued only after its delay, because the lines would stand idle until then; before
-// that, carryLocked returns the end of the delay.
-func (p *pipe) carryLocked(s *segment) time.Time {
-	if !s.carried && !time.Now().Before(s.readyAt) {
-		s.carried = true
-		for _, l := range p.lines {
-			s.readyAt = l.carry(len(s.data), s.readyAt)
-		}
-	}
-	return s.readyAt
-}
-
 // takeLocked moves what has arrived into b.
 func (p *pipe) takeLocked(b []byte) int {
 	n := 0
 	now := time.Now()
-	for n < len(b) && len(p.segs) > 0 {
-		s := &p.segs[0]
-		if due := p.carryLocked(s); !s.carried || now.Before(due) {
-			break
-		}
+	for n < len(b) && len(p.segs) > 0 && p.segs[0].arrived(now) {
+		s := p.segs[0]
 		c := copy(b[n:], s.data)
 		n += c
 		s.data = s.data[c:]
 		if len(s.data) > 0 {
 			break
 		}
-		p.segs[0] = segment{}
+		p.segs[0] = nil
 		p.segs = p.segs[1:]
 	}
 	p.size -= n
+	for _, l := range p.flow.lines {
+		l.carried.Add(int64(n))
+	}
 	p.cond.Broadcast()
 	return n
 }
@@ -222,21 +221,36 @@ func (p *pipe) windowLocked() int {
 	if p.delay == 0 {
 		return pipeWindow
 	}
-	return pipeWindow + max(p.lines[0].bytesIn(p.delay), p.lines[1].bytesIn(p.delay))
+	return pipeWindow + max(p.flow.lines[0].bytesIn(p.delay), p.flow.lines[1].bytesIn(p.delay))
 }
 
-// putLocked appends a copy of b.
+// putLocked appends a copy of b. It arrives one delay after its transmission, but never before the
+// bytes ahead of it.
 func (p *pipe) putLocked(b []byte) {
-	s := segment{data: append([]byte(nil), b...)}
-	if p.delay > 0 {
-		s.readyAt = time.Now().Add(p.delay)
-	}
-	if k := len(p.segs); k > 0 && s.readyAt.Before(p.segs[k-1].readyAt) {
-		s.readyAt = p.segs[k-1].readyAt // bytes never overtake one another
-	}
+	s, delay := &segment{data: append([]byte(nil), b...), sending: p.flow.limited()}, p.delay
 	p.segs = append(p.segs, s)
 	p.size += len(b)
+	if s.sending {
+		p.m.fabric.send(&p.flow, len(b), func() { p.transmitted(s, delay) })
+		return
+	}
+	if delay > 0 {
+		s.readyAt = time.Now().Add(delay)
+	}
 	p.cond.Broadcast()
+}
+
+// transmitted starts the delay of a segment that has left the fabric.
+func (p *pipe) transmitted(s *segment, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !s.sending { // see end
+		return
+	}
+	s.readyAt, s.sending = time.Now().Add(delay), false
+	if len(p.segs) > 0 && p.segs[0] == s {
+		p.cond.Broadcast()
+	}
 }
 
 // deadline wakes the pipe's waiters when it expires. The pipe's mu guards it.
