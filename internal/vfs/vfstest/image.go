@@ -1,6 +1,7 @@
 package vfstest
 
 import (
+	"bytes"
 	"io/fs"
 	"time"
 )
@@ -10,6 +11,10 @@ type image struct {
 	size  int64
 	pages []*[pageSize]byte
 }
+
+// zeroPage stands for every allocated page to which only zeros were written, so that tests can
+// write gigabytes in little memory. It is never modified.
+var zeroPage [pageSize]byte
 
 // readAt copies what the image holds at off into p.
 func (m *image) readAt(p []byte, off int64) int {
@@ -49,9 +54,16 @@ func (m *image) writeAt(p []byte, off int64, alloc func() bool) int {
 			if !alloc() {
 				return done
 			}
+			m.pages[at/pageSize] = &zeroPage
+		}
+		src := p[done:min(len(p), done+int(pageSize-at%pageSize))]
+		if m.page(at) == &zeroPage && !bytes.Equal(src, zeroPage[:len(src)]) {
 			m.pages[at/pageSize] = new([pageSize]byte)
 		}
-		done += copy(m.pages[at/pageSize][at%pageSize:], p[done:])
+		if page := m.page(at); page != &zeroPage {
+			copy(page[at%pageSize:], src)
+		}
+		done += len(src)
 		m.size = max(m.size, off+int64(done))
 	}
 	return len(p)
@@ -68,7 +80,7 @@ func (m *image) truncate(size int64) (freed int64) {
 			}
 		}
 		m.pages = m.pages[:min(keep, int64(len(m.pages)))]
-		if page := m.page(size); page != nil {
+		if page := m.page(size); page != nil && page != &zeroPage {
 			clear(page[size%pageSize:])
 		}
 	}
@@ -85,7 +97,7 @@ func (m *image) punch(off, end int64) (freed int64) {
 		case next-off == pageSize:
 			m.pages[off/pageSize] = nil
 			freed++
-		default:
+		case page != &zeroPage:
 			clear(page[off%pageSize:][:next-off])
 		}
 		off = next
