@@ -68,6 +68,12 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), want.asOf, req.GetPermit()); err != nil {
 		return err
 	}
+	from := machineOf(stream.Context())
+	if limit := req.GetDeclineAt(); limit > 0 {
+		if n := s.backlog.waiting(from); n >= limit {
+			return stream.SendMsg(&rpc.Frame{Header: &dfsv1.ReadHeader{Declined: n}})
+		}
+	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
 	if err != nil {
 		return err
@@ -87,9 +93,13 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		header.Reset()
 		header.Offset, header.Length, header.Crcs, header.ChunkLength, header.Version = off, got, res.CRCs, length, uint64(res.Version)
 		frame := rpc.Frame{Header: header}
-		if got > 0 {
+		switch {
+		case got > backlogReply:
+			written := s.backlog.add(from)
+			frame.Data = mem.BufferSlice{rpc.Lend(res.Data, func() { res.Release(); written() })}
+		case got > 0:
 			frame.Data = mem.BufferSlice{rpc.Lend(res.Data, res.Release)}
-		} else {
+		default:
 			res.Release()
 		}
 		err = stream.SendMsg(&frame)

@@ -278,7 +278,10 @@ func TestNumbersOpenNothing(t *testing.T) {
 		_, syncErr := c.Sync(t.Context(), &dfsv1.SyncRequest{Chunk: id, Version: version})
 		_, planErr := c.ReadPlan(t.Context(), &dfsv1.ReadPlanRequest{Chunk: id, Version: version, Length: 100})
 		_, statErr := c.Stat(t.Context(), &dfsv1.ChunkStatRequest{Chunk: id})
-		for name, err := range map[string]error{"Read": readErr, "Sync": syncErr, "ReadPlan": planErr, "Stat": statErr, "Write": writeTo(t, c, id, version)} {
+		calls, err := pool.GetCalls(r.Addr, r.Server)
+		g.must(err)
+		smallErr := calls.Invoke(t.Context(), dfsv1.Chunk_Read_FullMethodName, &dfsv1.ReadRequest{Chunk: id, Version: version, Length: 100}, new(dfsv1.ReadFrame))
+		for name, err := range map[string]error{"Read": readErr, "Read on the call stream": smallErr, "Sync": syncErr, "ReadPlan": planErr, "Stat": statErr, "Write": writeTo(t, c, id, version)} {
 			if !errors.Is(err, dfserr.ErrNoPermit) {
 				t.Errorf("%s of a chunk by its number: %v", name, err)
 			}

@@ -40,11 +40,11 @@ func TestPaperReads(t *testing.T) {
 			run: regions(16, files, fileSize),
 		})
 		p.measure(t, paperWorkload{
-			name: "read", clients: paperHosts, each: 16 * region, limit: paperHosts * paperLink, want: 0.4,
+			name: "read", clients: paperHosts, each: 16 * region, limit: paperHosts * paperLink, want: 0.7,
 			run: regions(16, files, fileSize),
 		})
 		p.measure(t, paperWorkload{
-			name: "read one chunk", clients: paperHosts, each: 4 * region, limit: paperReplicas * paperLink, want: 0.7,
+			name: "read one chunk", clients: paperHosts, each: 4 * region, limit: paperReplicas * paperLink, want: 0.9,
 			run: regions(4, []string{"/hot"}, dfs.DefaultChunkSize),
 		})
 	})

@@ -13,8 +13,8 @@ import (
 )
 
 // The tests of this file and of paper_reads_test.go repeat the micro-benchmarks of the GFS paper
-// (Ghemawat, Gobioff and Leung 2003, §6.1) in virtual time. They move less data, and the network has
-// no trunk between clients and servers. Disks and CPUs take no time.
+// (Ghemawat, Gobioff and Leung 2003, §6.1) in virtual time. They move less data, and the network
+// has no trunk between clients and servers. Disks and CPUs take no time.
 
 const (
 	paperHosts    = 16              // chunkservers, and also clients
@@ -96,7 +96,8 @@ func (p *paperCluster) served() (sent, received int64) {
 // TestPaperWrites: each client writes a new file, in writes of 1 MiB.
 func TestPaperWrites(t *testing.T) {
 	onPaperCluster(t, func(ctx context.Context, t *testing.T, p *paperCluster) {
-		// In an empty cluster, the bound on each server's share of the chunks would spread the writers.
+		// In an empty cluster, the bound on each server's share of the chunks would spread the
+		// writers.
 		old := createLarge(ctx, t, p.clients[0], "/old", paperReplicas)
 		for i := range int64(16 * paperHosts) {
 			_, err := old.WriteAt([]byte{1}, i*dfs.DefaultChunkSize)

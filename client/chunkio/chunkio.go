@@ -7,11 +7,12 @@
 //
 // A read goes to one replica. The order is that of the configuration, rotated by a hash of the
 // client's seed and the chunk, with the nearest replica first and recently failed or silent ones
-// last. If the server is slower than usual, the client also asks a second replica, and the first
-// good reply wins. Such hedged reads are limited to one in twenty, except when the server is
-// completely silent. The client verifies the checksums of every reply, and reports corrupt replicas
-// to the leader. If all replicas fail, it fetches the current configuration and retries until the
-// deadline.
+// last. A server whose link is busy with other machines declines a large read, and the client then
+// finds the least busy one (order.go). If the server is slower than usual, the client also asks a
+// second replica, and the first good reply wins. Such hedged reads are limited to one in twenty,
+// except when the server is completely silent. The client verifies the checksums of every reply,
+// and reports corrupt replicas to the leader. If all replicas fail, it fetches the current
+// configuration and retries until the deadline.
 //
 // ReadLocal reads the log of a replica on this host directly. The chunkserver passes a descriptor
 // and a read plan. After any failure, the caller falls back to an ordinary read.

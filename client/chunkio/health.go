@@ -3,7 +3,6 @@ package chunkio
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +30,7 @@ type server struct {
 	asked      atomic.Int64 // bytes requested by reads in flight
 	unreported atomic.Int64 // bytes read locally and not yet reported for the server's metrics
 	roundTrip  atomic.Int64 // nanoseconds: the shortest exchange on a Write stream; 0 if there was none
+	noCallsAt  atomic.Int64 // Unix nanoseconds: when it last refused a read on the call stream
 	socket     localSocket
 
 	mu      sync.Mutex
@@ -168,43 +168,4 @@ func (x *IO) probe(ctx context.Context, id dfs.ServerID) error {
 	}
 	_, err = dfsv1.NewChunkClient(cc).Stat(ctx, &dfsv1.ChunkStatRequest{}) // names no chunk; the error identifies the responder
 	return err
-}
-
-// order returns the replicas to read from, best first.
-func (x *IO) order(l *Location) []Replica { return x.orderFor(l, 0) }
-
-// orderFor is like order. Successive stripes rotate the replicas that are equally good.
-func (x *IO) orderFor(l *Location, stripe int64) []Replica {
-	n := len(l.Replicas)
-	out := make([]Replica, 0, n)
-	start := 0
-	if n > 1 {
-		start = int((mix(x.seed^uint64(l.Chunk)) + uint64(stripe)) % uint64(n))
-	}
-	var far, later []Replica
-	near, rack := x.cfg.Near()
-	for i := range n {
-		r := l.Replicas[(start+i)%n]
-		switch s := x.server(r.Server); {
-		case r.Addr == "":
-		case !r.Alive || s.bad() || s.isCorrupt(l) || x.detector.Avoid(r.Server):
-			later = append(later, r)
-		case r.Server == near && near != 0:
-			out = slices.Insert(out, 0, r)
-		case r.Rack != rack && rack != "":
-			far = append(far, r)
-		default:
-			out = append(out, r)
-		}
-	}
-	return append(append(out, far...), later...)
-}
-
-// mix spreads the bits of v (the finaliser of SplitMix64).
-func mix(v uint64) uint64 {
-	v ^= v >> 30
-	v *= 0xbf58476d1ce4e5b9
-	v ^= v >> 27
-	v *= 0x94d049bb133111eb
-	return v ^ v>>31
 }

@@ -187,9 +187,9 @@ func (q *localRead) follow(ctx context.Context, p *plan, off int64, dst []byte) 
 // localReplica returns the first replica to read from that may be on this host.
 func (x *IO) localReplica(l *Location) (Replica, *server, bool) {
 	now := time.Now()
-	for _, r := range x.order(l) {
+	for _, r := range x.order(l, 0) {
 		if s := x.server(r.Server); r.Alive && !s.bad() && s.socket.usable(now) {
-			return r, s, true
+			return r.Replica, s, true
 		}
 	}
 	return Replica{}, nil, false
@@ -201,7 +201,7 @@ func (x *IO) localReplica(l *Location) (Replica, *server, bool) {
 func (x *IO) recheck(ctx context.Context, l *Location, r Replica, at int64) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.AckTimeout)
 	defer cancel()
-	if piece, err := x.readReplica(ctx, l, r, at-at%dfs.BlockSize, dfs.BlockSize); err == nil {
+	if piece, err := x.readReplica(ctx, l, r, at-at%dfs.BlockSize, dfs.BlockSize, 0); err == nil {
 		piece.Free()
 	}
 }

@@ -91,7 +91,7 @@ func serve(t testing.TB, n rpc.Network, addr string, svc dfsv1.ChunkServer) (str
 	}
 	s := rpc.NewServer(rpc.ServerOptions{})
 	dfsv1.RegisterChunkServer(s, svc)
-	rpc.RegisterCalls(s, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Chunk_ServiceDesc, Impl: svc})
+	rpc.RegisterCalls(s, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Chunk_ServiceDesc, Impl: svc, OneReply: []string{"Read"}})
 	done := make(chan struct{})
 	go func() { defer close(done); _ = s.Serve(l) }()
 	return l.Addr().String(), func() { s.Stop(); <-done }
@@ -104,6 +104,36 @@ func chunkClient(t testing.TB, p *rpc.Pool, addr string) dfsv1.ChunkClient {
 		t.Fatal(err)
 	}
 	return dfsv1.NewChunkClient(cc)
+}
+
+// A streaming method works on the call stream if it is listed and sends one message.
+func TestOneReply(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := memnet.New()
+		addr, stop := serve(t, m.Host("cs"), ":0", &chunkService{})
+		defer stop()
+		p := rpc.NewPool(m.Host("client"), rpc.PoolOptions{})
+		defer p.Close()
+		calls, err := p.GetCalls(addr, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []struct {
+			method     string
+			asked, got int
+			want       error
+		}{
+			{dfsv1.Chunk_Read_FullMethodName, 1 << 20, 1 << 20, nil},
+			{dfsv1.Chunk_Read_FullMethodName, 2 << 20, 0, dfserr.ErrTooBig},
+			{dfsv1.Chunk_FetchLog_FullMethodName, 1, 0, dfserr.ErrUnsupported},
+		} {
+			f := rpc.Frame{Header: &dfsv1.ReadHeader{}}
+			if err := calls.Invoke(t.Context(), c.method, &dfsv1.ReadRequest{Length: int64(c.asked)}, &f); !errors.Is(err, c.want) || f.Len() != c.got {
+				t.Errorf("%s of %d bytes: got %d and %v, want %d and %v", c.method, c.asked, f.Len(), err, c.got, c.want)
+			}
+			f.Free()
+		}
+	})
 }
 
 func TestErrorsCrossConnections(t *testing.T) {

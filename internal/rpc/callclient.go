@@ -9,6 +9,7 @@ import (
 
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -62,7 +63,7 @@ func (c *CallConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 	return c.cc.NewStream(ctx, desc, method, opts...)
 }
 
-// Invoke makes a unary call.
+// Invoke makes a unary call. The reply may be a *Frame.
 func (c *CallConn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	return c.pool.edge(ctx, c.peer, method, reply, func(ctx context.Context) error { return c.call(ctx, method, args, reply) })
 }
@@ -72,10 +73,9 @@ func (c *CallConn) call(ctx context.Context, method string, args, reply any) err
 	if err := ctx.Err(); err != nil {
 		return status.FromContextError(err).Err()
 	}
-	in, ok := reply.(proto.Message)
-	out, ok2 := args.(proto.Message)
-	if !ok || !ok2 {
-		return dfserr.Errorf(dfserr.ErrInvalid, "%s: messages of type %T and %T", method, args, reply)
+	out, ok := args.(proto.Message)
+	if !ok {
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s: request of type %T", method, args)
 	}
 	message, err := proto.Marshal(out)
 	if err != nil {
@@ -100,7 +100,7 @@ func (c *CallConn) call(ctx context.Context, method string, args, reply any) err
 		if a.err != nil {
 			return a.err
 		}
-		if err := proto.Unmarshal(a.message, in); err != nil {
+		if err := decodeReply(a.message, reply); err != nil {
 			return dfserr.Errorf(dfserr.ErrInvalid, "%s: reply: %v", method, err)
 		}
 		return nil
@@ -112,6 +112,14 @@ func (c *CallConn) call(ctx context.Context, method string, args, reply any) err
 		}
 		return status.FromContextError(ctx.Err()).Err()
 	}
+}
+
+// decodeReply decodes a message, which a Frame then refers to.
+func decodeReply(message []byte, reply any) error {
+	if m, ok := reply.(proto.Message); ok {
+		return proto.Unmarshal(message, m)
+	}
+	return Codec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(message)}, reply)
 }
 
 // requestOverhead is an upper bound on a record's size, excluding its method and message.

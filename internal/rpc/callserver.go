@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +18,9 @@ import (
 type CallService struct {
 	Desc *grpc.ServiceDesc
 	Impl any // implements the service
+	// OneReply names server-streaming methods that are served too. Such a call fails with ErrTooBig
+	// if its handler sends a second message.
+	OneReply []string
 }
 
 // RegisterCalls makes s serve call streams (Pool.GetCalls) for the services, which the caller also
@@ -28,8 +32,14 @@ func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallSer
 		buffers: o.Buffers, methods: make(map[string]callMethod),
 	}
 	for _, service := range services {
+		prefix := "/" + service.Desc.ServiceName + "/"
 		for _, m := range service.Desc.Methods {
-			c.methods["/"+service.Desc.ServiceName+"/"+m.MethodName] = callMethod{service.Impl, m.Handler}
+			c.methods[prefix+m.MethodName] = c.edge.unaryCall(service.Impl, m.Handler)
+		}
+		for _, m := range service.Desc.Streams {
+			if slices.Contains(service.OneReply, m.StreamName) {
+				c.methods[prefix+m.StreamName] = c.edge.streamCall(service.Impl, prefix+m.StreamName, m.Handler)
+			}
 		}
 	}
 	s.RegisterService(&grpc.ServiceDesc{
@@ -44,11 +54,6 @@ type callServer struct {
 	acquireSlot func(ctx context.Context, method string) (release func(), err error)
 	buffers     *Buffers
 	methods     map[string]callMethod
-}
-
-type callMethod struct {
-	impl   any
-	handle grpc.MethodHandler
 }
 
 // servedStream is the server side of one call stream.
@@ -138,8 +143,8 @@ func (s *servedStream) take(r record) error {
 		call.ctx, cancel = context.WithCancel(s.ctx)
 	}
 	call.method = s.methods[string(r.method)]
-	if call.method.handle == nil {
-		call.method.handle = unknownMethod(string(r.method))
+	if call.method == nil {
+		call.method = unknownMethod(string(r.method))
 	}
 	s.mu.Lock()
 	if _, used := s.calls[r.call]; used {
@@ -194,17 +199,9 @@ func (s *servedStream) handleMany(call servedCall) {
 
 // handle runs a method and queues the answer.
 func (s *servedStream) handle(call servedCall) {
-	reply, err := call.method.handle(call.method.impl, call.ctx, func(m any) error {
-		if err := proto.Unmarshal(call.message, m.(proto.Message)); err != nil {
-			return dfserr.Errorf(dfserr.ErrInvalid, "request: %v", err)
-		}
-		return nil
-	}, s.edge.unary)
+	message, err := call.method(call.ctx, call.message)
 	call.release()
-	kind, message := byte(recordReply), []byte(nil)
-	if err == nil {
-		message, err = proto.Marshal(reply.(proto.Message))
-	}
+	kind := byte(recordReply)
 	if err == nil && len(message) > maxRecord {
 		err = dfserr.Errorf(dfserr.ErrTooBig, "reply of %d bytes, the limit is %d", len(message), maxRecord)
 	}
@@ -233,9 +230,3 @@ func failureOf(err error) []byte {
 
 // maxFailure bounds a failure record.
 const maxFailure = 64 * dfs.KiB
-
-func unknownMethod(method string) grpc.MethodHandler {
-	return func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "method %q", method)
-	}
-}

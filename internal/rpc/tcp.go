@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -54,7 +55,20 @@ func (l socketListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	limitUnsent(conn)
 	return newSocket(conn), nil
+}
+
+// maxUnsent bounds the bytes that wait in a server's socket and are not yet in flight. The rest
+// waits in the process, where a chunkserver can see that its link is busy, and where a small reply
+// can overtake it.
+const maxUnsent = 512 * dfs.KiB
+
+// limitUnsent applies maxUnsent. A connection also works without it.
+func limitUnsent(conn net.Conn) {
+	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
+	}
 }
 
 func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {

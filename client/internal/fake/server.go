@@ -50,7 +50,7 @@ var ErrSilent = errors.New("no acknowledgement")
 func (s *Server) start(t *testing.T) {
 	s.c.serve(t, s.Host, s.Addr, func(g grpc.ServiceRegistrar) {
 		dfsv1.RegisterChunkServer(g, s)
-		rpc.RegisterCalls(g, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Chunk_ServiceDesc, Impl: s})
+		rpc.RegisterCalls(g, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Chunk_ServiceDesc, Impl: s, OneReply: []string{"Read"}})
 	})
 }
 

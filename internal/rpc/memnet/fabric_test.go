@@ -42,7 +42,8 @@ func TestSharedLinks(t *testing.T) {
 		"many to one":     {{"a", "z", 4}, {"b", "z", 4}, {"c", "z", 4}, {"d", "z", 4}},
 		"one to many":     {{"z", "a", 4}, {"z", "b", 4}, {"z", "c", 4}, {"z", "d", 4}},
 		"all to all":      {{"a", "y", 2}, {"a", "z", 2}, {"b", "y", 2}, {"b", "z", 2}},
-		// The link of z limits a's first connection to a third, which leaves two thirds for its second.
+		// The link of z limits a's first connection to a third, which leaves two thirds for its
+		// second.
 		"two bottlenecks": {{"a", "z", 3}, {"b", "z", 3}, {"c", "z", 3}, {"a", "y", 1.5}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -96,8 +96,8 @@ func (m *Mem) SetDelay(from, to string, d time.Duration) {
 	m.change(func() { m.linkLocked(from, to).delay = d })
 }
 
-// SetRate limits a host's bandwidth in each direction, shared fairly by its connections. What one of
-// them cannot use, because its other end is slower, goes to the others. 0 means no limit.
+// SetRate limits a host's bandwidth in each direction, shared fairly by its connections. What one
+// of them cannot use, because its other end is slower, goes to the others. 0 means no limit.
 func (m *Mem) SetRate(host string, bytesPerSecond int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

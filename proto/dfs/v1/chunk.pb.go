@@ -765,7 +765,9 @@ type ReadRequest struct {
 	// If not 0, the index of a snapshot: the server answers from the state that results from the mutations with a lower
 	// version, and chunk_length is that state's length. `version` must come from a configuration that the master
 	// returned after it took the snapshot. The call fails with STATE_LOST if the replica no longer has that state.
-	AsOf          uint64 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	AsOf uint64 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	// If not 0, the server declines the read while at least this many other machines wait for its link.
+	DeclineAt     uint32 `protobuf:"varint,7,opt,name=decline_at,json=declineAt,proto3" json:"decline_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -842,13 +844,22 @@ func (x *ReadRequest) GetAsOf() uint64 {
 	return 0
 }
 
+func (x *ReadRequest) GetDeclineAt() uint32 {
+	if x != nil {
+		return x.DeclineAt
+	}
+	return 0
+}
+
 type ReadHeader struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`                              // length of data
-	Crcs          []uint32               `protobuf:"fixed32,3,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                          // CRC32C of each piece of data, split at block boundaries
-	ChunkLength   int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length; bytes past it read as zero, up to the file's length
-	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Offset      int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length      int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`                              // length of data
+	Crcs        []uint32               `protobuf:"fixed32,3,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                          // CRC32C of each piece of data, split at block boundaries
+	ChunkLength int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length; bytes past it read as zero, up to the file's length
+	Version     uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	// If not 0, the server has declined the read, because this many other machines wait. No other field is set.
+	Declined      uint32 `protobuf:"varint,6,opt,name=declined,proto3" json:"declined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -914,6 +925,13 @@ func (x *ReadHeader) GetChunkLength() int64 {
 func (x *ReadHeader) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *ReadHeader) GetDeclined() uint32 {
+	if x != nil {
+		return x.Declined
 	}
 	return 0
 }
@@ -3205,21 +3223,24 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x18\a \x01(\x04R\n" +
 	"activation\x12\x1d\n" +
 	"\n" +
-	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\"\x9a\x01\n" +
+	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\"\xb9\x01\n" +
 	"\vReadRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
-	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\"\x91\x01\n" +
+	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
+	"\n" +
+	"decline_at\x18\a \x01(\rR\tdeclineAt\"\xad\x01\n" +
 	"\n" +
 	"ReadHeader\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x16\n" +
 	"\x04crcs\x18\x03 \x03(\aB\x02\x10\x01R\x04crcs\x12!\n" +
 	"\fchunk_length\x18\x04 \x01(\x03R\vchunkLength\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\x04R\aversion\"K\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x1a\n" +
+	"\bdeclined\x18\x06 \x01(\rR\bdeclined\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\x8c\x02\n" +

@@ -50,7 +50,8 @@ type ChunkClient interface {
 	// Write carries mutations from a client to primaries. One stream serves many chunks. The server sends acks in any
 	// order, each with the tag of its frame.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WriteFrame, WriteAck], error)
-	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
+	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length. A read of
+	// one frame may also travel on the call stream, where earlier releases answer UNSUPPORTED.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadFrame], error)
 	// ReadPlan is Read for a client on the same host: it returns where the bytes are in the replica's log
 	// (docs/design/read-path.md). It fails with UNSUPPORTED if this server does not pass file descriptors.
@@ -288,7 +289,8 @@ type ChunkServer interface {
 	// Write carries mutations from a client to primaries. One stream serves many chunks. The server sends acks in any
 	// order, each with the tag of its frame.
 	Write(grpc.BidiStreamingServer[WriteFrame, WriteAck]) error
-	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length.
+	// Read returns bytes of one chunk in frames of at most FrameSize, in order, up to the chunk's length. A read of
+	// one frame may also travel on the call stream, where earlier releases answer UNSUPPORTED.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadFrame]) error
 	// ReadPlan is Read for a client on the same host: it returns where the bytes are in the replica's log
 	// (docs/design/read-path.md). It fails with UNSUPPORTED if this server does not pass file descriptors.

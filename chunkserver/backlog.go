@@ -1,0 +1,107 @@
+package chunkserver
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/rpc"
+)
+
+// This file measures how busy readers keep the server's link, so that it can decline a read that
+// another replica would serve sooner (docs/design/read-path.md).
+
+const (
+	// backlogReply is the size above which a reply counts.
+	backlogReply = 64 * dfs.KiB
+	// The link counts as congested once a machine has had replies queued for congestedAfter, and
+	// for congestedFor after that. On a link with capacity to spare, replies leave sooner.
+	congestedAfter = 5 * time.Millisecond
+	congestedFor   = time.Second
+	// backlogExpiry is how long a machine counts as waiting while none of its replies moves. It may
+	// be frozen, and gRPC does not release the replies of a closed connection.
+	backlogExpiry = 3 * time.Second
+	// maxWaiting is where counting stops.
+	maxWaiting = 64
+)
+
+// machine identifies the source of a call. The clients of one machine share its link, so they gain
+// nothing by avoiding one another.
+type machine struct {
+	ip   netip.Addr
+	host string
+}
+
+func machineOf(ctx context.Context) machine {
+	ip, host := rpc.CallerIP(ctx)
+	return machine{ip, host}
+}
+
+// backlog tracks the large replies that gRPC has not yet written to their sockets. The zero value
+// is ready, and it is safe for concurrent use.
+type backlog struct {
+	mu          sync.Mutex
+	queues      map[machine]*replyQueue // guarded by mu, as are their fields
+	congestedAt time.Time               // guarded by mu
+}
+
+// replyQueue describes the replies for one machine.
+type replyQueue struct {
+	replies int
+	since   time.Time // when the first of an unbroken run of replies was queued
+	movedAt time.Time // when a reply was last queued or written
+}
+
+// add records a reply for a machine. The caller calls written at most once.
+func (b *backlog) add(m machine) (written func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now, q := time.Now(), b.queues[m]
+	if q == nil || now.Sub(q.movedAt) > backlogExpiry {
+		if b.queues == nil {
+			b.queues = map[machine]*replyQueue{}
+		}
+		q = &replyQueue{since: now}
+		b.queues[m] = q
+	}
+	q.replies, q.movedAt = q.replies+1, now
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		q.replies, q.movedAt = q.replies-1, time.Now()
+		if b.observeLocked(q, q.movedAt); q.replies == 0 && b.queues[m] == q {
+			delete(b.queues, m)
+		}
+	}
+}
+
+// observeLocked records congestion if a queue has lasted until now.
+func (b *backlog) observeLocked(q *replyQueue, now time.Time) {
+	if now.Sub(q.since) >= congestedAfter {
+		b.congestedAt = now
+	}
+}
+
+// waiting returns how many machines other than m have replies queued, or 0 unless the link is
+// congested. Even a reply that was queued just now counts then. Otherwise readers that arrive
+// together would all find the link idle.
+func (b *backlog) waiting(m machine) (n uint32) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	for other, q := range b.queues {
+		if now.Sub(q.movedAt) > backlogExpiry {
+			delete(b.queues, other)
+		} else if b.observeLocked(q, now); other != m {
+			if n++; n == maxWaiting {
+				break
+			}
+		}
+	}
+	if now.Sub(b.congestedAt) > congestedFor {
+		return 0
+	}
+	return n
+}

@@ -1,0 +1,55 @@
+package chunkio_test
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"dfs/client/chunkio"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Small reads use the call stream, except at a server of an earlier release.
+func TestSmallReadsUseCallStream(t *testing.T) {
+	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
+		data := b.fill(t, 64*dfs.KiB)
+		var transports []string
+		old := false
+		for _, s := range b.Servers {
+			s.OnRead = func(ctx context.Context, _ *dfsv1.ReadRequest) error {
+				if method, _ := grpc.Method(ctx); method == dfsv1.Chunk_Read_FullMethodName {
+					transports = append(transports, "own")
+					return nil
+				}
+				if transports = append(transports, "calls"); old {
+					return dfserr.Errorf(dfserr.ErrUnsupported, "method")
+				}
+				return nil
+			}
+		}
+		expect := func(when string, n int64, want string) {
+			t.Helper()
+			transports = nil
+			if !bytes.Equal(b.read(t, 100, n), data[100:100+n]) {
+				t.Errorf("%s: wrong bytes", when)
+			}
+			if got := strings.Join(transports, " "); got != want {
+				t.Errorf("%s: the read used the streams %q, want %q", when, got, want)
+			}
+		}
+		expect("small", 4*dfs.KiB, "calls")
+		expect("large", 32*dfs.KiB, "own")
+		old = true
+		expect("an earlier release", 4*dfs.KiB, "calls own")
+		expect("the same again", 4*dfs.KiB, "own")
+		old = false
+		time.Sleep(2 * time.Minute)
+		expect("after its upgrade", 4*dfs.KiB, "calls")
+	})
+}
