@@ -15,7 +15,18 @@ import (
 
 // ReadAt reads len(p) bytes at off, or fewer with io.EOF where the file ends. Large reads go to
 // several chunkservers at once.
-func (f *File) ReadAt(p []byte, off int64) (int, error) {
+func (f *File) ReadAt(p []byte, off int64) (int, error) { return f.readAt(f.ctx, p, off, nil) }
+
+// ReadViews is [File.ReadAt] for a caller that only passes the bytes on, as a mount does. If views
+// is not nil, it holds the n bytes in order, and the content of p is undefined. The caller must not
+// modify the views, and calls release when it no longer needs them, also after an error.
+func (Inodes) ReadViews(ctx context.Context, f *File, p []byte, off int64) (n int, views [][]byte, release func(), err error) {
+	loan := new(files.Loan)
+	n, err = f.readAt(ctx, p, off, loan)
+	return n, loan.Views, loan.Return, err
+}
+
+func (f *File) readAt(ctx context.Context, p []byte, off int64, loan *files.Loan) (int, error) {
 	if err := f.useFor("read", false); err != nil {
 		return 0, err
 	}
@@ -23,14 +34,14 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 		return 0, pathErr("read", f.name, dfserr.Errorf(dfserr.ErrInvalid, "offset %d is negative", off))
 	}
 	if off == 0 && f.c.cfg.CacheNames && f.flag&accessMask == os.O_RDONLY {
-		f.c.neighbours.Begun(f.ctx, f.Inode())
+		f.c.neighbours.Begun(ctx, f.Inode())
 	}
 	var n int
 	var err error
 	if f.c.cfg.CacheNames && f.c.cfg.readsAhead() {
-		n, err = f.scan.readAt(f.ctx, f.file, p, off)
+		n, err = f.scan.readAt(ctx, f.file, p, off, loan)
 	} else {
-		n, err = f.open.ReadAt(f.ctx, p, off)
+		n, err = f.open.Borrow(ctx, p, off, loan)
 	}
 	if err != nil && err != io.EOF {
 		err = pathErr("read", f.name, err)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"dfs/client/files"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 )
@@ -38,8 +39,8 @@ type scan struct {
 	latest     time.Duration // the latency of the last read that no fetch served
 }
 
-// readAt is files.File.ReadAt with read-ahead.
-func (s *scan) readAt(ctx context.Context, f *file, p []byte, off int64) (int, error) {
+// readAt is files.File.Borrow with read-ahead.
+func (s *scan) readAt(ctx context.Context, f *file, p []byte, off int64, loan *files.Loan) (int, error) {
 	called := f.c.boot.Now()
 	fetches := s.advance(f, off, int64(len(p)))
 	for _, t := range fetches {
@@ -51,7 +52,7 @@ func (s *scan) readAt(ctx context.Context, f *file, p []byte, off int64) (int, e
 		return len(p), nil
 	}
 	begun := time.Now()
-	n, err := f.open.ReadAt(ctx, p, off)
+	n, err := f.open.Borrow(ctx, p, off, loan)
 	if took := max(time.Since(begun), 1); n > 0 {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -1,8 +1,6 @@
 package fusefs
 
 import (
-	"syscall"
-
 	"bazil.org/fuse"
 
 	"dfs/fusefs/internal/wire"
@@ -15,7 +13,7 @@ import (
 // send writes the reply to request h and returns the request's buffer to bazil. It reports whether
 // the kernel has accepted the reply.
 func (s *Server) send(h *fuse.Header, r *wire.Reply) bool {
-	_, err := syscall.Write(s.fd, r.Finish(h.ID))
+	err := r.Send(s.fd, h.ID)
 	if err != nil && !wire.RequestGone(err) {
 		s.log.Debug("reply refused by the kernel", "error", err)
 	}
@@ -33,12 +31,16 @@ func (s *Server) sendReference(h *fuse.Header, inode dfs.InodeID, r *wire.Reply)
 // sendBytes sends a successful reply whose body is data, which may be empty.
 func (s *Server) sendBytes(r fuse.Request, data []byte) {
 	out := wire.NewReply(len(data))
-	out.Bytes = append(out.Bytes, data...)
+	out.Bytes, out.MayBlock = append(out.Bytes, data...), inBackground(r)
 	s.send(r.Hdr(), out)
 }
 
 // sendError fails a request with the errno in err.
-func (s *Server) sendError(r fuse.Request, err error) { s.send(r.Hdr(), wire.ErrorReply(err)) }
+func (s *Server) sendError(r fuse.Request, err error) {
+	out := wire.ErrorReply(err)
+	out.MayBlock = inBackground(r)
+	s.send(r.Hdr(), out)
+}
 
 // sendOpened answers an OPEN or OPENDIR.
 func (s *Server) sendOpened(r fuse.Request, handle fuse.HandleID, flags fuse.OpenResponseFlags) {

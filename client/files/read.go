@@ -30,7 +30,13 @@ type part struct {
 	dst    []byte // zeroed after the first have bytes
 	have   int    // bytes that chunk data covers
 	failed error
+
+	// With borrow, a reply that covers all of dst is kept in piece, and dst is left alone.
+	borrow bool
+	piece  *chunkio.Piece
 }
+
+func (q part) short() bool { return q.have < len(q.dst) }
 
 // split divides a buffer into parts of up to unit bytes, aligned to unit within each chunk.
 func (f *File) split(p []byte, off, unit int64) []part {
@@ -49,6 +55,12 @@ const maxReattempts = 16
 
 // ReadAt reads at off. A short count always comes with io.EOF.
 func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	return f.Borrow(ctx, p, off, nil)
+}
+
+// Borrow is ReadAt, but may leave the bytes in the buffers in which they arrived, and describe them
+// in loan instead of filling p. With a nil loan it always fills p.
+func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -64,7 +76,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	whole := len(p)
 	p = p[:min(int64(whole), dfs.MaxFileLength-off)]
 	for range maxReattempts {
-		n, again, err := f.readOnce(ctx, p, off)
+		n, again, err := f.readOnce(ctx, p, off, loan)
 		if again {
 			continue
 		}
@@ -78,7 +90,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 
 // readOnce reads p, or the part of it before the end of the file. again asks for a restart, because
 // the file has become inline or was truncated.
-func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again bool, err error) {
+func (f *File) readOnce(ctx context.Context, p []byte, off int64, loan *Loan) (n int, again bool, err error) {
 	if f.isInline() {
 		if data, length, ok := f.pending.Bytes(); ok {
 			return CopyInline(p, off, data, length), false, nil
@@ -94,15 +106,19 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 		f.setInline(false)
 	}
 	parts := f.split(p, off, f.t.ReadUnit())
-	if err := f.readParts(ctx, parts, false); err != nil {
-		return 0, false, err
-	}
-	short := false
 	for i := range parts {
-		short = short || parts[i].have < len(parts[i].dst)
+		parts[i].borrow = loan != nil
 	}
-	if !short {
+	err = f.readParts(ctx, parts, false)
+	if err == nil && !slices.ContainsFunc(parts, part.short) {
+		loan.take(parts)
 		return len(p), false, nil
+	}
+	for i := range parts {
+		parts[i].settle()
+	}
+	if err != nil {
+		return 0, false, err
 	}
 	// The read was short: the file ends, has a hole, or has just grown. Get the length first and
 	// then reread, because bytes below a published length that no chunk has by then are zeros.
@@ -127,7 +143,7 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 		if err := f.readParts(ctx, missing, true); err != nil {
 			return 0, false, err
 		}
-		if slices.ContainsFunc(missing, func(q part) bool { return q.have < len(q.dst) }) {
+		if slices.ContainsFunc(missing, part.short) {
 			// They are zeros, unless the file has just been truncated. In that case the length
 			// predates the truncation, and the bytes follow it.
 			now, err := f.attrNow(ctx)
@@ -308,6 +324,11 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 		f.sawVersion(q.index, l, info.Version)
 		return
 	}
+	if q.off%dfs.FrameSize+int64(len(q.dst)) <= dfs.FrameSize {
+		f.readFrame(ctx, q, l)
+		clear(q.dst[q.have:])
+		return
+	}
 	var wg sync.WaitGroup
 	frames := f.split(q.dst, q.index*f.chunkSize+q.off, dfs.FrameSize)
 	for i := range frames[1:] {
@@ -351,8 +372,10 @@ func (f *File) readFrame(ctx context.Context, q *part, l chunkio.Location) {
 	case err != nil:
 		q.failed = err
 	default:
-		q.have = piece.CopyTo(q.dst, q.off-from)
 		f.sawVersion(q.index, l, piece.Version)
-		piece.Free()
+		q.have, q.piece = int(max(0, min(int64(len(q.dst)), piece.Off+piece.Len-q.off))), piece
+		if !q.borrow || q.short() {
+			q.settle()
+		}
 	}
 }

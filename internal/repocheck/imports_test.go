@@ -135,7 +135,7 @@ func mayImport() map[string][]string {
 		"gateway/s3/objects":   {"gateway/s3/payload", "gateway/s3/s3err", "gateway/frontend", "client", "internal/…"},
 		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
 
-		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace"},
+		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace", "internal/race"},
 		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/proc":   {"client"},

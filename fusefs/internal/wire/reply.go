@@ -22,6 +22,12 @@ const (
 // Reply builds one message to the kernel.
 type Reply struct {
 	Bytes []byte // begins with space for the header, which the sender fills in
+	// Views, unless it is nil, is sent in place of what follows the header, and is equally long.
+	Views [][]byte
+	// MayBlock must be set if the request may be a background one. The kernel finishes those in the
+	// sender's thread, where it may wait for a page lock or evict an inode, and so for other
+	// replies. The exception is a READ for the page cache, whose pages it has locked before.
+	MayBlock bool
 }
 
 // NewReply returns an empty reply with capacity for a body of size bytes.
@@ -57,7 +63,10 @@ func NewReadReply(size int) *Reply {
 }
 
 // Recycle releases a reply from NewReadReply.
-func (r *Reply) Recycle() { readRepliesFor(cap(r.Bytes) - OutHeaderSize).Put(r) }
+func (r *Reply) Recycle() {
+	r.Views, r.MayBlock = nil, false
+	readRepliesFor(cap(r.Bytes) - OutHeaderSize).Put(r)
+}
 
 // U32 appends a 32-bit integer.
 func (r *Reply) U32(v uint32) { r.Bytes = binary.NativeEndian.AppendUint32(r.Bytes, v) }
@@ -160,6 +169,7 @@ func ErrorReply(err error) *Reply {
 // WriteReply returns the reply to a WRITE of size bytes.
 func WriteReply(size int) *Reply {
 	r := NewReply(8)
+	r.MayBlock = true
 	r.U32(uint32(size))
 	r.U32(0)
 	return r

@@ -1,0 +1,67 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"bazil.org/fuse"
+
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
+)
+
+// viewReader is a File that can leave the bytes of a read in its own buffers.
+type viewReader interface {
+	// readViews is client.Inodes.ReadViews, but the end of the file is no error.
+	readViews(ctx context.Context, p []byte, off int64) (n int, views [][]byte, release func(), err error)
+}
+
+// viewRead is the size from which a READ is answered from the backend's buffers.
+const viewRead = 64 * dfs.KiB
+
+// readFile answers a READ.
+func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
+	h, err := s.file(r.Handle)
+	if err != nil {
+		return err
+	}
+	if h.directIO {
+		if _, _, err := s.backend.GetAttrShared(ctx, h.inode); err != nil {
+			return err
+		}
+	}
+	s.pages.Filling(h.inode)
+	out := wire.NewReadReply(r.Size)
+	defer out.Recycle()
+	var n int
+	if v, ok := h.file.(viewReader); ok && r.Size >= viewRead {
+		var release func()
+		n, out.Views, release, err = v.readViews(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
+		defer release()
+	} else {
+		n, err = h.file.ReadAt(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
+	}
+	if err == nil && n < r.Size {
+		err = s.checkShortRead(r, h.inode, n)
+	}
+	if err != nil {
+		return err
+	}
+	if h.atime {
+		s.backend.Accessed(h.inode)
+	}
+	s.stats.readBytes.Add(int64(n))
+	out.Bytes = out.Bytes[:wire.OutHeaderSize+n]
+	out.MayBlock = r.Flags&fuse.ReadLockOwner != 0 // the read bypasses the page cache
+	s.send(&r.Header, out)
+	return nil
+}
+
+func (h *sdkFile) readViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
+	n, views, release, err := h.s.ReadViews(ctx, h.f, p, off)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return n, views, release, err
+}
