@@ -158,9 +158,8 @@ func (e *env) fresh(prefix string) string {
 	return fmt.Sprintf("/%s-%d", prefix, e.serial)
 }
 
-// pids returns every process of the cluster, and this one.
-func (e *env) pids() []int {
-	pids := []int{os.Getpid()}
+// pids returns every process of the cluster.
+func (e *env) pids() (pids []int) {
 	for _, cmd := range e.spawned {
 		pids = append(pids, cmd.Process.Pid)
 	}
@@ -178,18 +177,20 @@ func (e *env) pids() []int {
 	return pids
 }
 
-// cpuSeconds returns the user and system time of the processes in pids, and of the children that
-// this process has waited for.
+// cpuSeconds returns the user and system time of the processes in pids, and ownCPU.
 func (e *env) cpuSeconds() float64 {
-	total := time.Duration(0)
+	total := ownCPU()
 	for _, pid := range e.pids() {
 		total += cpuTime(pid)
 	}
-	var waited unix.Rusage
-	if unix.Getrusage(unix.RUSAGE_CHILDREN, &waited) == nil {
-		total += time.Duration(waited.Utime.Nano() + waited.Stime.Nano())
-	}
 	return total.Seconds()
+}
+
+// ownCPU returns the CPU time of this process, and of the children that it has waited for.
+func ownCPU() time.Duration {
+	var waited unix.Rusage
+	_ = unix.Getrusage(unix.RUSAGE_CHILDREN, &waited) // it fails only for invalid arguments
+	return cpuTime(os.Getpid()) + time.Duration(waited.Utime.Nano()+waited.Stime.Nano())
 }
 
 // cpuTime returns the user and system time of a process, or 0 if it has exited. It reads the

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -32,6 +33,8 @@ type loopCosts struct {
 	checksum float64 // CRC32C of each 4 KiB block
 	append   float64 // to a local file, with fdatasync
 	pread    float64 // from the page cache
+
+	fuseRead, fuseWrite float64 // through a mount that does nothing; 0 without root
 }
 
 // writeFloor counts a hop, a checksum and an append for each replica, and the client's checksum.
@@ -40,13 +43,20 @@ func writeFloor(c loopCosts) float64 { return replicas*(c.hop+c.checksum+c.appen
 // readFloor counts a read from the page cache, one hop, and a checksum at each end.
 func readFloor(c loopCosts) float64 { return c.pread + c.hop + 2*c.checksum }
 
+// The floors of a mount add FUSE and the mount's page cache.
+func mountWriteFloor(c loopCosts) float64 { return writeFloor(c) + c.fuseWrite }
+func mountReadFloor(c loopCosts) float64  { return readFloor(c) + c.fuseRead }
+
 // measureLoops returns the lowest cost of each loop in three runs, because noise only adds to it.
 func (e *env) measureLoops() (loopCosts, error) {
 	best, err := e.runLoops()
 	for i := 1; i < 3 && err == nil; i++ {
 		var c loopCosts
 		c, err = e.runLoops()
-		best = loopCosts{min(best.hop, c.hop), min(best.checksum, c.checksum), min(best.append, c.append), min(best.pread, c.pread)}
+		best = loopCosts{
+			min(best.hop, c.hop), min(best.checksum, c.checksum), min(best.append, c.append), min(best.pread, c.pread),
+			min(best.fuseRead, c.fuseRead), min(best.fuseWrite, c.fuseWrite),
+		}
 	}
 	return best, err
 }
@@ -62,7 +72,7 @@ func (e *env) runLoops() (c loopCosts, err error) {
 		return c, err
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
-	var errs [4]error
+	var errs [5]error
 	c.append, errs[0] = loopCost(func(i int) error {
 		if _, err := f.Write(src); err != nil || i < floorMiB-1 {
 			return err
@@ -80,6 +90,9 @@ func (e *env) runLoops() (c loopCosts, err error) {
 		return nil
 	})
 	c.hop, errs[3] = hopCost(e.setup.tls, src, dst)
+	if os.Geteuid() == 0 {
+		c.fuseRead, c.fuseWrite, errs[4] = e.fuseCosts()
+	}
 	return c, errors.Join(errs[:]...)
 }
 
@@ -111,16 +124,17 @@ func hopCost(encrypt bool, src, dst []byte) (float64, error) {
 		return 0, err
 	}
 	defer receiver.Close()
+	batch := batchedConn{sender, bufio.NewWriterSize(sender, 64*dfs.KiB)}
 	if encrypt {
 		config, err := selfSigned()
 		if err != nil {
 			return 0, err
 		}
-		sender, receiver = tls.Client(sender, config), tls.Server(receiver, config)
+		sender, receiver = tls.Client(batch, config), tls.Server(receiver, config)
 	}
 	go func() {
 		for range floorMiB {
-			if _, err := sender.Write(src); err != nil {
+			if _, err := sender.Write(src); errors.Join(err, batch.out.Flush()) != nil {
 				sender.Close() // the receiver fails, and reports it
 				return
 			}
@@ -130,6 +144,22 @@ func hopCost(encrypt bool, src, dst []byte) (float64, error) {
 		_, err := io.ReadFull(receiver, dst)
 		return err
 	})
+}
+
+// batchedConn lets several TLS records share a system call, as the connections of dfs do.
+type batchedConn struct {
+	net.Conn
+	out *bufio.Writer
+}
+
+func (c batchedConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+
+// Read first sends what the peer needs for its answer in the handshake.
+func (c batchedConn) Read(p []byte) (int, error) {
+	if err := c.out.Flush(); err != nil {
+		return 0, err
+	}
+	return c.Conn.Read(p)
 }
 
 // selfSigned returns a TLS configuration for both ends of a connection.

@@ -43,11 +43,11 @@ func mountRows() []row {
 		return row{name: "mount: sequential read 1 GiB, " + name, unit: "MiB/s", target: target, run: onMount(w), base: onDisk(w), floor: floor}
 	}
 	return []row{
-		{name: "mount: sequential write 1 GiB + fsync", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(1)), base: baseThreeFiles, floor: writeFloor},
-		{name: "mount: sequential write 1 GiB + fsync, 4 streams", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(4)), base: baseThreeFiles, floor: writeFloor},
-		reading("caches dropped", 0.6, readFloor, readStreams(1, uncached)),
-		reading("caches dropped, 4 streams", 0.6, readFloor, readStreams(4, uncached)),
-		reading("warm on the chunkservers", 0, readFloor, readStreams(1, cachedOnServers)),
+		{name: "mount: sequential write 1 GiB + fsync", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(1)), base: baseThreeFiles, floor: mountWriteFloor},
+		{name: "mount: sequential write 1 GiB + fsync, 4 streams", unit: "MiB/s", target: 0.5, run: onMount(writeStreams(4)), base: baseThreeFiles, floor: mountWriteFloor},
+		reading("caches dropped", 0.6, mountReadFloor, readStreams(1, uncached)),
+		reading("caches dropped, 4 streams", 0.6, mountReadFloor, readStreams(4, uncached)),
+		reading("warm on the chunkservers", 0, mountReadFloor, readStreams(1, cachedOnServers)),
 		reading("warm", 0.9, nil, readStreams(1, cachedEverywhere)),
 		figure("random read 4 KiB, 8 threads, cold", 5000, randomReads),
 		figure("random write 4 KiB, 8 threads, one fsync", 5000, randomWrites),

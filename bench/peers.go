@@ -56,8 +56,10 @@ func peerRows() []row {
 		return row{name: name, unit: unit, run: func(ctx context.Context, e *env) (float64, error) { return in(ctx, e, e.root, w) }}
 	}
 	return []row{
-		of("stream: write", "MiB/s", writeAndSync(1)),
-		of("stream: write, 4 streams", "MiB/s", writeAndSync(4)),
+		of("stream: write until fsync", "MiB/s", writeUntilFsync(1)),
+		of("stream: write until fsync, 4 streams", "MiB/s", writeUntilFsync(4)),
+		of("stream: write until sync", "MiB/s", writeUntilSync(1)),
+		of("stream: write until sync, 4 streams", "MiB/s", writeUntilSync(4)),
 		of("stream: read, cold", "MiB/s", readStreams(1, uncached)),
 		of("stream: read, warm", "MiB/s", readStreams(1, cachedOnServers)),
 		of("stream: read, cold, 4 streams", "MiB/s", readStreams(4, uncached)),
@@ -74,9 +76,18 @@ func peerRows() []row {
 	}
 }
 
-// writeAndSync is like writeStreams, and also waits for sync(2), because the fsync of some systems
-// returns before the data is on disk.
-func writeAndSync(n int) work {
+// writeUntilFsync is writeStreams, and keeps its unwritten data out of the next system's turn.
+func writeUntilFsync(n int) work {
+	return func(ctx context.Context, e *env, dir string) (float64, error) {
+		syscall.Sync()
+		defer syscall.Sync()
+		return writeStreams(n)(ctx, e, dir)
+	}
+}
+
+// writeUntilSync is like writeStreams, and also waits for sync(2), because the fsync of some
+// systems returns before the data is on disk.
+func writeUntilSync(n int) work {
 	return func(_ context.Context, e *env, dir string) (float64, error) {
 		syscall.Sync()
 		return e.streamedWrite(func() error {
