@@ -116,6 +116,7 @@ type Hello struct {
 type Beat struct {
 	Disks           []Disk
 	Chunks          int64     // replicas held
+	WriteRate       float64   // bytes per second that it has lately stored for clients
 	CertificateEnds time.Time // certificate expiry; zero if it has none or does not report it
 }
 

@@ -53,6 +53,7 @@ type Server struct {
 	Disks       []Disk    // read-only
 	Chunks      int64
 
+	WriteRate       float64   // as in Beat
 	CertificateEnds time.Time // as in Beat
 
 	// Sums over the disks that have not failed, in bytes.
@@ -105,7 +106,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 		ID: sv.id, Addr: sv.addr, Rack: sv.rack, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
 		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
-		CertificateEnds: sv.beat.CertificateEnds,
+		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds,
 	}
 	for _, d := range sv.beat.Disks {
 		if d.Failed {

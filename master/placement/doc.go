@@ -17,6 +17,7 @@
 //  5. No server exceeds BoundFactor times its share of the load (consistent hashing with bounded
 //     loads; Mirrokni, Thorup and Zadimoghaddam 2016).
 //  6. On request, the first replica is on the writer's own server or in its rack.
+//  7. No server is busy with writes, or else it has waited longest for a new chunk (busy.go).
 //
 // Choose breaks a later rule to satisfy an earlier one. Choice reports this for rules 2, 3 and 5.
 //

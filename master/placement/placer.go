@@ -231,6 +231,9 @@ func (p *Placer) Choose(req Request) Choice {
 		c.picked = append(c.picked, i)
 		c.addRack(i)
 	}
+	if c.replaced {
+		c.restoreRingOrder()
+	}
 	return c.choice()
 }
 
@@ -245,6 +248,7 @@ type chooser struct {
 	picked    []int // indexes of nodes
 	oneRack   int   // the rack of all replicas so far; -1 if there are none yet, -2 if they span racks
 	overBound int
+	replaced  bool // a less busy node has replaced another
 }
 
 // addRack records that node i holds a replica.
@@ -310,12 +314,12 @@ const (
 )
 
 // first returns the first node in ring order that s describes and that is allowed and within the
-// load bound, or -1.
+// load bound, or -1. If that node is busy, it may return a later one.
 func (c *chooser) first(s search) int {
 	ring := c.p.ring
 	accept := func(i int) bool { return s.describes(&c.p.nodes[i], ring.rack[i]) && c.within(i) && c.allowed(i) }
 	if i := ring.first(c.hash, shortWalk, accept); i >= 0 {
-		return i
+		return c.leastBusy(i, accept)
 	}
 	few := make([]int, 0, fewNodes)
 	many := c.p.open.any(s, func(i int) bool {

@@ -3,6 +3,7 @@ package placement
 import (
 	"cmp"
 	"iter"
+	"math"
 	"math/bits"
 	"slices"
 
@@ -34,6 +35,9 @@ type Node struct {
 	Slow bool
 	// Late servers have missed heartbeats. They get a replica only with Request.AllowLate.
 	Late bool
+	// Busy is 0 for a server that is not busy with writes. Among the others, it is higher for one
+	// that got a new chunk later (Turns).
+	Busy uint64
 }
 
 // Options adjusts a ring. The zero value is the default.
@@ -305,17 +309,25 @@ func (r *Ring) first(hash uint64, limit int, accept func(i int) bool) int {
 func (r *Ring) nearest(hash uint64, nodes []int) int {
 	best, least := -1, uint64(0)
 	for _, i := range nodes {
-		points := r.points[i]
-		if len(points) == 0 {
+		if len(r.points[i]) == 0 {
 			continue
 		}
-		at, _ := slices.BinarySearch(points, hash)
-		distance := points[at%len(points)] - hash // wraps around, as the ring does
+		distance := r.distance(hash, i)
 		if best < 0 || distance < least || distance == least && i < best {
 			best, least = i, distance
 		}
 	}
 	return best
+}
+
+// distance returns how far the next virtual node of node i is from hash, or the most if it has none.
+func (r *Ring) distance(hash uint64, i int) uint64 {
+	points := r.points[i]
+	if len(points) == 0 {
+		return math.MaxUint64
+	}
+	at, _ := slices.BinarySearch(points, hash)
+	return points[at%len(points)] - hash // wraps around, as the ring does
 }
 
 // start returns the position of the first virtual node at or after hash, wrapping around to 0.

@@ -138,6 +138,7 @@ func (f *fleet) removeServerLocked(id dfs.ServerID) {
 	f.members.changed(id)
 	delete(f.placing.recent, id)
 	delete(f.placing.growth, id)
+	f.placing.turns.Forget(id)
 	f.placing.placer.Set(f.nodeLocked(id))
 	f.placing.outdated = true
 	f.noteForRepairLocked(e)

@@ -29,8 +29,9 @@ type headcount struct {
 // placing is the fleet's state for placement.
 type placing struct {
 	placer   *placement.Placer
-	outdated bool                     // the placer's ring does not match the servers
-	recent   map[dfs.ServerID]int64   // chunks placed since the server's last heartbeat
+	outdated bool                   // the placer's ring does not match the servers
+	recent   map[dfs.ServerID]int64 // chunks placed since the server's last heartbeat
+	turns    placement.Turns
 	growth   map[dfs.ServerID]*growth // has every server of the census
 	// forRepair lists the servers that have changed since the repair planner's placer was updated.
 	forRepair []dfs.ServerID
@@ -89,6 +90,7 @@ func (f *fleet) tryPlace(req placement.Request, final bool) (choice, bool) {
 	if !final && f.placing.outdated && (len(f.census.servers) <= smallRing || len(c.servers) < req.Replicas) {
 		return choice{}, false
 	}
+	f.placing.turns.Record(c.servers, now)
 	for _, id := range c.servers {
 		f.placing.growth[id].at(now, req.NeedBytes)
 		f.placing.recent[id]++
@@ -209,13 +211,14 @@ func (f *fleet) nodeLocked(id dfs.ServerID) placement.Node {
 }
 
 // newChunkNodeLocked is nodeLocked for the placement of new chunks, which also reserves space for
-// recently placed chunks and avoids servers that may have stopped. Repair reserves none, because
-// most of those chunks stay small for a long time.
+// recently placed chunks and avoids servers that are busy or may have stopped. Repair reserves
+// none, because most of those chunks stay small for a long time.
 func (f *fleet) newChunkNodeLocked(id dfs.ServerID, now time.Time) placement.Node {
 	n := f.nodeLocked(id)
 	if s := f.census.servers[id]; s != nil {
 		n.Full, n.Late = n.Full || n.FreeBytes < dfs.MinChunkSize, s.late
 		n.FreeBytes = max(1, n.FreeBytes-f.placing.growth[id].at(now, 0))
+		n.Busy = f.placing.turns.Busy(id, s.WriteRate, now)
 	}
 	return n
 }
