@@ -27,7 +27,8 @@ import (
 // bytes are buffered (up to the window) and arrive after healing. Neither end gets an error; only
 // keepalives and deadlines detect the fault.
 type Mem struct {
-	fabric fabric
+	fabric  fabric
+	packets sync.Pool // of *[packet]byte
 
 	mu    sync.Mutex
 	cond  sync.Cond              // on mu: signals any change that Dial or Accept waits for
@@ -58,6 +59,7 @@ type memHost struct {
 func New() *Mem {
 	m := &Mem{hosts: map[string]*memHost{}, links: map[memLink]*linkState{}, pipes: map[*pipe]struct{}{}}
 	m.cond.L = &m.mu
+	m.packets.New = func() any { return new([packet]byte) }
 	return m
 }
 

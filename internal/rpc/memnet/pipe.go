@@ -47,8 +47,9 @@ type pipe struct {
 // segment is a piece of written data and its arrival time.
 type segment struct {
 	data    []byte
-	readyAt time.Time // zero: at once
-	sending bool      // the fabric has not transmitted it yet, so readyAt is not known
+	buf     *[packet]byte // from Mem.packets, and holds data; nil for a small segment
+	readyAt time.Time     // zero: at once
+	sending bool          // the fabric has not transmitted it yet, so readyAt is not known
 }
 
 func (s *segment) arrived(now time.Time) bool { return !s.sending && !now.Before(s.readyAt) }
@@ -180,6 +181,9 @@ func (p *pipe) takeLocked(b []byte) int {
 		if len(s.data) > 0 {
 			break
 		}
+		if s.buf != nil {
+			p.m.packets.Put(s.buf)
+		}
 		p.segs[0] = nil
 		p.segs = p.segs[1:]
 	}
@@ -227,7 +231,12 @@ func (p *pipe) windowLocked() int {
 // putLocked appends a copy of b. It arrives one delay after its transmission, but never before the
 // bytes ahead of it.
 func (p *pipe) putLocked(b []byte) {
-	s, delay := &segment{data: append([]byte(nil), b...), sending: p.flow.limited()}, p.delay
+	s, delay := &segment{sending: p.flow.limited()}, p.delay
+	if len(b) > packet/2 {
+		s.buf = p.m.packets.Get().(*[packet]byte)
+		s.data = s.buf[:0]
+	}
+	s.data = append(s.data, b...)
 	p.segs = append(p.segs, s)
 	p.size += len(b)
 	if s.sending {
