@@ -81,7 +81,7 @@ func (c *chunk) orderLocked(w *work) {
 		w.refuse(0, dfserr.Errorf(dfserr.Sentinel(err), "write to chunk %s: %v", c.id, err))
 		return
 	}
-	m.Version = cfg.version
+	m.Version, m.Verified = cfg.version, true
 	c.commitMutation(w, length)
 }
 
