@@ -20,6 +20,8 @@ import (
 const (
 	// farLatency is the shortest latency from which reading ahead of the kernel repays its copy.
 	farLatency = 5 * time.Millisecond
+	// largeRead is the size from which a read shows that the kernel reads ahead by several MiB.
+	largeRead = 256 * dfs.KiB
 	// scanSlack is how far the concurrent reads of one scan may be out of order.
 	scanSlack = 8 * dfs.MiB
 	// scanLeast is the length from which reads count as a scan. Reads that skip half of the file or
@@ -79,7 +81,7 @@ func (s *scan) advance(f *file, off, n int64) (fetches []*fetch) {
 	}
 	s.end, s.bytes = max(s.end, off+n), s.bytes+n
 	var version uint64
-	if s.paysLocked(f) && !f.closed.Load() {
+	if s.paysLocked(f, n) && !f.closed.Load() {
 		version = f.c.tree.DataVersion(f.open.ID())
 	}
 	if version != s.version {
@@ -112,8 +114,14 @@ func (s *scan) advance(f *file, off, n int64) (fetches []*fetch) {
 }
 
 // paysLocked reports whether the reads form a scan over a link that is long, and yet fast enough
-// for fetches not to expire.
-func (s *scan) paysLocked(f *file) bool {
+// for fetches not to expire. n is the size of the present read.
+//
+// Large reads from near servers are slow only because they queue behind one another, and reading
+// further ahead would just add two copies.
+func (s *scan) paysLocked(f *file, n int64) bool {
+	if n >= largeRead && f.c.dataPool.AllNear() {
+		return false
+	}
 	return s.end-s.start >= scanLeast && s.fastest >= farLatency && s.latest < f.c.cfg.LocationTTL/4
 }
 
