@@ -72,11 +72,15 @@ type Config struct {
 	StreamWindow int64
 	// FrameMemory bounds the payload that the server buffers for all streams: half for clients, and
 	// half for frames that other chunkservers forward. Streams share it evenly and block when it is
-	// full. A higher limit only increases latency under load. [64 MiB]
+	// full. A higher limit only increases latency under load. Data that is relayed ahead of its
+	// mutation may take another eighth. [64 MiB]
 	FrameMemory int64
 	// SpreadBelow is the fan-out threshold. The primary sends smaller mutations directly to all
 	// secondaries, and others along the chain. [64 KiB; negative: always use the chain]
 	SpreadBelow int64
+	// PieceSize is the size of the pieces in which clients send a large mutation that they wait for,
+	// so that its hops overlap. [128 KiB; negative: the server accepts only whole frames]
+	PieceSize int64
 	// ChunkQueue bounds the payload that is queued for one chunk during its activation. It must be
 	// less than a stream's share of memory, so that frames for other chunks can pass. [8 MiB, which
 	// is what a client has in flight for one chunk, except on a wide stream]
@@ -121,6 +125,7 @@ func (c Config) withDefaults() Config {
 	c.StreamWindow = cmp.Or(c.StreamWindow, 64*dfs.MiB)
 	c.FrameMemory = cmp.Or(c.FrameMemory, 64*dfs.MiB)
 	c.SpreadBelow = cmp.Or(c.SpreadBelow, 64*dfs.KiB)
+	c.PieceSize = cmp.Or(c.PieceSize, 128*dfs.KiB)
 	c.ChunkQueue = cmp.Or(c.ChunkQueue, 8*dfs.MiB)
 	c.MaxChunks = cmp.Or(c.MaxChunks, 4096)
 	c.MaxCopies = cmp.Or(c.MaxCopies, 64)

@@ -26,7 +26,7 @@
 // never acknowledged, and may stay.
 //
 // Large mutations travel along the chain. The primary sends small ones to all secondaries at once
-// (chain.go).
+// (chain.go). The data of a large one may travel ahead of it, in pieces (pieces.go, relay.go).
 //
 // # Read consistency
 //

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -55,6 +56,11 @@ type downstream struct {
 	progressAt time.Time                                                      // when that count last grew; owned by housekeeping
 	closed     error                                                          // guarded by mu: why the stream ended
 	users      map[*chunk]struct{}                                            // guarded by mu
+
+	// Guarded by mu too. relays is nil unless the stream is open and its successor supports them.
+	relays    map[uint64]*relay // those that are open, by id
+	lastRelay uint64            // the last id assigned
+	roundTrip time.Duration     // the shortest one measured
 }
 
 // downstreams holds the open streams, one per route.
@@ -144,7 +150,7 @@ func (d *downstream) flush(w *work) {
 	inline := w.frame.Len() <= inlineSend && d.outstanding.Load() <= inlineOutstanding
 	if inline {
 		d.mu.Lock()
-		if d.stream != nil && !d.sending && len(d.queue) == 1 && d.closed == nil {
+		if d.stream != nil && !d.sending && len(d.queue) == 1 && len(d.relays) == 0 && d.closed == nil {
 			d.sendQueueLocked()
 			more := len(d.queue) > 0
 			d.mu.Unlock()
@@ -179,10 +185,17 @@ func (d *downstream) sendQueueLocked() {
 		if d.batching.Load() {
 			n = batchLen(batch)
 		}
+		relayed := n == 1 && d.claimLocked(batch[0].relay)
 		d.mu.Unlock()
-		if n == 1 {
+		switch {
+		case relayed:
+			// With fan-out, other streams send the same header.
+			h := proto.CloneOf(batch[0].link)
+			h.Relay = batch[0].relay.id
+			frame.Header, frame.Data = h, nil
+		case n == 1:
 			frame.Header, frame.Data = batch[0].link, batch[0].frame.Data
-		} else {
+		default:
 			frame.Header, frame.Data = mergeFrames(batch[:n])
 		}
 		err := stream.SendMsg(&frame)
@@ -193,9 +206,11 @@ func (d *downstream) sendQueueLocked() {
 		clear(batch[:n])
 		batch = batch[n:]
 		if err != nil || d.closed != nil { // receive learns the cause; here it is enough to drop the rest
+			d.mu.Unlock()
 			for _, w := range batch {
 				w.release()
 			}
+			d.mu.Lock()
 			break
 		}
 	}
@@ -241,12 +256,24 @@ func (d *downstream) run(ctx context.Context, client dfsv1.ChunkClient) {
 
 // receive processes acknowledgements until the stream fails.
 func (d *downstream) receive(stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck]) {
+	openedAt := time.Now()
 	d.batching.Store(rpc.AcceptsBatching(stream))
+	if rpc.PieceSize(stream) > 0 { // such a server sends its header at once
+		d.mu.Lock()
+		if d.closed == nil {
+			d.relays, d.roundTrip = map[uint64]*relay{}, time.Since(openedAt)
+		}
+		d.mu.Unlock()
+	}
 	ack := new(dfsv1.ForwardAck)
 	for {
 		if err := stream.RecvMsg(ack); err != nil {
 			d.fail(err)
 			return
+		}
+		if ack.GetRelay() != 0 {
+			d.relayAnswered(ack)
+			continue
 		}
 		d.gotAck.Store(true)
 		if c := d.srv.chunks.find(dfs.ChunkID(ack.GetChunk())); c != nil { // an evicted chunk has no activation to acknowledge
@@ -264,7 +291,7 @@ func (d *downstream) fail(err error) {
 	}
 	d.closed = dfserr.Errorf(dfserr.ErrUnavailable, "forward stream to chunkserver %s: %v", d.server, err)
 	users, queue := d.users, d.queue
-	d.users, d.queue = nil, nil
+	d.users, d.queue, d.relays = nil, nil, nil
 	d.mu.Unlock()
 	d.cancel()
 	d.srv.downs.drop(d)

@@ -3,6 +3,8 @@ package chunkserver
 import (
 	"errors"
 	"io"
+	"maps"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -22,6 +24,7 @@ type outAck struct {
 	synced     dfs.Seq
 	err        error
 	server     dfs.ServerID
+	relay      uint64 // if not 0, the answer to the beginning of a relay
 }
 
 // forwardStream is the receiving end of a predecessor's stream. It has no sender goroutine: a
@@ -31,6 +34,10 @@ type forwardStream struct {
 	from   dfs.ServerID // 0: not authenticated as a chunkserver
 	stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, dfsv1.ForwardAck]
 	window *window
+
+	// Only the handler's goroutine uses these.
+	staged        map[uint64]stagedData // by relay
+	stagingWindow *window
 
 	mu      sync.Mutex
 	idle    sync.Cond // on mu: sending became false
@@ -42,10 +49,13 @@ type forwardStream struct {
 // Forward receives mutations from a predecessor, for any number of chunks.
 func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, dfsv1.ForwardAck]) error {
 	s := h.srv
-	if err := rpc.OfferBatching(stream); err != nil {
+	if err := s.offerFraming(stream); err != nil {
 		return err
 	}
-	f := &forwardStream{srv: s, from: callingServer(stream.Context()), stream: stream, window: s.memory.window(0, s.cfg.StreamWindow)}
+	f := &forwardStream{
+		srv: s, from: callingServer(stream.Context()), stream: stream, window: s.memory.window(0, s.cfg.StreamWindow),
+		staged: map[uint64]stagedData{}, stagingWindow: s.memory.window(staging, s.cfg.StreamWindow),
+	}
 	f.idle.L = &f.mu
 	defer f.close()
 	from := rpc.NewReceiver(stream)
@@ -58,6 +68,19 @@ func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, d
 				return nil
 			}
 			return err
+		}
+		switch {
+		case w.link.GetRelay() == 0:
+		case w.link.GetRelayStep() != dfsv1.RelayStep_RELAY_UNSPECIFIED:
+			if err := f.stage(w); err != nil {
+				return err
+			}
+			continue
+		default:
+			if err := f.claimStaged(w); err != nil {
+				w.release()
+				return err
+			}
 		}
 		frames, err := w.split()
 		if err != nil {
@@ -119,7 +142,7 @@ func (f *forwardStream) flush() {
 			a := &batch[i]
 			msg.Reset()
 			msg.Chunk, msg.Version, msg.Activation, msg.Seq = uint64(a.chunk), uint64(a.version), a.activation, uint64(a.seq)
-			msg.SyncedSeq = uint64(a.synced)
+			msg.SyncedSeq, msg.Relay = uint64(a.synced), a.relay
 			if a.err != nil {
 				msg.ErrorReason, msg.ErrorText, msg.FailedServer = dfserr.Reason(a.err), a.err.Error(), uint64(a.server)
 			}
@@ -143,8 +166,12 @@ func (f *forwardStream) needsFlush() bool {
 	return len(f.out) > 0 && !f.sending
 }
 
-// close keeps the stream from being used after its handler has returned.
+// close discards staged data, and keeps the stream from being used after its handler has returned.
 func (f *forwardStream) close() {
+	for _, id := range slices.Sorted(maps.Keys(f.staged)) {
+		f.staged[id].release()
+	}
+	f.staged = nil
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.closed = true

@@ -15,13 +15,16 @@ const frameOverhead = 1 * dfs.KiB
 // fromClients is the class of frames that come directly from clients.
 const fromClients = 2 * dfs.MaxReplication
 
+// staging is the class of data that is relayed ahead of its mutation. Nothing waits for its pool.
+const staging = fromClients + 1
+
 // memory bounds the frames that the server buffers, from before it reads one until it has appended
 // and forwarded it. Each class of frames has its own pool: one for clients, and one for each number
 // of hops that a forwarded frame has left. A frame thus waits only for frames whose progress
 // depends on fewer hops, which rules out deadlock (docs/design/write-path.md).
 type memory struct {
 	mu    sync.Mutex // guards all pools and windows
-	pools [fromClients + 1]pool
+	pools [staging + 1]pool
 }
 
 // pool is the memory budget for one class of frames.
@@ -43,13 +46,14 @@ type window struct {
 }
 
 // newMemory divides limit: half of it is for clients, a quarter for frames on their last hop, an
-// eighth for those with one more to go, and so on.
+// eighth for those with one more to go, and so on. Staged data gets an eighth on top.
 func newMemory(limit int64) *memory {
 	m := &memory{}
 	for hops := range m.pools {
 		m.pools[hops].limit = limit >> (hops + 2)
 	}
 	m.pools[fromClients].limit = limit / 2
+	m.pools[staging].limit = limit / 8
 	return m
 }
 
@@ -70,6 +74,20 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 		w.leave(n)
 		return dfserr.Errorf(ctx.Err(), "wait for frame memory")
 	}
+}
+
+// tryAcquire charges n bytes to the stream if they are available now, and reports whether they were.
+func (w *window) tryAcquire(n int64) bool {
+	w.m.mu.Lock()
+	defer w.m.mu.Unlock()
+	p := &w.m.pools[w.class]
+	w.wants = n
+	fits := w.fitsLocked(p)
+	if w.wants = 0; fits {
+		w.used += n
+		p.used += n
+	}
+	return fits
 }
 
 // enter queues a request for n bytes and reports whether it was granted at once.

@@ -29,6 +29,9 @@ type work struct {
 	asked        bool         // this frame has made the primary ask the master whether the file ends here
 	askedToWrite int          // requests for a writable lease that this frame has triggered
 
+	relay *relay // sends the payload ahead of the mutation; may be nil
+	owner *work  // is charged for the payload, and has a reference from this frame; may be nil
+
 	arrived  arrival // set for a client's frame
 	mutation store.Mutation
 }
@@ -49,13 +52,18 @@ func (w *work) receive(ctx context.Context, from *rpc.Receiver) error {
 	return err
 }
 
-// release drops one reference to the payload.
+// release drops one reference to the payload. The caller must not hold downstream.mu.
 func (w *work) release() {
-	if w.holders.Add(-1) == 0 {
-		w.frame.Free()
-		if w.window != nil {
-			w.window.release(w.charged)
-		}
+	if w.holders.Add(-1) != 0 {
+		return
+	}
+	w.frame.Free()
+	if w.window != nil {
+		w.window.release(w.charged)
+	}
+	w.relay.drop()
+	if w.owner != nil {
+		w.owner.release()
 	}
 }
 

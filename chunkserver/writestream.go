@@ -52,7 +52,7 @@ type writeStream struct {
 // Write receives mutations from a client, for any number of chunks.
 func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]) error {
 	s := h.srv
-	if err := rpc.OfferBatching(stream); err != nil {
+	if err := s.offerFraming(stream); err != nil {
 		return err
 	}
 	limit := s.cfg.StreamWindow
@@ -78,6 +78,14 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	return err
 }
 
+// offerFraming tells the caller of a stream that it may send batches and pieces.
+func (s *Server) offerFraming(stream grpc.ServerStream) error {
+	if err := rpc.OfferPieces(stream, s.cfg.PieceSize); err != nil {
+		return err
+	}
+	return rpc.OfferBatching(stream)
+}
+
 // receive dispatches frames until the client closes its side of the stream.
 func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 	from := rpc.NewReceiver(ws.stream)
@@ -90,6 +98,13 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 				return nil
 			}
 			return err
+		}
+		if w.client.GetInPieces() {
+			if err := ws.receivePieces(ctx, s, from, w); err != nil {
+				w.relay.drop() // now, because its queued pieces may keep w for long
+				w.release()
+				return err
+			}
 		}
 		frames, err := w.split()
 		if err != nil {

@@ -117,7 +117,7 @@ func TestPaperWrites(t *testing.T) {
 			})
 		}
 		write(1, dfs.DefaultChunkSize, paperLink, 0.9)
-		write(paperHosts, 2*dfs.DefaultChunkSize, paperHosts*paperLink/float64(paperReplicas), 0.4)
+		write(paperHosts, 2*dfs.DefaultChunkSize, paperHosts*paperLink/float64(paperReplicas), 0.8)
 	})
 }
 
@@ -125,8 +125,7 @@ func TestPaperWrites(t *testing.T) {
 // servers are the limit.
 func TestPaperAppends(t *testing.T) {
 	onPaperCluster(t, func(ctx context.Context, t *testing.T, p *paperCluster) {
-		const records = 8
-		appendAll := func(clients int, want float64) {
+		appendAll := func(clients int, records int64, want float64) {
 			path := fmt.Sprint("/log-", clients)
 			check(t, createLarge(ctx, t, p.clients[0], path, paperReplicas).Close())
 			p.measure(t, paperWorkload{
@@ -146,7 +145,7 @@ func TestPaperAppends(t *testing.T) {
 				},
 			})
 		}
-		appendAll(1, 0.3)
-		appendAll(paperHosts, 0.7)
+		appendAll(1, 64, 0.7)
+		appendAll(paperHosts, 8, 0.8)
 	})
 }

@@ -155,9 +155,12 @@ func simulate(t *testing.T, seed uint64) {
 				s.masters.configure(c)
 			}
 		},
-		Chunkserver: func(_ int, c *chunkserver.Config) {
+		Chunkserver: func(i int, c *chunkserver.Config) {
 			c.Reserve, c.SpreadBelow, c.StreamWindow = dfs.MiB, 3*cellBytes, 2*dfs.MiB
 			c.PackAfter, c.PackLeast = time.Second, 1
+			if c.PieceSize = cellBytes / 3; i == 0 && seed%4 == 0 {
+				c.PieceSize = -1 // like an older release
+			}
 			if seed%2 == 1 { // chunks become idle, and are dropped from memory
 				c.IdleRelease, c.MaxChunks = time.Second, 16
 			}

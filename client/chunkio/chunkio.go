@@ -31,7 +31,7 @@
 //
 // If a link holds more than such a stream carries per round trip, Writers send large mutations on a
 // second, wide stream. There they may exceed WindowBytes, within a window that follows the link
-// (link.go).
+// (link.go). A large mutation whose caller waits for it travels in pieces (pieces.go).
 //
 // # Goroutines and locks
 //

@@ -38,6 +38,7 @@ type sending struct {
 	sentAt  time.Time // guarded by stream.mu; zero until sent
 	size    int       // guarded by stream.mu: bytes of data, once sent
 	gather  bool      // it may be held back for batching
+	overlap bool      // it may be sent in pieces
 }
 
 // stream is a Write call to one chunkserver, shared by all Writers. When it fails, all attempts on
@@ -50,6 +51,8 @@ type stream struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	wake    chan struct{} // holds a token while queue may have grown
+
+	pieceSize atomic.Int64 // bytes; 0 unless the server has offered to take data in pieces
 
 	sendMu sync.Mutex // held while taking from queue and sending: keeps the order; taken before mu
 
@@ -174,9 +177,16 @@ func (st *stream) due() bool {
 	return st.sendNow && len(st.queue) > 0
 }
 
-// transmit sends attempts, in one frame. The caller holds sendMu. Any error ends the stream.
+// transmit sends attempts, in one frame, or a single one in pieces. The caller holds sendMu. Any
+// error ends the stream.
 func (st *stream) transmit(call dfsv1.Chunk_WriteClient, list []*sending) {
 	if len(list) == 0 {
+		return
+	}
+	if size := st.pieceSizeFor(list[0]); size > 0 && len(list) == 1 {
+		if sendInPieces(call, list[0], size) != nil {
+			st.cancel(nil)
+		}
 		return
 	}
 	frame := rpc.Frame{Header: list[0].header, Data: list[0].data}
@@ -318,6 +328,7 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient, openedAt time.Time) erro
 		// Such a server sends its header at once, and the request was ahead of all data.
 		st.server.recordRoundTrip(time.Since(openedAt))
 		st.granted.Store(rpc.GrantedWide(call))
+		st.pieceSize.Store(rpc.PieceSize(call))
 		st.mu.Lock()
 		st.batching = true
 		st.mu.Unlock()

@@ -36,6 +36,9 @@ type Mutation struct {
 	// Gather says that no caller waits for the mutation yet, so it may be held back for a few
 	// milliseconds for batching. Pending.Hurry sends it at once.
 	Gather bool
+	// Awaited says that the caller will wait for the mutation, and sends at most OverlapBytes until
+	// then. The Writer may then spend CPU time to lower its latency (pieces.go).
+	Awaited bool
 	// Guard, if set, is consulted before every attempt, including the first. Pending.Guard sets a
 	// guard after the start.
 	Guard Guard
@@ -334,7 +337,9 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 		Sync: p.m.Sync, Permit: []byte(r.Permit),
 	}
 	p.m.Data.Ref() // the stream's reference, until it has sent the data
-	st := w.x.send(peer{r.Server, r.Addr, w.wide}, &sending{p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1})
+	st := w.x.send(peer{r.Server, r.Addr, w.wide}, &sending{
+		p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1, overlap: w.overlapsHopsLocked(p),
+	})
 	p.stream = st
 	if st == nil {
 		p.m.Data.Free()

@@ -135,7 +135,7 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, minOff int64) (chunkio.Result, error) {
 	return f.perform(ctx, w, chunkio.Mutation{
 		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p), MinOff: minOff,
-		Sync: f.toSync(),
+		Sync: f.toSync(), Awaited: true,
 	})
 }
 

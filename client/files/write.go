@@ -101,7 +101,7 @@ func (f *File) writeUpToLimit(ctx context.Context, p []byte, off int64) (int, er
 		}
 		data := f.copied(q.dst)
 		fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
-		fr.m.Sync = f.toSync()
+		fr.m.Sync, fr.m.Awaited = f.toSync(), len(p) <= chunkio.OverlapBytes
 		if failed = f.send(ctx, fr, data); failed != nil {
 			break
 		}

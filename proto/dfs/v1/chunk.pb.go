@@ -81,6 +81,61 @@ func (MutationKind) EnumDescriptor() ([]byte, []int) {
 	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{0}
 }
 
+// A relay sends a mutation's data along the chain before the primary has ordered the mutation
+// (docs/design/write-path.md). A server may begin one only if its successor has announced support for pieces.
+type RelayStep int32
+
+const (
+	RelayStep_RELAY_UNSPECIFIED RelayStep = 0
+	// Announces `length` bytes for chunk, version, activation and chain. The receiver answers whether it keeps them.
+	RelayStep_RELAY_BEGIN RelayStep = 1
+	RelayStep_RELAY_PIECE RelayStep = 2 // carries the next bytes
+	RelayStep_RELAY_DROP  RelayStep = 3 // no mutation will use the bytes
+)
+
+// Enum value maps for RelayStep.
+var (
+	RelayStep_name = map[int32]string{
+		0: "RELAY_UNSPECIFIED",
+		1: "RELAY_BEGIN",
+		2: "RELAY_PIECE",
+		3: "RELAY_DROP",
+	}
+	RelayStep_value = map[string]int32{
+		"RELAY_UNSPECIFIED": 0,
+		"RELAY_BEGIN":       1,
+		"RELAY_PIECE":       2,
+		"RELAY_DROP":        3,
+	}
+)
+
+func (x RelayStep) Enum() *RelayStep {
+	p := new(RelayStep)
+	*p = x
+	return p
+}
+
+func (x RelayStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RelayStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_dfs_v1_chunk_proto_enumTypes[1].Descriptor()
+}
+
+func (RelayStep) Type() protoreflect.EnumType {
+	return &file_dfs_v1_chunk_proto_enumTypes[1]
+}
+
+func (x RelayStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RelayStep.Descriptor instead.
+func (RelayStep) EnumDescriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{1}
+}
+
 type WriteHeader struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Tag     uint64                 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"` // echoed in the ack
@@ -105,7 +160,10 @@ type WriteHeader struct {
 	// Packs several WRITE mutations into one frame, with their payloads concatenated in `data`. No other field is set
 	// then. A client may use this only if the server has announced support in its response header
 	// (docs/design/write-path.md).
-	Each          []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
+	Each []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
+	// This frame has no data. The next frames of the stream have no header, and carry the `length` bytes in at most 32
+	// pieces. A client may use this only if the server has announced support in its response header.
+	InPieces      bool `protobuf:"varint,15,opt,name=in_pieces,json=inPieces,proto3" json:"in_pieces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +294,13 @@ func (x *WriteHeader) GetEach() []*WriteHeader {
 		return x.Each
 	}
 	return nil
+}
+
+func (x *WriteHeader) GetInPieces() bool {
+	if x != nil {
+		return x.InPieces
+	}
+	return false
 }
 
 type WriteFrame struct {
@@ -446,8 +511,12 @@ type ForwardHeader struct {
 	Unhurried bool `protobuf:"varint,15,opt,name=unhurried,proto3" json:"unhurried,omitempty"` // the sync is a background sync: no caller waits for it
 	// Set if the chunk had never been written when the primary activated it, and the primary skipped Prepare. A
 	// receiver that is not prepared then prepares itself for this configuration.
-	Config        *ChunkConfig     `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
-	Each          []*ForwardHeader `protobuf:"bytes,17,rep,name=each,proto3" json:"each,omitempty"` // as in WriteHeader
+	Config *ChunkConfig     `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
+	Each   []*ForwardHeader `protobuf:"bytes,17,rep,name=each,proto3" json:"each,omitempty"` // as in WriteHeader
+	// Identifies a relay within the stream, from 1. With relay_step, the frame is a step of that relay and nothing else.
+	// Without it, the frame is a mutation whose data the relay has carried, which ends the relay.
+	Relay         uint64    `protobuf:"varint,18,opt,name=relay,proto3" json:"relay,omitempty"`
+	RelayStep     RelayStep `protobuf:"varint,19,opt,name=relay_step,json=relayStep,proto3,enum=dfs.v1.RelayStep" json:"relay_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,6 +670,20 @@ func (x *ForwardHeader) GetEach() []*ForwardHeader {
 	return nil
 }
 
+func (x *ForwardHeader) GetRelay() uint64 {
+	if x != nil {
+		return x.Relay
+	}
+	return 0
+}
+
+func (x *ForwardHeader) GetRelayStep() RelayStep {
+	if x != nil {
+		return x.RelayStep
+	}
+	return RelayStep_RELAY_UNSPECIFIED
+}
+
 // ForwardFrame carries mutations along the chain. A frame of kind MUTATION_UNSPECIFIED carries no mutation, only
 // committed_seq and optionally a sync request. The receiver acknowledges such a frame only if it requests a sync.
 type ForwardFrame struct {
@@ -656,15 +739,17 @@ func (x *ForwardFrame) GetData() []byte {
 }
 
 type ForwardAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // the sender and all replicas after it in the chain have logged every mutation up to this seq
-	ErrorReason   string                 `protobuf:"bytes,4,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
-	ErrorText     string                 `protobuf:"bytes,5,opt,name=error_text,json=errorText,proto3" json:"error_text,omitempty"`
-	FailedServer  uint64                 `protobuf:"varint,6,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
-	Activation    uint64                 `protobuf:"varint,7,opt,name=activation,proto3" json:"activation,omitempty"`                // the activation of the acknowledged frames
-	SyncedSeq     uint64                 `protobuf:"varint,8,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // the sender's log is on stable storage up to this seq
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Chunk        uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version      uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Seq          uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"` // the sender and all replicas after it in the chain have logged every mutation up to this seq
+	ErrorReason  string                 `protobuf:"bytes,4,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
+	ErrorText    string                 `protobuf:"bytes,5,opt,name=error_text,json=errorText,proto3" json:"error_text,omitempty"`
+	FailedServer uint64                 `protobuf:"varint,6,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
+	Activation   uint64                 `protobuf:"varint,7,opt,name=activation,proto3" json:"activation,omitempty"`                // the activation of the acknowledged frames
+	SyncedSeq    uint64                 `protobuf:"varint,8,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // the sender's log is on stable storage up to this seq
+	// If not 0, this answers the RELAY_BEGIN of that relay. Only an error may be set besides, which refuses the relay.
+	Relay         uint64 `protobuf:"varint,9,opt,name=relay,proto3" json:"relay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -751,6 +836,13 @@ func (x *ForwardAck) GetActivation() uint64 {
 func (x *ForwardAck) GetSyncedSeq() uint64 {
 	if x != nil {
 		return x.SyncedSeq
+	}
+	return 0
+}
+
+func (x *ForwardAck) GetRelay() uint64 {
+	if x != nil {
+		return x.Relay
 	}
 	return 0
 }
@@ -3145,7 +3237,7 @@ var File_dfs_v1_chunk_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x86\x03\n" +
+	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xa3\x03\n" +
 	"\vWriteHeader\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -3163,7 +3255,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"min_offset\x18\v \x01(\x03R\tminOffset\x12\x12\n" +
 	"\x04sync\x18\f \x01(\bR\x04sync\x12\x16\n" +
 	"\x06permit\x18\r \x01(\fR\x06permit\x12'\n" +
-	"\x04each\x18\x0e \x03(\v2\x13.dfs.v1.WriteHeaderR\x04each\"M\n" +
+	"\x04each\x18\x0e \x03(\v2\x13.dfs.v1.WriteHeaderR\x04each\x12\x1b\n" +
+	"\tin_pieces\x18\x0f \x01(\bR\binPieces\"M\n" +
 	"\n" +
 	"WriteFrame\x12+\n" +
 	"\x06header\x18\x01 \x01(\v2\x13.dfs.v1.WriteHeaderR\x06header\x12\x12\n" +
@@ -3184,7 +3277,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"activation\x18\x14 \x01(\x06R\n" +
 	"activation\x12\x1b\n" +
-	"\tbegan_seq\x18\x15 \x01(\x04R\bbeganSeq\"\xfb\x03\n" +
+	"\tbegan_seq\x18\x15 \x01(\x04R\bbeganSeq\"\xc3\x04\n" +
 	"\rForwardHeader\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
@@ -3206,10 +3299,13 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x04sync\x18\x0e \x01(\bR\x04sync\x12\x1c\n" +
 	"\tunhurried\x18\x0f \x01(\bR\tunhurried\x12+\n" +
 	"\x06config\x18\x10 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12)\n" +
-	"\x04each\x18\x11 \x03(\v2\x15.dfs.v1.ForwardHeaderR\x04each\"Q\n" +
+	"\x04each\x18\x11 \x03(\v2\x15.dfs.v1.ForwardHeaderR\x04each\x12\x14\n" +
+	"\x05relay\x18\x12 \x01(\x04R\x05relay\x120\n" +
+	"\n" +
+	"relay_step\x18\x13 \x01(\x0e2\x11.dfs.v1.RelayStepR\trelayStep\"Q\n" +
 	"\fForwardFrame\x12-\n" +
 	"\x06header\x18\x01 \x01(\v2\x15.dfs.v1.ForwardHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xf4\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x8a\x02\n" +
 	"\n" +
 	"ForwardAck\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -3223,7 +3319,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x18\a \x01(\x04R\n" +
 	"activation\x12\x1d\n" +
 	"\n" +
-	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\"\xb9\x01\n" +
+	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\x12\x14\n" +
+	"\x05relay\x18\t \x01(\x04R\x05relay\"\xb9\x01\n" +
 	"\vReadRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3418,7 +3515,13 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"\x06APPEND\x10\x02\x12\b\n" +
 	"\x04ZERO\x10\x03\x12\f\n" +
-	"\bTRUNCATE\x10\x042\x83\b\n" +
+	"\bTRUNCATE\x10\x04*T\n" +
+	"\tRelayStep\x12\x15\n" +
+	"\x11RELAY_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vRELAY_BEGIN\x10\x01\x12\x0f\n" +
+	"\vRELAY_PIECE\x10\x02\x12\x0e\n" +
+	"\n" +
+	"RELAY_DROP\x10\x032\x83\b\n" +
 	"\x05Chunk\x121\n" +
 	"\x05Write\x12\x12.dfs.v1.WriteFrame\x1a\x10.dfs.v1.WriteAck(\x010\x01\x120\n" +
 	"\x04Read\x12\x13.dfs.v1.ReadRequest\x1a\x11.dfs.v1.ReadFrame0\x01\x12:\n" +
@@ -3450,115 +3553,117 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_chunk_proto_rawDescData
 }
 
-var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_dfs_v1_chunk_proto_goTypes = []any{
 	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
-	(*WriteHeader)(nil),                // 1: dfs.v1.WriteHeader
-	(*WriteFrame)(nil),                 // 2: dfs.v1.WriteFrame
-	(*WriteAck)(nil),                   // 3: dfs.v1.WriteAck
-	(*ForwardHeader)(nil),              // 4: dfs.v1.ForwardHeader
-	(*ForwardFrame)(nil),               // 5: dfs.v1.ForwardFrame
-	(*ForwardAck)(nil),                 // 6: dfs.v1.ForwardAck
-	(*ReadRequest)(nil),                // 7: dfs.v1.ReadRequest
-	(*ReadHeader)(nil),                 // 8: dfs.v1.ReadHeader
-	(*ReadFrame)(nil),                  // 9: dfs.v1.ReadFrame
-	(*ReadPlanRequest)(nil),            // 10: dfs.v1.ReadPlanRequest
-	(*PlannedExtent)(nil),              // 11: dfs.v1.PlannedExtent
-	(*ReadPlanReply)(nil),              // 12: dfs.v1.ReadPlanReply
-	(*DigestRequest)(nil),              // 13: dfs.v1.DigestRequest
-	(*DigestReply)(nil),                // 14: dfs.v1.DigestReply
-	(*SyncRequest)(nil),                // 15: dfs.v1.SyncRequest
-	(*SyncReply)(nil),                  // 16: dfs.v1.SyncReply
-	(*ChunkStatRequest)(nil),           // 17: dfs.v1.ChunkStatRequest
-	(*ChunkStatReply)(nil),             // 18: dfs.v1.ChunkStatReply
-	(*StatReplicasRequest)(nil),        // 19: dfs.v1.StatReplicasRequest
-	(*StatReplicasReply)(nil),          // 20: dfs.v1.StatReplicasReply
-	(*MeasureReplicaRequest)(nil),      // 21: dfs.v1.MeasureReplicaRequest
-	(*MeasureReplicaReply)(nil),        // 22: dfs.v1.MeasureReplicaReply
-	(*Epoch)(nil),                      // 23: dfs.v1.Epoch
-	(*PrepareRequest)(nil),             // 24: dfs.v1.PrepareRequest
-	(*PrepareReply)(nil),               // 25: dfs.v1.PrepareReply
-	(*CatchUpRequest)(nil),             // 26: dfs.v1.CatchUpRequest
-	(*CatchUpReply)(nil),               // 27: dfs.v1.CatchUpReply
-	(*FetchLogRequest)(nil),            // 28: dfs.v1.FetchLogRequest
-	(*LogHeader)(nil),                  // 29: dfs.v1.LogHeader
-	(*LogFrame)(nil),                   // 30: dfs.v1.LogFrame
-	(*CommittedRequest)(nil),           // 31: dfs.v1.CommittedRequest
-	(*CommittedReply)(nil),             // 32: dfs.v1.CommittedReply
-	(*ActivateRequest)(nil),            // 33: dfs.v1.ActivateRequest
-	(*ActivateReply)(nil),              // 34: dfs.v1.ActivateReply
-	(*CopyReplicaRequest)(nil),         // 35: dfs.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),           // 36: dfs.v1.CopyReplicaReply
-	(*DeleteReplicasRequest)(nil),      // 37: dfs.v1.DeleteReplicasRequest
-	(*DeleteReplicasReply)(nil),        // 38: dfs.v1.DeleteReplicasReply
-	(*ProbeRequest)(nil),               // 39: dfs.v1.ProbeRequest
-	(*ProbeReply)(nil),                 // 40: dfs.v1.ProbeReply
-	(*MeasureReplicaReply_Pin)(nil),    // 41: dfs.v1.MeasureReplicaReply.Pin
-	(*DeleteReplicasRequest_Item)(nil), // 42: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 43: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 44: dfs.v1.ReplicaState
+	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
+	(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
+	(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
+	(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
+	(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
+	(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
+	(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
+	(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
+	(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
+	(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
+	(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
+	(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
+	(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
+	(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
+	(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
+	(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
+	(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
+	(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
+	(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
+	(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
+	(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
+	(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
+	(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
+	(*Epoch)(nil),                      // 24: dfs.v1.Epoch
+	(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
+	(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
+	(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
+	(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
+	(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
+	(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
+	(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
+	(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
+	(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
+	(*MeasureReplicaReply_Pin)(nil),    // 42: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 43: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 44: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 45: dfs.v1.ReplicaState
 }
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
-	1,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
-	1,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
+	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
+	2,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
 	0,  // 3: dfs.v1.ForwardHeader.kind:type_name -> dfs.v1.MutationKind
-	43, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
-	4,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
-	4,  // 6: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
-	8,  // 7: dfs.v1.ReadFrame.header:type_name -> dfs.v1.ReadHeader
-	11, // 8: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
-	44, // 9: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
-	44, // 10: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
-	41, // 11: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
-	43, // 12: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
-	23, // 13: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
-	43, // 14: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
-	29, // 15: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
-	43, // 16: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
-	44, // 17: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
-	43, // 18: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
-	42, // 19: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
-	2,  // 20: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
-	7,  // 21: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
-	10, // 22: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
-	13, // 23: dfs.v1.Chunk.Digest:input_type -> dfs.v1.DigestRequest
-	15, // 24: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
-	17, // 25: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
-	5,  // 26: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
-	24, // 27: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
-	26, // 28: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
-	28, // 29: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
-	31, // 30: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
-	39, // 31: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
-	33, // 32: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
-	35, // 33: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
-	37, // 34: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
-	19, // 35: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
-	21, // 36: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
-	3,  // 37: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
-	9,  // 38: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
-	12, // 39: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
-	14, // 40: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
-	16, // 41: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
-	18, // 42: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
-	6,  // 43: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
-	25, // 44: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
-	27, // 45: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
-	30, // 46: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
-	32, // 47: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
-	40, // 48: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
-	34, // 49: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
-	36, // 50: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
-	38, // 51: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
-	20, // 52: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
-	22, // 53: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
-	37, // [37:54] is the sub-list for method output_type
-	20, // [20:37] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	44, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
+	5,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
+	1,  // 6: dfs.v1.ForwardHeader.relay_step:type_name -> dfs.v1.RelayStep
+	5,  // 7: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
+	9,  // 8: dfs.v1.ReadFrame.header:type_name -> dfs.v1.ReadHeader
+	12, // 9: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
+	45, // 10: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
+	45, // 11: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
+	42, // 12: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
+	44, // 13: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
+	24, // 14: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
+	44, // 15: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
+	30, // 16: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
+	44, // 17: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
+	45, // 18: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
+	44, // 19: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
+	43, // 20: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
+	3,  // 21: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
+	8,  // 22: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
+	11, // 23: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
+	14, // 24: dfs.v1.Chunk.Digest:input_type -> dfs.v1.DigestRequest
+	16, // 25: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
+	18, // 26: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
+	6,  // 27: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
+	25, // 28: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
+	27, // 29: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
+	29, // 30: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
+	32, // 31: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
+	40, // 32: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
+	34, // 33: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
+	36, // 34: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
+	38, // 35: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
+	20, // 36: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
+	22, // 37: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
+	4,  // 38: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
+	10, // 39: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
+	13, // 40: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
+	15, // 41: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
+	17, // 42: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
+	19, // 43: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
+	7,  // 44: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
+	26, // 45: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
+	28, // 46: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
+	31, // 47: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
+	33, // 48: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
+	41, // 49: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
+	35, // 50: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
+	37, // 51: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
+	39, // 52: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
+	21, // 53: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
+	23, // 54: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
+	38, // [38:55] is the sub-list for method output_type
+	21, // [21:38] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_chunk_proto_init() }
@@ -3573,7 +3678,7 @@ func file_dfs_v1_chunk_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_chunk_proto_rawDesc), len(file_dfs_v1_chunk_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
