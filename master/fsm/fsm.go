@@ -42,7 +42,7 @@
 //
 // # Concurrency
 //
-// Only Raft's FSM goroutine may call ApplyBatch, Apply, Snapshot and Restore. Everything else is
+// Calls of ApplyBatch, Apply, Snapshot and Restore must not overlap. Everything else is
 // safe for concurrent use, except that each View belongs to one goroutine. The package's mutexes
 // are leaves, and it starts no goroutines.
 package fsm

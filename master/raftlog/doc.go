@@ -52,8 +52,9 @@
 //
 // ReadBarrier confirms that this node is the leader, in a term in which it has committed an entry,
 // and waits until everything that was committed before the call has been applied. With several
-// voters it checks with a quorum, and concurrent callers share one check. A sole voter needs no
-// check: see soleVoter.
+// voters it checks with a quorum, normally by one heartbeat (nearest.go), and concurrent callers
+// share one check. A sole voter needs no check: see soleVoter. A busy follower applies committed
+// entries in batches (backlog.go), so its state lags by up to applyEvery.
 //
 // # Workarounds for the Raft library
 //
@@ -67,8 +68,9 @@
 // # Goroutines and locks
 //
 // Open starts Raft's own goroutines, the forwarder of inbound requests, the proposer, the
-// completer, the barrier loop, the leadership loop and the snapshot loop. Each early message has a
-// goroutine too, and so has each end of a snapshot's transfer. Close waits for all of them.
+// completer, the barrier loop, the leadership loop, the snapshot loop and the backlog's loop. A
+// leader adds senders for the messages that Raft does not send itself, and each end of a snapshot's
+// transfer has a goroutine too. Close waits for all of them. backlog.turn comes before all locks.
 // segmentLog.writing comes before segmentLog.mu, and snapshotStore.finishing before
 // snapshotStore.mu; segmentLog also reads the checkpoint index, which takes snapshotStore.mu, under
 // its own locks. The other locks are leaves.

@@ -76,11 +76,31 @@ func (o *peerTransport) sendEarly(logs []*raft.Log) {
 		m.req.Entries, m.req.LeaderCommitIndex = logs, r.CommitIndex()
 		bound(&m.req)
 		o.early[s.ID] = m
-		o.senders.Go(func() {
+		o.send(func() {
 			defer close(m.done)
 			m.err = o.NetworkTransport.AppendEntries(s.ID, tip.target, &m.req, &m.resp)
 		})
 	}
+}
+
+// send runs an exchange on an idle sender, or on a new one. Senders stay until the node closes,
+// because a new goroutine would have to grow its stack for every message.
+func (o *peerTransport) send(exchange func()) {
+	select {
+	case o.idleSenders <- exchange:
+		return
+	default:
+	}
+	o.senders.Go(func() {
+		for {
+			exchange()
+			select {
+			case exchange = <-o.idleSenders:
+			case <-o.ctx.Done():
+				return
+			}
+		}
+	})
 }
 
 // takeEarly returns the early message with which args begins, or nil. A leader creates only one

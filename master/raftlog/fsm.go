@@ -15,7 +15,7 @@ import (
 
 // stateMachine adapts the caller's state machine to Raft. It verifies envelopes, skips entries that
 // are already applied, publishes the applied index to waiters, and applies nothing once the latch
-// is closed. Its methods run on Raft's state machine goroutine.
+// is closed. The backlog calls its methods one at a time.
 type stateMachine struct {
 	cfg     Config
 	latch   *latch

@@ -61,6 +61,7 @@ func (n *Node) catchUp() *leadership {
 		f := n.raft.Barrier(0)
 		err := f.Error()
 		if at, ok := f.(raft.IndexFuture); ok && err == nil && n.raft.CurrentTerm() == term {
+			n.backlog.flush() // Raft does not show its barrier to the state machine
 			return &leadership{term: term, barrier: dfs.Index(at.Index())}
 		}
 		n.cfg.Logger.Warn("the new leader could not commit its first entry", "error", err)

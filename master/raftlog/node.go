@@ -31,6 +31,8 @@ type Node struct {
 	layer  *layer
 	lock   vfs.Unlocker
 
+	backlog *backlog // between Raft and fsm
+
 	proposals        chan *proposal
 	transfers        chan *transfer
 	snapshotRequests chan chan error // served by snapshotLoop
@@ -94,7 +96,8 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.trans = &peerTransport{
 		logger: cfg.Logger, ctx: n.ctx, mayVote: n.mayVote, layer: n.layer,
 		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), acked: make(chan struct{}, 1), acks: make(map[raft.ServerID]ack),
-		tips: make(map[raft.ServerID]logTip), early: make(map[raft.ServerID]*earlyMessage),
+		tips: make(map[raft.ServerID]logTip), early: make(map[raft.ServerID]*earlyMessage), idleSenders: make(chan func()),
+		echoes: make(map[raft.ServerID]echo),
 	}
 	n.log.watch, n.log.sendEarly = n.trans.watchAppend, n.trans.sendEarly
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -115,7 +118,8 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.latch.err(); err != nil {
 		return nil, err
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, n.log, n.stable, n.snaps, n.trans)
+	n.backlog = newBacklog(n.fsm, n.trans.heardIn)
+	n.raft, err = raft.NewRaft(conf, n.backlog, n.log, n.stable, n.snaps, n.trans)
 	if err != nil {
 		return nil, fmt.Errorf("raftlog: start: %w", errors.Join(n.latch.err(), err))
 	}
@@ -126,6 +130,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.wg.Go(n.leadershipLoop)
 	n.wg.Go(n.barrierLoop)
 	n.wg.Go(n.snapshotLoop)
+	n.wg.Go(func() { n.backlog.run(n.ctx) })
 	return n, n.campaignIfSoleVoter()
 }
 
@@ -309,6 +314,7 @@ func (n *Node) shut() error {
 	if n.raft != nil {
 		errs = append(errs, n.raft.Shutdown().Error()) // also closes the transport
 		n.trans.senders.Wait()
+		n.backlog.flush()
 	} else if n.trans != nil {
 		errs = append(errs, n.trans.Close())
 	}

@@ -29,13 +29,16 @@ type peerTransport struct {
 	rpcs       chan raft.RPC // to the main loop
 	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
 
-	senders sync.WaitGroup // of early messages
+	senders     sync.WaitGroup // of early messages, and of the heartbeats of askNearest
+	idleSenders chan func()    // hands a message to a sender that has none
 
 	mu    sync.Mutex
 	sent  uint64                          // the last sequence number issued. Guarded by mu.
 	acks  map[raft.ServerID]ack           // Guarded by mu.
 	tips  map[raft.ServerID]logTip        // Guarded by mu.
 	early map[raft.ServerID]*earlyMessage // those that Raft has not sent yet. Guarded by mu.
+
+	echoes map[raft.ServerID]echo // without a follower that owes an answer to askNearest. Guarded by mu.
 
 	heardTerm uint64    // the highest term of a heartbeat that has arrived. Guarded by mu.
 	heardAt   time.Time // when the last one of that term arrived. Guarded by mu.
@@ -66,12 +69,16 @@ const (
 func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
+		sentAt := time.Now()
 		message, err := o.exchange(id, target, args, resp)
 		if err == nil {
 			if failed {
 				o.logger.Info("another master is reachable again", "master", id, "addr", target)
 			}
 			if resp.Term == args.Term { // otherwise it does not follow this leader
+				if lastOf(args) == 0 {
+					o.recordEcho(id, echo{target, *args, time.Since(sentAt)})
+				}
 				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
 					if resp.Success {
 						return max(matched, lastOf(args))
@@ -174,8 +181,8 @@ func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) boo
 const confirmTimeout = 10 * time.Millisecond
 
 // awaitConfirm is confirm, but waits for acknowledgements in flight. Calls must not overlap.
-func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID) bool {
-	late := time.NewTimer(confirmTimeout)
+func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID, timeout time.Duration) bool {
+	late := time.NewTimer(timeout)
 	defer late.Stop()
 	for !o.confirm(requestSeq, term, self) {
 		select {

@@ -139,10 +139,10 @@ func (n *Node) barrierLoop() {
 }
 
 // verify confirms with a quorum that this node is the leader. It reads the commit index first, so
-// the index covers everything that was committed when the round began. Raft's VerifyLeader sends
-// the messages, but it accepts replies from non-voters, and replies to earlier messages that may
-// have been delayed while another master was elected. verify therefore repeats it until a quorum of
-// voters has acknowledged newer messages.
+// the index covers everything that was committed when the round began. It first asks only the
+// nearest voter. If that is not enough, Raft's VerifyLeader asks all masters. It accepts replies
+// from non-voters, and replies to earlier messages that may have been delayed while another master
+// was elected. verify therefore repeats it until a quorum of voters has acknowledged newer messages.
 func (n *Node) verify() (dfs.Index, error) {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -152,7 +152,11 @@ func (n *Node) verify() (dfs.Index, error) {
 	if planted.Bug("a leader reads without asking") {
 		return lead.covers(index), nil
 	}
-	for requestSeq := n.trans.next(); ; {
+	requestSeq, self := n.trans.next(), raft.ServerID(n.cfg.ID)
+	if timeout, asked := n.trans.askNearest(lead.term); asked && n.trans.awaitConfirm(requestSeq, lead.term, self, timeout) && n.trans.leads(self, lead.term) {
+		return lead.covers(index), nil
+	}
+	for {
 		err := n.raft.VerifyLeader().Error()
 		if err == nil && n.raft.CurrentTerm() != lead.term {
 			err = raft.ErrNotLeader
@@ -163,7 +167,7 @@ func (n *Node) verify() (dfs.Index, error) {
 		if err != nil {
 			return 0, n.translate(err)
 		}
-		if n.trans.awaitConfirm(requestSeq, lead.term, raft.ServerID(n.cfg.ID)) {
+		if n.trans.awaitConfirm(requestSeq, lead.term, self, confirmTimeout) {
 			return lead.covers(index), nil
 		}
 	}

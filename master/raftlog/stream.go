@@ -129,6 +129,13 @@ func (o *peerTransport) recordHeartbeat(term uint64) {
 	}
 }
 
+// heardIn reports whether term is the latest in which another master has sent a heartbeat.
+func (o *peerTransport) heardIn(term uint64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.heardTerm == term
+}
+
 // heardWithin reports whether the leader of term has sent a heartbeat within d, and no successor of
 // it has sent any.
 func (o *peerTransport) heardWithin(d time.Duration, term uint64) bool {
