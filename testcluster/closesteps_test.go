@@ -3,9 +3,11 @@ package testcluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -127,6 +129,35 @@ func TestStepsOfAClose(t *testing.T) {
 			if calls > files+2 || leases != int64(files*c.leases) { // the client also reports closed handles
 				w.t.Errorf("%d files of %d bytes take %d calls by the client and %d for leases", files, c.size, calls, leases)
 			}
+		}
+	})
+}
+
+// TestParallelClosesShareCommits starts writers of small files at different times. They used to form
+// two groups, whose commits took turns.
+func TestParallelClosesShareCommits(t *testing.T) {
+	const writers, files = 6, 20
+	withSteps(t, false, func(w *stepCluster) {
+		w.masterCalls.Store(0)
+		var wg sync.WaitGroup
+		for i := range writers {
+			wg.Go(func() {
+				for k := range files {
+					time.Sleep(time.Duration(i+1) * 100 * time.Microsecond)
+					f, _, err := w.a.CreateFile(w.ctx, nobody, w.dir, fmt.Append(nil, i, "-", k), 0o644, true, false)
+					if err == nil {
+						_, err = f.WriteBehindAt(pattern(2000, 3), 0)
+						err = errors.Join(err, f.CloseAsync(w.ctx, time.Now, func() {}))
+					}
+					if err != nil {
+						w.t.Error(err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		if calls, pending := w.masterCalls.Load(), w.client.Pending(); calls > files*3/2 || !pending.None() {
+			w.t.Errorf("%d writers of %d files each take %d calls, and leave %v pending", writers, files, calls, pending)
 		}
 	})
 }

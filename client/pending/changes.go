@@ -52,6 +52,7 @@ type change struct {
 	urgent   bool // it never waits for longDelay
 
 	sent    bool
+	closing bool  // a close began to wait for it while it was queued
 	void    bool  // not to be sent, because a Move replaces it
 	awaited bool  // the caller waits for the commit, and reads lost itself
 	lost    error // why the change failed
@@ -133,14 +134,14 @@ func (l *Log) send() {
 		if done {
 			return
 		}
-		s := l.cfg.Masters.Session()
+		s, sentAt := l.cfg.Masters.Session(), time.Now()
 		var reply *dfsv1.ChangeNamesReply
 		var err error
 		if len(sent) > 0 || req.GetReserve() {
 			reply, err = l.call(s, req, sent)
 		}
 		l.takeAnswer(sent, reply, err)
-		l.endBatch(s, batch, reply, err)
+		l.endBatch(s, batch, sentAt, reply, err)
 	}
 }
 
@@ -290,7 +291,7 @@ func (l *Log) lose(ch *change, err error) {
 }
 
 // endBatch applies the reply to a batch, and wakes the calls that wait for it.
-func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeNamesReply, err error) {
+func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, reply *dfsv1.ChangeNamesReply, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, ch := range batch {
@@ -334,6 +335,7 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeN
 		}
 	}
 	l.committing = nil
+	l.gathering.committed(closesOf(batch), sentAt, time.Now())
 	l.uncommitted.Add(-int64(len(batch)))
 	close(l.answer)
 	l.answer = make(chan struct{})

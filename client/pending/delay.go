@@ -33,17 +33,28 @@ func (l *Log) enqueueLocked(ch *change) {
 
 // awaitBatch returns when the next batch is due.
 func (l *Log) awaitBatch() {
-	for wait := changesDelay; wait > 0; {
+	for due := time.Now().Add(changesDelay); ; {
+		l.mu.Lock()
+		now := time.Now()
+		if !now.Before(due) {
+			due = now.Add(l.delayLocked(now))
+		}
+		wait := due.Sub(now)
+		if closesOf(l.queue) > 0 {
+			wait = min(wait, l.gathering.delay(now))
+		}
+		l.mu.Unlock()
+		if wait <= 0 {
+			return
+		}
 		select {
 		case <-l.hurry:
 			return
 		case <-l.cfg.Tasks.Life.Done():
 			return
+		case <-l.closing:
 		case <-time.After(wait):
 		}
-		l.mu.Lock()
-		wait = l.delayLocked(time.Now())
-		l.mu.Unlock()
 	}
 }
 

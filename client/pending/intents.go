@@ -41,7 +41,7 @@ func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 			l.intents.logging = nil
 			l.mu.Unlock()
 			if !ok {
-				return l.awaitCommit(ctx, seq, true)
+				return l.awaitCommitToClose(ctx, seq)
 			}
 			return nil
 		}

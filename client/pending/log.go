@@ -75,6 +75,7 @@ type Log struct {
 	flights     atomic.Int64  // writes in flight, in all files
 	uncommitted atomic.Int64  // changes not committed yet
 	hurry       chan struct{} // signals that a call waits for queued changes
+	closing     chan struct{} // signals that a close does
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when flights end, or delegations are confirmed or lost
@@ -105,6 +106,7 @@ type Log struct {
 	answer     chan struct{}          // closed and replaced when doneSeq grows
 	last       map[dfs.InodeID]uint64 // seq of each inode's latest uncommitted change
 	intents    intents
+	gathering  gathering
 	closes     asyncCloses
 	lost       map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
 }
@@ -112,7 +114,8 @@ type Log struct {
 // New returns an empty Log.
 func New(cfg Config) *Log {
 	return &Log{
-		cfg: cfg, hurry: make(chan struct{}, 1), changed: make(chan struct{}), answer: make(chan struct{}),
+		cfg: cfg, hurry: make(chan struct{}, 1), closing: make(chan struct{}, 1),
+		changed: make(chan struct{}), answer: make(chan struct{}),
 		delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
 		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*delegation{},
 		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{}, closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
