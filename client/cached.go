@@ -54,6 +54,29 @@ func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int
 	return page, ok
 }
 
+// cachedNames answers ReadNames, if all of the page is cached.
+func (c *Client) cachedNames(
+	who Caller, dir dfs.InodeID, after string, limit int, each func(string, dfs.InodeID, uint32),
+) (parent dfs.InodeID, end, ok bool) {
+	if limit <= 0 || !c.may(who, dir, namespace.Read) {
+		return 0, false, false
+	}
+	parent, entries, end, ok := c.tree.Names(dir, after, limit)
+	if !ok {
+		return 0, false, false
+	}
+	var dirs []dfs.InodeID
+	for _, e := range entries {
+		if each(e.Name, e.Inode, e.Type); e.Type == namespace.TypeDir {
+			dirs = append(dirs, e.Inode)
+		}
+	}
+	if after == "" {
+		c.walks.Listed(who, dir, dirs)
+	}
+	return parent, end, true
+}
+
 // may reports whether cached attributes show that a caller has the given access to a directory.
 func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
 	if c.CountsAs(who).UID == 0 {
@@ -70,11 +93,12 @@ func (c *Client) permits(who Caller, a *metacache.Attr, want namespace.Access) b
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.ID, &a.Inode, want) == nil
 }
 
-// allSearch reports whether cached attributes show that all users may search a directory.
-func (c *Client) allSearch(dir dfs.InodeID) bool {
-	const search = 0o111
+// searchesAlone reports whether cached attributes show that a user may search a directory, whatever
+// the user's groups are: all users may, or this one owns it and may.
+func (c *Client) searchesAlone(uid uint32, dir dfs.InodeID) bool {
+	const byAll, byOwner = 0o111, 0o100
 	a, ok := c.cachedAttr(dir)
-	return ok && a.Mode&search == search && a.ACL == ""
+	return ok && (a.Mode&byAll == byAll && a.ACL == "" || a.Mode&byOwner != 0 && a.UID == c.CountsAs(Caller{UID: uid}).UID)
 }
 
 // Holder is an external cache, such as a kernel's, of what Inodes has answered from memory. It may

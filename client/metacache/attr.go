@@ -42,6 +42,7 @@ const cachedInodes = 1 << 17
 // NewInodes returns an empty Inodes.
 func NewInodes(boot *boottime.Clock) *Inodes {
 	return NewTree(boot, cachedInodes, dfs.CacheTrust, Kind[Attr]{
+		Type:     func(a *Attr) uint32 { return a.Mode & namespace.TypeMask },
 		NoXattrs: func(a Attr) bool { return a.Xattrs == 0 && a.ACL == "" && a.DefaultACL == "" },
 		Open:     func(a Attr) bool { return a.TailOpen },
 		Size:     func(a Attr) int64 { return a.Length },

@@ -2,7 +2,6 @@ package metacache
 
 import (
 	"container/list"
-	"slices"
 	"sync"
 	"time"
 
@@ -46,6 +45,7 @@ type Tree[A any] struct {
 
 // Kind gives a Tree access to attributes of type A.
 type Kind[A any] struct {
+	Type     func(*A) uint32   // the type bits of st_mode
 	NoXattrs func(A) bool      // the inode has no extended attributes
 	Open     func(A) bool      // the tail is open: this client, the sole writer, changes the length without the leader
 	Size     func(A) int64     // length of a file
@@ -74,6 +74,7 @@ type node[A any] struct {
 	complete    bool                   // any name not in names is absent
 	listed      string                 // names has every entry up to this one; empty if no prefix is known
 	parent      dfs.InodeID            // of a fully listed directory; 0 if unknown
+	sorted      *sortedNames           // nil unless it was listed since the last change of names
 	at          *list.Element
 }
 
@@ -350,45 +351,6 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	t.shrinkLocked()
 }
 
-// maxListed bounds the names that List scans with the Tree locked.
-const maxListed = 1 << 14
-
-// List returns up to limit entries that follow the name after, with their attributes. ok is false
-// unless all of that is cached.
-func (t *Tree[A]) List(dir dfs.InodeID, after string, limit int) (page Page[A], ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.usedAt = t.boot.Now()
-	n := t.nodes[dir]
-	if n == nil || !n.complete || n.parent == 0 || len(n.names) > maxListed || !t.trustedLocked() || t.expired(dir) {
-		return page, false
-	}
-	for name := range t.names {
-		if name.Dir == dir { // it is being changed
-			return page, false
-		}
-	}
-	names := make([]string, 0, len(n.names))
-	for name, inode := range n.names {
-		if inode != 0 && name > after {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	page.Parent, page.End = n.parent, len(names) <= limit
-	names = names[:min(len(names), limit)]
-	page.Entries = make([]Entry[A], len(names))
-	attrs := make([]A, len(names))
-	for i, name := range names {
-		if attrs[i], ok = t.attrLocked(n.names[name]); !ok {
-			return Page[A]{}, false
-		}
-		page.Entries[i] = Entry[A]{Name: name, Inode: n.names[name], Attr: &attrs[i]}
-	}
-	t.recent.MoveToFront(n.at)
-	return page, true
-}
-
 // Listed reports whether all names of a directory are cached.
 func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 	t.mu.Lock()
@@ -431,8 +393,12 @@ func (t *Tree[A]) setNameLocked(n *node[A], name string, inode dfs.InodeID) {
 	if n.names == nil {
 		n.names = map[string]dfs.InodeID{}
 	}
-	if _, ok := n.names[name]; !ok {
+	old, ok := n.names[name]
+	if !ok {
 		t.size++
+	}
+	if old != inode {
+		n.sorted = nil
 	}
 	n.names[name] = inode
 	if len(n.names) > t.limit/2 { // one directory must not evict everything else
@@ -443,7 +409,7 @@ func (t *Tree[A]) setNameLocked(n *node[A], name string, inode dfs.InodeID) {
 }
 
 // unlist records that the node's names are incomplete.
-func (n *node[A]) unlist() { n.complete, n.listed = false, "" }
+func (n *node[A]) unlist() { n.complete, n.listed, n.sorted = false, "", nil }
 
 func (t *Tree[A]) shrinkLocked() {
 	for t.size > t.limit {

@@ -15,6 +15,7 @@ import (
 // kind of attributes that are words: a "+" stands for extended ones, a "~" for an open tail, and
 // "#n" at the end for a length.
 var kind = Kind[string]{
+	Type:     func(attr *string) uint32 { return uint32(len(*attr)) },
 	NoXattrs: func(attr string) bool { return !strings.Contains(attr, "+") },
 	Open:     func(attr string) bool { return strings.Contains(attr, "~") },
 	Size: func(attr string) int64 {
