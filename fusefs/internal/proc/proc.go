@@ -13,7 +13,7 @@
 package proc
 
 import (
-	"bufio"
+	"bytes"
 	"fmt"
 	"os"
 	"runtime"
@@ -141,18 +141,36 @@ func (p Processes) status(pid uint32, labels ...string) (found []string, ok bool
 	if pid == 0 || p.hidden {
 		return nil, false
 	}
-	f, err := os.Open(fmt.Sprintf("/proc/%d/status", pid))
+	var buf [4096]byte
+	text, err := readFile("/proc/"+strconv.FormatUint(uint64(pid), 10)+"/status", buf[:0])
 	if err != nil {
 		return nil, false
 	}
-	defer f.Close()
 	found = make([]string, len(labels))
-	for sc := bufio.NewScanner(f); sc.Scan(); {
-		for i, label := range labels {
-			if rest, is := strings.CutPrefix(sc.Text(), label); is {
-				found[i], ok = rest, true
-			}
+	for i, label := range labels {
+		// The first line has the program's name, in which the kernel escapes newlines.
+		if _, rest, is := bytes.Cut(text, []byte("\n"+label)); is {
+			line, _, _ := bytes.Cut(rest, []byte("\n"))
+			found[i], ok = string(line), true
 		}
 	}
 	return found, ok
+}
+
+// readFile appends a file of /proc to buf. Most requests of users other than root need one, and
+// package os would more than double the system calls.
+func readFile(name string, buf []byte) ([]byte, error) {
+	fd, err := syscall.Open(name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer syscall.Close(fd)
+	for {
+		buf = slices.Grow(buf, 1)
+		n, err := syscall.Read(fd, buf[len(buf):cap(buf)])
+		if n <= 0 {
+			return buf, err
+		}
+		buf = buf[:len(buf)+n]
+	}
 }

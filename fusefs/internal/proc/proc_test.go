@@ -1,7 +1,9 @@
 package proc
 
 import (
+	"bytes"
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -26,5 +28,16 @@ func TestProcesses(t *testing.T) {
 		if _, seen := c.p.Groups(c.pid); seen || c.p.Dying(c.pid) {
 			t.Errorf("a process %s: its groups count as known, or it as dying", name)
 		}
+	}
+}
+
+// The status of a process with many groups exceeds the first buffer.
+func TestReadLongFile(t *testing.T) {
+	name, want := filepath.Join(t.TempDir(), "status"), bytes.Repeat([]byte("12345 "), 5000)
+	if err := os.WriteFile(name, want, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := readFile(name, make([]byte, 0, 4096)); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("read %d of %d bytes: %v", len(got), len(want), err)
 	}
 }
