@@ -133,8 +133,8 @@ func TestStepsOfAClose(t *testing.T) {
 	})
 }
 
-// TestParallelClosesShareCommits starts writers of small files at different times. They used to form
-// two groups, whose commits took turns.
+// TestParallelClosesShareCommits starts writers of small files at different times. They used to
+// form two groups, whose commits took turns.
 func TestParallelClosesShareCommits(t *testing.T) {
 	const writers, files = 6, 20
 	withSteps(t, false, func(w *stepCluster) {

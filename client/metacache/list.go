@@ -64,8 +64,8 @@ func (t *Tree[A]) Names(dir dfs.InodeID, after string, limit int) (parent dfs.In
 	return parent, entries, end, ok
 }
 
-// withPage calls use with up to limit names that follow after, with the Tree locked, and returns its
-// result. It returns false if the names are not cached, or have changed while they were sorted.
+// withPage calls use with up to limit names that follow after, with the Tree locked, and returns
+// its result. It returns false if the names are not cached, or have changed while they were sorted.
 func (t *Tree[A]) withPage(dir dfs.InodeID, after string, limit int, use func(parent dfs.InodeID, names []sortedName, end bool) bool) bool {
 	if sorted, names := t.unsorted(dir); sorted != nil {
 		t.sort(sorted, names)

@@ -8,9 +8,9 @@ import (
 
 // One batch is in flight at a time. If it left as soon as a close waited for it, threads that write
 // small files in parallel would fall into two groups that take turns. Each close would wait for the
-// other group's commit and then for its own. So while the threads that a commit releases have closed
-// their next files in less time than a commit takes, the next batch waits for them. All threads then
-// share one commit.
+// other group's commit and then for its own. So while the threads that a commit releases have
+// closed their next files in less time than a commit takes, the next batch waits for them. All
+// threads then share one commit.
 
 // gathering decides when a batch leaves for which closes are waiting.
 type gathering struct {

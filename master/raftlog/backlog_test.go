@@ -71,8 +71,8 @@ func TestBacklogEnds(t *testing.T) {
 	}
 }
 
-// Raft may deliver a node's own entries after it has lost the leadership. Their proposers still need
-// the results.
+// Raft may deliver a node's own entries after it has lost the leadership. Their proposers still
+// need the results.
 func TestOwnEntriesNeverWait(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		state := newListState()

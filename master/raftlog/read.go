@@ -142,7 +142,8 @@ func (n *Node) barrierLoop() {
 // the index covers everything that was committed when the round began. It first asks only the
 // nearest voter. If that is not enough, Raft's VerifyLeader asks all masters. It accepts replies
 // from non-voters, and replies to earlier messages that may have been delayed while another master
-// was elected. verify therefore repeats it until a quorum of voters has acknowledged newer messages.
+// was elected. verify therefore repeats it until a quorum of voters has acknowledged newer
+// messages.
 func (n *Node) verify() (dfs.Index, error) {
 	lead := n.leading.Load()
 	if lead == nil {
