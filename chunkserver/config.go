@@ -78,8 +78,8 @@ type Config struct {
 	// SpreadBelow is the fan-out threshold. The primary sends smaller mutations directly to all
 	// secondaries, and others along the chain. [64 KiB; negative: always use the chain]
 	SpreadBelow int64
-	// PieceSize is the size of the pieces in which clients send a large mutation that they wait for,
-	// so that its hops overlap. [128 KiB; negative: the server accepts only whole frames]
+	// PieceSize is the size of the pieces in which clients send a large mutation that they wait
+	// for, so that its hops overlap. [128 KiB; negative: the server accepts only whole frames]
 	PieceSize int64
 	// ChunkQueue bounds the payload that is queued for one chunk during its activation. It must be
 	// less than a stream's share of memory, so that frames for other chunks can pass. [8 MiB, which

@@ -76,7 +76,8 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 	}
 }
 
-// tryAcquire charges n bytes to the stream if they are available now, and reports whether they were.
+// tryAcquire charges n bytes to the stream if they are available now, and reports whether they
+// were.
 func (w *window) tryAcquire(n int64) bool {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()

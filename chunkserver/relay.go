@@ -14,8 +14,8 @@ import (
 const relayRoundTrip = 2 * time.Millisecond
 
 // relay sends a frame's data to a successor while that data is still arriving, ahead of the
-// mutation (GFS §3.2). The mutation names the relay instead of carrying the data only if it uses the
-// same stream, and the successor has confirmed that it keeps the data. A failed relay therefore
+// mutation (GFS §3.2). The mutation names the relay instead of carrying the data only if it uses
+// the same stream, and the successor has confirmed that it keeps the data. A failed relay therefore
 // costs only time.
 //
 // A relay is open while downstream.relays has it. Its frames are queued only then, so that they all

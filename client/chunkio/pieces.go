@@ -23,8 +23,8 @@ func (w *Writer) overlapsHopsLocked(p *Pending) bool {
 	return p.m.Awaited && p.attempts == 1 && len(w.loc.Replicas) > 1 && w.bytes <= OverlapBytes
 }
 
-// pieceSizeFor returns the size of the pieces in which to send an attempt, or 0 for a whole frame. A
-// distant server gets whole frames, because pieces would wait longer for its HTTP/2 window.
+// pieceSizeFor returns the size of the pieces in which to send an attempt, or 0 for a whole frame.
+// A distant server gets whole frames, because pieces would wait longer for its HTTP/2 window.
 func (st *stream) pieceSizeFor(s *sending) int64 {
 	size, n := st.pieceSize.Load(), int64(s.data.Len())
 	if !s.overlap || size == 0 || n < minPieces*size || st.server.roundTrip.Load() >= int64(longRoundTrip) {

@@ -15,7 +15,8 @@ import (
 const (
 	// busyRate is the rate of writes, in bytes per second, from which a server is busy.
 	busyRate = dfs.MiB
-	// busyFor is how long a new chunk makes its servers busy. By then their heartbeats show its writes.
+	// busyFor is how long a new chunk makes its servers busy. By then their heartbeats show its
+	// writes.
 	busyFor = 3 * time.Second
 	// busyWalk is how many virtual nodes, from the chunk's hash on, may replace a busy server.
 	busyWalk = 64

@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// placeBusy places chunks of 64 MiB in a cluster that never becomes idle, and returns their servers.
+// placeBusy places chunks of 64 MiB in a cluster that never becomes idle, and returns their
+// servers.
 func placeBusy(p *Placer, chunks int) (placed [][]dfs.ServerID) {
 	var turns Turns
 	for i := range uint64(chunks) {

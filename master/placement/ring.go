@@ -320,7 +320,8 @@ func (r *Ring) nearest(hash uint64, nodes []int) int {
 	return best
 }
 
-// distance returns how far the next virtual node of node i is from hash, or the most if it has none.
+// distance returns how far the next virtual node of node i is from hash, or the most if it has
+// none.
 func (r *Ring) distance(hash uint64, i int) uint64 {
 	points := r.points[i]
 	if len(points) == 0 {
