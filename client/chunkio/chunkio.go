@@ -38,7 +38,7 @@
 // Each stream has goroutines that send, receive and watch for timeouts. There is also one per
 // recovering Writer, hedged read, failure report and slow call to a primary, and one while logs are
 // open. IO.Close joins them all. Writer.mu comes before stream.mu, and uplink.mu, and logs.mu
-// before IO.mu. planner.mu and planCache.mu are never held with another lock. None of these is held
+// before IO.mu. planner.mu, planCache.mu and turns.mu are never held with another lock. None of these is held
 // across an RPC.
 package chunkio
 
@@ -148,6 +148,7 @@ type IO struct {
 	plans    planCache
 	local    localCounts
 	uplink   uplink
+	turns    turns
 	detector *rpc.FailureDetector // watches the chunkservers with outstanding requests
 
 	ctx    context.Context // ends with Close
