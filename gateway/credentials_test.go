@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 	"dfs/internal/bubble"
 )
 
@@ -57,8 +57,8 @@ func (k *fakeKeyService) Check(ctx context.Context, p client.Proof) (client.Key,
 
 func (k *fakeKeyService) CheckSignature(ctx context.Context, s client.Signature) (client.Verdict, error) {
 	removed, err := k.ask(ctx, 1)
-	key := awssig.SigningKey("right", s.Scope)
-	if removed || !bytes.Equal(s.Value, awssig.V4(key, s.StringToSign)) {
+	key := auth.AWSSigningKey("right", s.Scope)
+	if removed || !bytes.Equal(s.Value, auth.AWSSignV4(key, s.StringToSign)) {
 		return client.Verdict{Refusal: "wrong", Mismatch: !removed}, err
 	}
 	return client.Verdict{Key: client.Key{ID: s.ID, Ends: time.Now().Add(masterAhead)}, SigningKey: key}, err

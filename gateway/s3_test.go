@@ -20,7 +20,6 @@ import (
 	"dfs/gateway/s3/s3test"
 	"dfs/gateway/s3/signature"
 	"dfs/internal/auth"
-	"dfs/internal/awssig"
 	"dfs/internal/bubble"
 	"dfs/internal/suite"
 )
@@ -38,7 +37,7 @@ func presigned(p client.Proof, at time.Time) with {
 func presignedV2(p client.Proof) with {
 	return func(q *http.Request) {
 		expires := fmt.Sprint(time.Now().Add(time.Hour).Unix())
-		sum := awssig.V2(p.Secret, q.Method+"\n\n\n"+expires+"\n"+q.URL.Path)
+		sum := auth.AWSSignV2(p.Secret, q.Method+"\n\n\n"+expires+"\n"+q.URL.Path)
 		q.URL.RawQuery = url.Values{"AWSAccessKeyId": {p.ID}, "Expires": {expires}, "Signature": {base64.StdEncoding.EncodeToString(sum)}}.Encode()
 	}
 }
@@ -190,7 +189,7 @@ func testS3Scopes(r *rig) {
 	for scope, valid := range map[string]bool{
 		"20260131/here/s3/aws4_request": true, "20260131/here/s3": false, "20260131": false, "20260131/here/iam/aws4_request": false,
 	} {
-		s := client.Signature{ID: key.ID, Scope: scope, StringToSign: "text", Value: awssig.V4(awssig.SigningKey(key.Secret, scope), "text")}
+		s := client.Signature{ID: key.ID, Scope: scope, StringToSign: "text", Value: auth.AWSSignV4(auth.AWSSigningKey(key.Secret, scope), "text")}
 		if verdict, err := r.g.cfg.Cluster.Gateway().CheckSignature(r.Context(), s); err != nil || (verdict.SigningKey != nil) != valid {
 			r.Errorf("%s: refusal %q, %v", scope, verdict.Refusal, err)
 		}

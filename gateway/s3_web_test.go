@@ -18,7 +18,6 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
-	"dfs/internal/awssig"
 	"dfs/internal/suite"
 )
 
@@ -223,9 +222,9 @@ func (u upload) signedBy(key client.Proof) with {
 	policy := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"expiration": %q, "conditions": [%s, %s]}`,
 		now.Add(time.Hour+u.life).Format(time.RFC3339), conditions, u.conditions))
 	if fields["policy"], fields["key"] = policy, "in/${filename}"; u.v2 {
-		fields["signature"] = base64.StdEncoding.EncodeToString(awssig.V2(key.Secret, policy))
+		fields["signature"] = base64.StdEncoding.EncodeToString(auth.AWSSignV2(key.Secret, policy))
 	} else {
-		fields["X-Amz-Signature"] = hex.EncodeToString(awssig.V4(awssig.SigningKey(key.Secret, scope), policy))
+		fields["X-Amz-Signature"] = hex.EncodeToString(auth.AWSSignV4(auth.AWSSigningKey(key.Secret, scope), policy))
 	}
 	maps.Copy(fields, u.fields)
 	var body strings.Builder

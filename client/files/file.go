@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/client/internal/task"
 	"dfs/client/locks"
 	"dfs/client/masters"
 	"dfs/client/metacache"
@@ -43,7 +42,7 @@ type Opening struct {
 }
 
 // Begin returns a new Opening. Call it before sending the request.
-func (t *Table) Begin(writes bool) Opening { return Opening{task.ID(), writes, t.Boot.Now()} }
+func (t *Table) Begin(writes bool) Opening { return Opening{dfs.RandomID(), writes, t.Boot.Now()} }
 
 // Open waits for the Flushed barrier on the given inodes, and then opens a file at the leader.
 func (t *Table) Open(ctx context.Context, req *dfsv1.OpenRequest, about ...dfs.InodeID) (*File, *dfsv1.OpenReply, error) {
@@ -111,7 +110,7 @@ func (t *Table) OpenLeased(id dfs.InodeID, may func(*metacache.Attr) bool) (*Fil
 	case masters.InSnapshot(id): // the leader counts no handles there
 		return t.open(Opening{}, &a), a
 	}
-	o := Opening{Handle: task.ID()}
+	o := Opening{Handle: dfs.RandomID()}
 	t.Masters.Handles.OpenedUnreported(id, o.Handle)
 	a, ok := leased() // check again: from now on, giving up the lease also reports the handle
 	if !ok {

@@ -23,11 +23,11 @@ import (
 
 	"dfs/client/ahead"
 	"dfs/client/chunkio"
-	"dfs/client/internal/task"
 	"dfs/client/locks"
 	"dfs/client/masters"
 	"dfs/client/metacache"
 	"dfs/client/pending"
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -43,7 +43,7 @@ type Config struct {
 	Tree     *metacache.Inodes
 	Contents *ahead.Contents
 	Boot     *boottime.Clock
-	Tasks    *task.Group
+	Tasks    *async.Group
 	Logger   hclog.Logger
 	Caller   *dfsv1.Caller
 

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"dfs/client/internal/task"
 	"dfs/client/masters"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -68,7 +67,7 @@ func (g *Abandoned) remove(call masters.Abandoned) {
 
 // noopLock returns a lock with a fresh owner, so that unlocking it changes nothing.
 func noopLock() *dfsv1.LockSpec {
-	return &dfsv1.LockSpec{Posix: true, Owner: task.ID(), Last: math.MaxInt64}
+	return &dfsv1.LockSpec{Posix: true, Owner: dfs.RandomID(), Last: math.MaxInt64}
 }
 
 // consumeSeqs fences all abandoned RPCs about the file.

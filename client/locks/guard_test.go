@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client/internal/fake"
-	"dfs/client/internal/task"
 	"dfs/client/masters"
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -34,7 +34,7 @@ func TestWriteWhileLocksAreLost(t *testing.T) {
 		Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}), Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
 		OpTimeout: time.Minute, CallTimeout: 10 * time.Second,
 	})
-	table := New(conn, task.NewGroup(time.Minute), hclog.NewNullLogger(), time.Minute)
+	table := New(conn, async.NewGroup(time.Minute), hclog.NewNullLogger(), time.Minute)
 	conn.Attach(holder{table: table}, nil)
 	defer conn.Close()
 	for i := range 500 {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/client/internal/task"
 	"dfs/client/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -64,7 +63,7 @@ func (h Handle) None() bool {
 // Set takes a lock and returns its fencing token. With wait, it blocks until the lock is granted or
 // ctx ends.
 func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
-	number, at := task.ID(), waitEntry{}
+	number, at := dfs.RandomID(), waitEntry{}
 	defer func() { h.leave(at) }()
 	for {
 		o := h.submit(ctx, &dfsv1.LockRequest{Lock: l, Wait: at.wait, Patient: wait})

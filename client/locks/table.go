@@ -15,8 +15,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"dfs/client/internal/task"
 	"dfs/client/masters"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -28,7 +28,7 @@ const waitsMax = 1024
 // Table tracks the locks of the client's session, and the locks that it has lost.
 type Table struct {
 	masters     *masters.Conn
-	tasks       *task.Group
+	tasks       *async.Group
 	log         hclog.Logger
 	callTimeout time.Duration
 	waits       chan struct{} // semaphore for waits at the leader
@@ -59,7 +59,7 @@ type ownerQueue struct {
 }
 
 // New returns a Table without locks. callTimeout bounds one attempt of a call.
-func New(m *masters.Conn, tasks *task.Group, log hclog.Logger, callTimeout time.Duration) *Table {
+func New(m *masters.Conn, tasks *async.Group, log hclog.Logger, callTimeout time.Duration) *Table {
 	return &Table{
 		masters: m, tasks: tasks, log: log, callTimeout: callTimeout, waits: make(chan struct{}, waitsMax),
 		held: map[dfs.InodeID]map[owner]int64{}, lost: map[dfs.InodeID]uint64{}, queues: map[owner]*ownerQueue{},

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"dfs/client/internal/task"
 	"dfs/client/masters"
 	"dfs/client/metacache"
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
@@ -40,7 +40,7 @@ func newBench() *bench {
 	b := &bench{boot: boottime.New(nil)}
 	b.Log = New(Config{
 		Masters: masters.New(masters.Config{}), Tree: metacache.NewInodes(b.boot),
-		Copies: &user{}, Tasks: task.NewGroup(time.Minute), Caches: true,
+		Copies: &user{}, Tasks: async.NewGroup(time.Minute), Caches: true,
 	})
 	b.numbers.spare = 100 // so that it asks for none
 	b.Resumed(b.boot.Now(), b.begin(), nil)

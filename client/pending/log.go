@@ -38,9 +38,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"dfs/client/internal/task"
 	"dfs/client/masters"
 	"dfs/client/metacache"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -50,7 +50,7 @@ type Config struct {
 	Masters *masters.Conn
 	Tree    *metacache.Inodes
 	Copies  Copies
-	Tasks   *task.Group
+	Tasks   *async.Group
 	Logger  hclog.Logger
 
 	Caches     bool // if false, the client asks for no delegations

@@ -15,7 +15,7 @@ import (
 	"dfs/gateway/s3/s3err"
 	"dfs/gateway/s3/s3test"
 	"dfs/internal/accounts"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 	"dfs/testcluster"
 )
 
@@ -72,7 +72,7 @@ func (g rig) withGateway(name string) *rig {
 			q.Refuse(err)
 			return
 		}
-		key := awssig.SigningKey(testSecret, s.Scope)
+		key := auth.AWSSigningKey(testSecret, s.Scope)
 		uid, known := names.UID(s.KeyID)
 		if !known || !s.Verify(key) {
 			q.Refuse(s3err.New(s3err.SignatureDoesNotMatch, "wrong key"))

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // chunksPerPage is the number of chunks on a file's page. That many can be queried within the
@@ -52,7 +52,7 @@ type replicaCell struct {
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
 		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread, History: q.historyOf(ctx, p, info),
-		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
+		Preview: q.link("/preview", p), Get: "dfs get " + wording.QuoteOperand(p) + " .", Info: "dfs fileinfo " + wording.QuoteOperand(p),
 	}
 	page.Actions = q.actionsFor(p, info, page.History)
 	page.What = map[fs.FileMode]string{

@@ -9,7 +9,6 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/quote"
 	"dfs/internal/wording"
 )
 
@@ -80,7 +79,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	self := q.link("/files", p)
 	page := directory{
 		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p),
-		Alert: alert, History: q.historyOf(ctx, p, info), Command: "dfs ls " + quote.Operand(p),
+		Alert: alert, History: q.historyOf(ctx, p, info), Command: "dfs ls " + wording.QuoteOperand(p),
 		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"),
 		TimeHeader: v.header(self, "Modified", "-time"),
 	}

@@ -18,7 +18,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/bubble"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 	"dfs/testcluster"
 )
 
@@ -152,7 +152,7 @@ func oddNames(s site) {
 			s.Errorf("%q has %q: %v", name, got, err)
 		}
 		links := page.links("/files/")
-		file := s.ann.get(links[len(links)-1]).is(ok, text(name), "dfs get "+quote.Operand(dir+"/"+name+"/"+name))
+		file := s.ann.get(links[len(links)-1]).is(ok, text(name), "dfs get "+wording.QuoteOperand(dir+"/"+name+"/"+name))
 		for _, a := range []answer{page, file, s.ann.get("/usage"+dir).is(ok, text(name)), s.ann.mkdir(dir, name).is(http.StatusConflict)} {
 			a.lacks("<img src=x", "\x1b", "\u202e", "\xff", "ZgotmplZ")
 		}

@@ -13,7 +13,7 @@ import (
 	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // The masters' limits on the life and the name of a key.
@@ -102,7 +102,7 @@ func s3AccessOf(endpoint, id, secret string) *s3Access {
 		return nil
 	}
 	return &s3Access{
-		Exports: "export AWS_ENDPOINT_URL=" + quote.Shell(endpoint) + "\nexport AWS_ACCESS_KEY_ID=" + id + "\nexport AWS_SECRET_ACCESS_KEY=" + secret,
+		Exports: "export AWS_ENDPOINT_URL=" + wording.Quote(endpoint) + "\nexport AWS_ACCESS_KEY_ID=" + id + "\nexport AWS_SECRET_ACCESS_KEY=" + secret,
 		HTTPS:   strings.HasPrefix(endpoint, "https:"),
 	}
 }

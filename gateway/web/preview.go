@@ -9,7 +9,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // previewBytes is how much of each end of a file its preview shows.
@@ -36,7 +36,7 @@ func (q *request) preview(p string) {
 	}
 	page := previewPage{
 		Crumbs: q.crumbs("/files", p), File: q.link("/files", p), Download: q.link("/download", p), Size: size,
-		Omitted: size - int64(len(head.bytes)+len(tail.bytes)), Command: "dfs cat " + quote.Operand(p),
+		Omitted: size - int64(len(head.bytes)+len(tail.bytes)), Command: "dfs cat " + wording.QuoteOperand(p),
 	}
 	enc := detectEncoding(head, tail)
 	if page.Head = enc.display(head); page.Head != nil {

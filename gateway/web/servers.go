@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/health"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // serverRow is a chunkserver in a table.
@@ -196,7 +196,7 @@ func (q *request) chunkserver(id string) {
 
 // drainStep returns the next step in decommissioning a live chunkserver.
 func drainStep(r *client.ClusterReport, s client.ServerReport) health.Step {
-	name := quote.Shell(health.Operand(r, s))
+	name := wording.Quote(health.Operand(r, s))
 	switch {
 	case !s.Draining:
 		return health.Step{Text: "Preview decommissioning:", Command: "dfs admin drain --plan " + name}
@@ -234,7 +234,7 @@ func (q *request) master(id string) {
 			Command: "dfs admin token master --joins 2",
 		}}
 	case well:
-		page.Commands = []health.Step{{Text: "Make this master the leader:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
+		page.Commands = []health.Step{{Text: "Make this master the leader:", Command: "dfs admin masters lead " + wording.Quote(m.ID)}}
 	default:
 		page.Commands = []health.Step{health.MasterLog(m.Addr, "Check this master's log on its machine.")}
 	}

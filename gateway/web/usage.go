@@ -14,7 +14,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // This file implements the disk usage page. It counts as quotas do. The walk takes each directory's
@@ -345,7 +345,7 @@ func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 	listed, rest := t.largest()
 	page := usagePage{
 		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.denied,
-		Scanned: !cheap, Doubtful: max(0, t.doubtful), Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + quote.Operand(p),
+		Scanned: !cheap, Doubtful: max(0, t.doubtful), Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + wording.QuoteOperand(p),
 	}
 	for _, s := range listed {
 		page.Total.add(*s)

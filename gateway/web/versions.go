@@ -9,7 +9,6 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/quote"
 	"dfs/internal/wording"
 )
 
@@ -38,7 +37,7 @@ type version struct {
 func (q *request) versions(p string) {
 	ctx, cancel := frontend.WithMasterTimeout(q.r.Context())
 	defer cancel()
-	page := versions{Crumbs: q.crumbs("/files", p), Command: "dfs undelete " + quote.Operand(p)}
+	page := versions{Crumbs: q.crumbs("/files", p), Command: "dfs undelete " + wording.QuoteOperand(p)}
 	live, err := q.FS.Peek(ctx, p, true)
 	if err == nil {
 		page.Live, page.Dirs = q.link("/files", p), live.IsDir()
@@ -68,7 +67,7 @@ func (q *request) versions(p string) {
 	case page.Live == "":
 		page.Dirs = len(page.Rows) > 0 && page.Rows[0].Kind == "directory"
 	case page.Dirs:
-		page.Command = "dfs snapshot ls " + quote.Operand(p)
+		page.Command = "dfs snapshot ls " + wording.QuoteOperand(p)
 		all, about, _ := q.FS.Snapshots(ctx, p) // Versions has met any error
 		page.Rules = about.Rules
 		for _, s := range all {
@@ -106,7 +105,7 @@ func (q *request) historyOf(ctx context.Context, p string, info *client.FileInfo
 		return history{}
 	}
 	return history{
-		Versions: q.link("/snapshots", in.Live()), Snapshot: in.Name, Command: "dfs snapshot restore -f " + quote.Operand(p), Restore: q.restoreLink(p),
+		Versions: q.link("/snapshots", in.Live()), Snapshot: in.Name, Command: "dfs snapshot restore -f " + wording.QuoteOperand(p), Restore: q.restoreLink(p),
 	}
 }
 

@@ -1,5 +1,5 @@
-// Package async has the primitives of background loops: waits that a context can end, a wake-up
-// that never blocks, and a bound on the goroutines of a walk.
+// Package async has the primitives of background loops: waits that a context can end, wake-ups that
+// never block, a lock for each key, and groups of goroutines.
 package async
 
 import (

@@ -9,6 +9,7 @@ package dfs
 import (
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strconv"
 	"time"
 )
@@ -272,3 +273,6 @@ const LevelExpiry = 17
 
 // UploadsPrefix begins the names of the directories in which S3 gateways keep multipart uploads.
 const UploadsPrefix = ".s3-uploads"
+
+// RandomID returns a random non-zero id, for a handle, a lock owner or an entry in a wait queue.
+func RandomID() uint64 { return 1 + rand.Uint64N(1<<64-1) }

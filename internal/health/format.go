@@ -4,7 +4,7 @@ import (
 	"net"
 	"strings"
 
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // abbreviate joins the first few names, and adds an ellipsis if there are more.
@@ -19,7 +19,7 @@ func abbreviate(names []string) string {
 // command appends operands to a command, quoted for a shell.
 func command(words string, operands ...string) string {
 	for _, o := range operands {
-		words += " " + quote.Shell(o)
+		words += " " + wording.Quote(o)
 	}
 	return words
 }

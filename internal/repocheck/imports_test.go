@@ -37,8 +37,6 @@ func mayImport() map[string][]string {
 		"internal/method":       {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
 		"internal/claim":        {"proto/…"},
 		"internal/conf":         {},
-		"internal/quote":        {},
-		"internal/awssig":       {},
 		"internal/trash":        {"internal/dfs"},
 		"internal/trashcan":     {"client", "internal/accounts", "internal/dfs", "internal/dfserr", "internal/trash"},
 		"internal/digest":       {},
@@ -47,7 +45,7 @@ func mayImport() map[string][]string {
 		"internal/aclspec":      {"client", "internal/accounts"},
 		"internal/concat":       {"client"},
 		"internal/hadoop":       {},
-		"internal/health":       {"client", "internal/dfs", "internal/quote", "internal/wording"},
+		"internal/health":       {"client", "internal/dfs", "internal/wording"},
 		"internal/wording":      {},
 		"internal/planted":      {},
 		"internal/meter":        {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
@@ -64,7 +62,6 @@ func mayImport() map[string][]string {
 		"master/coherence": {"internal/dfs", "internal/dfserr", "internal/smallset"},
 		"master/placement": {"internal/dfs", "internal/dfserr"},
 		"master/repair":    {"internal/dfs", "master/placement"},
-		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/audit":     {"master/fsm", "master/pki", "proto/…", "internal/…"},
 		"master/datadir":   {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
@@ -74,7 +71,7 @@ func mayImport() map[string][]string {
 		"master/lockwait":  {"master/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
-			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
+			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/settings",
 			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
 		"master/backup": {"proto/…", "internal/…"},
@@ -88,7 +85,7 @@ func mayImport() map[string][]string {
 		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/meta": {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
-			"master/keyed", "master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "internal/…",
+			"master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "internal/…",
 		},
 		"master/expiry":  {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
@@ -109,17 +106,16 @@ func mayImport() map[string][]string {
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
 		"client/ahead":     {"internal/dfs"},
 		"client/metacache": {"proto/…", "internal/dfs", "internal/boottime", "internal/namespace"},
-		"client/locks":     {"client/masters", "client/chunkio", "client/internal/task", "proto/…", "internal/dfs", "internal/dfserr"},
+		"client/locks":     {"client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/pending": {
-			"client/masters", "client/metacache", "client/chunkio", "client/internal/task", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
+			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
 		},
 		"client/files": {
-			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "client/internal/task",
+			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "internal/async",
 			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/digest", "internal/namespace", "internal/rpc",
 		},
-		"client/internal/task": {},
-		"client/masters":       {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
-		"client":               {"client/…", "proto/…", "internal/…"},
+		"client/masters": {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
+		"client":         {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
@@ -130,7 +126,7 @@ func mayImport() map[string][]string {
 
 		"gateway/s3/s3err":     {},
 		"gateway/s3/s3test":    {},
-		"gateway/s3/signature": {"gateway/s3/s3err", "internal/awssig"},
+		"gateway/s3/signature": {"gateway/s3/s3err", "internal/auth"},
 		"gateway/s3/payload":   {"gateway/s3/signature", "gateway/s3/s3err"},
 		"gateway/s3/objects":   {"gateway/s3/payload", "gateway/s3/s3err", "gateway/frontend", "client", "internal/…"},
 		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
@@ -140,7 +136,7 @@ func mayImport() map[string][]string {
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/proc":   {"client"},
 
-		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
+		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/wording"},
 		"testcluster": {"…"},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.

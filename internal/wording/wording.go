@@ -1,4 +1,5 @@
-// Package wording formats numbers and modes for display, so that the shell and the web page agree.
+// Package wording formats numbers, modes and shell words for display, so that the shell and the web
+// page agree.
 package wording
 
 import (

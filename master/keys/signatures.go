@@ -6,7 +6,7 @@ import (
 	"crypto/sha256"
 	"strings"
 
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -47,10 +47,10 @@ func (s *Service) CheckSignature(ctx context.Context, r *dfsv1.CheckSignatureReq
 	}
 	var signingKey, want []byte
 	if text := string(r.GetStringToSign()); r.GetScope() == "" {
-		want = awssig.V2(secret, text)
+		want = auth.AWSSignV2(secret, text)
 	} else {
-		signingKey = awssig.SigningKey(secret, r.GetScope())
-		want = awssig.V4(signingKey, text)
+		signingKey = auth.AWSSigningKey(secret, r.GetScope())
+		want = auth.AWSSignV4(signingKey, text)
 	}
 	if !hmac.Equal(want, r.GetSignature()) {
 		return &dfsv1.CheckSignatureReply{Refusal: "the signature is wrong", Mismatch: true}, nil

@@ -11,7 +11,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/keyed"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,7 +21,7 @@ import (
 // cannot see: beyond that chunk, or within it without a write. Meanwhile no primary is allowed to
 // append to the file.
 type fileEnds struct {
-	locks keyed.Locks[dfs.InodeID]
+	locks async.KeyedLocks[dfs.InodeID]
 
 	mu     sync.Mutex
 	moving map[dfs.InodeID]struct{} // guarded by mu

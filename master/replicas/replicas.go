@@ -61,7 +61,6 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
-	"dfs/master/keyed"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -142,7 +141,7 @@ type Replicas struct {
 	detector        *rpc.FailureDetector // failure detector for calls to chunkservers
 	verifyThrottle  throttle             // limits requests to verify a replica
 	keptLogThrottle throttle             // limits log messages that a reported replica is kept
-	locks           keyed.Locks[dfs.ChunkID]
+	locks           async.KeyedLocks[dfs.ChunkID]
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
 	pauses          pauses

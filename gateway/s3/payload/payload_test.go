@@ -17,7 +17,7 @@ import (
 	"dfs/gateway/s3/s3err"
 	"dfs/gateway/s3/s3test"
 	"dfs/gateway/s3/signature"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 )
 
 // sent is a signed request with its encoded body.
@@ -77,7 +77,7 @@ func (s sent) open(body io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return NewReader(r, Options{Form: sig.Payload, Chain: sig.Chain(awssig.SigningKey("secret", sig.Scope))})
+	return NewReader(r, Options{Form: sig.Payload, Chain: sig.Chain(auth.AWSSigningKey("secret", sig.Scope))})
 }
 
 func (s sent) decode(body []byte) ([]byte, error) {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"dfs/gateway/s3/s3err"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 )
 
 const (
@@ -76,7 +76,7 @@ func (s *Signature) Presigned() bool { return !s.expiresAt.IsZero() }
 
 // Verify reports whether the signing key of s.Scope has made the signature.
 func (s *Signature) Verify(signingKey []byte) bool {
-	return hmac.Equal(s.Value, awssig.V4(signingKey, s.StringToSign))
+	return hmac.Equal(s.Value, auth.AWSSignV4(signingKey, s.StringToSign))
 }
 
 // CheckTime returns an error unless the signature is valid at now.
@@ -128,7 +128,7 @@ func (c *Chain) Trailer(sum []byte, signature string) bool {
 }
 
 func (c *Chain) next(kind, content, signature string) bool {
-	c.previous = awssig.V4(c.key, strings.Join([]string{kind, c.context, hex.EncodeToString(c.previous), content}, "\n"))
+	c.previous = auth.AWSSignV4(c.key, strings.Join([]string{kind, c.context, hex.EncodeToString(c.previous), content}, "\n"))
 	given, err := hex.DecodeString(signature)
 	return err == nil && hmac.Equal(given, c.previous)
 }

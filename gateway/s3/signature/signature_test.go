@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"dfs/gateway/s3/s3err"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 )
 
 // The requests and their signatures are the examples of the S3 API reference.
@@ -55,9 +55,9 @@ func codeOf(err error) s3err.Code {
 
 func valid(s *Signature) bool {
 	if s.Scope == "" {
-		return bytes.Equal(s.Value, awssig.V2(exampleSecret, s.StringToSign))
+		return bytes.Equal(s.Value, auth.AWSSignV2(exampleSecret, s.StringToSign))
 	}
-	return s.Verify(awssig.SigningKey(exampleSecret, s.Scope))
+	return s.Verify(auth.AWSSigningKey(exampleSecret, s.Scope))
 }
 
 func TestExamplesAndChangesToThem(t *testing.T) {
@@ -120,7 +120,7 @@ func TestExampleChunks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, sum := s.Chain(awssig.SigningKey(exampleSecret, s.Scope)), sha256.Sum256(bytes.Repeat([]byte("a"), 65536))
+	chain, sum := s.Chain(auth.AWSSigningKey(exampleSecret, s.Scope)), sha256.Sum256(bytes.Repeat([]byte("a"), 65536))
 	const first = "ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648"
 	if !chain.Chunk(sum[:], first) {
 		t.Error("the first chunk is refused")

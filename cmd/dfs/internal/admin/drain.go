@@ -9,7 +9,6 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/quote"
 	"dfs/internal/wording"
 )
 
@@ -87,7 +86,7 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	fmt.Fprintln(w, "\nEach replica is deleted only after its replacement is complete.")
 	if action == client.MovePreview {
-		sh.Printf("To start, run: dfs admin drain %s\n", quote.Shell(args[0]))
+		sh.Printf("To start, run: dfs admin drain %s\n", wording.Quote(args[0]))
 	} else {
 		fmt.Fprintln(w, "Draining has started; 'dfs admin report' shows the progress.")
 	}

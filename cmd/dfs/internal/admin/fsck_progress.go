@@ -10,7 +10,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // checkTree runs the check and shows its progress on a terminal. If the check ends early, checkTree
@@ -47,7 +47,7 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 		fsckFindings(sh, found)
 	}
 	if !errors.Is(err, dfserr.ErrInvalid) && !errors.Is(err, dfserr.ErrUnsupported) { // otherwise the cursor is of no use
-		operands := quote.Shell(o.Shown)
+		operands := wording.Quote(o.Shown)
 		if opts.snapshots {
 			operands += " -includeSnapshots"
 		}

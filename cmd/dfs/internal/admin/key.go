@@ -14,7 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // `dfs key` and `dfs web` create the credentials of programs and browsers for a gateway.
@@ -114,7 +114,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 	if ids, given := sh.Opts["uids"]; given {
 		var ok bool
 		if o.FirstUID, o.LastUID, ok = uidRange(ids); !ok {
-			return cli.Usagef("--uids %s: expected a range of user ids that excludes root, such as 1000-59999", quote.Shell(ids))
+			return cli.Usagef("--uids %s: expected a range of user ids that excludes root, such as 1000-59999", wording.Quote(ids))
 		}
 	}
 	k, secret, err := sh.FS.MakeKey(ctx, o)
@@ -151,7 +151,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 // program uses the key.
 func keyPath(ctx context.Context, sh *shell.Shell, arg string) (string, error) {
 	if !strings.HasPrefix(arg, "/") {
-		return "", cli.Usagef("--path %s: expected the absolute path of a directory", quote.Shell(arg))
+		return "", cli.Usagef("--path %s: expected the absolute path of a directory", wording.Quote(arg))
 	}
 	switch info, err := sh.FS.Lstat(ctx, arg); {
 	case err != nil:

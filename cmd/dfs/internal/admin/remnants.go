@@ -8,7 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // This file prints the surviving replicas of unreadable or partly readable chunks, and advice.
@@ -136,6 +136,6 @@ func advise(sh *shell.Shell, found []finding) {
 			strings.Join(hopeless, " "))
 	}
 	if revertible {
-		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", quote.Operand(path))
+		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", wording.QuoteOperand(path))
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // `dfs admin revert` accepts data loss for chunks whose better replicas will not return. See also
@@ -84,7 +84,7 @@ func runRevert(ctx context.Context, sh *shell.Shell, args []string) error {
 		case len(all) == 0:
 			sh.Printf("%s: no chunk needs to be reverted\n", o.Shown)
 		case plan && taken > 0:
-			sh.Printf("Data that only other replicas have would be lost. To revert, run: dfs admin revert %s\n", quote.Operand(o.Path))
+			sh.Printf("Data that only other replicas have would be lost. To revert, run: dfs admin revert %s\n", wording.QuoteOperand(o.Path))
 		}
 		return nil
 	})

@@ -17,7 +17,6 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
 	"dfs/internal/rpc"
 	"dfs/internal/wording"
 )
@@ -145,7 +144,7 @@ func joinAddresses(ctx context.Context, sh *shell.Shell) string {
 			addrs = append(addrs, cli.ShortAddress(m.Addr))
 		}
 	}
-	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
+	return wording.Quote(strings.Join(rpc.Addresses(addrs), ","))
 }
 
 func revoke(ctx context.Context, sh *shell.Shell, id string) error {

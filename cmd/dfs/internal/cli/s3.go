@@ -3,7 +3,7 @@ package cli
 import (
 	"fmt"
 
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // S3Access is what an S3 client needs.
@@ -20,7 +20,7 @@ func (a *S3Access) Exports(indent string) (text string) {
 		{"AWS_ENDPOINT_URL", a.Endpoint}, {"AWS_ACCESS_KEY_ID", a.KeyID}, {"AWS_SECRET_ACCESS_KEY", a.Secret}, {"AWS_CA_BUNDLE", a.CABundle},
 	} {
 		if v[1] != "" {
-			text += fmt.Sprintf("%sexport %s=%s\n", indent, v[0], quote.Shell(v[1]))
+			text += fmt.Sprintf("%sexport %s=%s\n", indent, v[0], wording.Quote(v[1]))
 		}
 	}
 	return text

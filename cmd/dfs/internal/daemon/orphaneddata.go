@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"dfs/chunkserver/store"
-	"dfs/internal/quote"
 	"dfs/internal/vfs"
+	"dfs/internal/wording"
 )
 
 // HasMaster reports whether a directory has the data of a master.
@@ -33,7 +33,7 @@ func CheckNoOrphanedData(masterDir, backups string, chunkDirs []string) error {
 		if err = errors.Join(err, disk.Close()); err == nil {
 			return fmt.Errorf("%s has no master data, but %s has data of cluster %s. Check that all disks are mounted. "+
 				"If the master's data is lost, run 'dfs admin restore --dir %s FILE' with a backup, such as one from %s. "+
-				"To discard all data and start over, empty %s", masterDir, dir, id.Cluster, quote.Shell(masterDir), backups, filepath.Dir(masterDir))
+				"To discard all data and start over, empty %s", masterDir, dir, id.Cluster, wording.Quote(masterDir), backups, filepath.Dir(masterDir))
 		}
 	}
 	return nil

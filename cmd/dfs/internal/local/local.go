@@ -15,8 +15,8 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
 	"dfs/internal/vfs"
+	"dfs/internal/wording"
 )
 
 // A local cluster is a set of processes on this machine, with all their files in one directory D:
@@ -106,7 +106,7 @@ func OpenCluster(ctx context.Context, env *cli.Env, dir string, create bool) (c 
 			return nil, nil, err
 		}
 	} else if _, err := os.Stat(c.path(ClusterFileName)); err != nil {
-		return nil, nil, fmt.Errorf("no local cluster in %s: %w; create one with: dfs local up --dir %s", dir, cli.Cause(err), quote.Shell(dir))
+		return nil, nil, fmt.Errorf("no local cluster in %s: %w; create one with: dfs local up --dir %s", dir, cli.Cause(err), wording.Quote(dir))
 	}
 	if release, err = c.lock(ctx); err != nil {
 		return nil, nil, fmt.Errorf("locking %s: %w", dir, err)

@@ -14,7 +14,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/gateway"
-	"dfs/internal/awssig"
+	"dfs/internal/auth"
 	"dfs/master"
 )
 
@@ -87,7 +87,7 @@ func s3KeyWorks(ctx context.Context, fsys *client.Client, a *cli.S3Access) (bool
 	}
 	// Without certificates, a restore brings the key back but not the seed of its secret.
 	text := rand.Text()
-	verdict, err := fsys.Gateway().CheckSignature(ctx, client.Signature{ID: a.KeyID, StringToSign: text, Value: awssig.V2(a.Secret, text)})
+	verdict, err := fsys.Gateway().CheckSignature(ctx, client.Signature{ID: a.KeyID, StringToSign: text, Value: auth.AWSSignV2(a.Secret, text)})
 	return err == nil && verdict.Refusal == "", err
 }
 

@@ -17,7 +17,7 @@ import (
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/fusefs"
 	"dfs/internal/join"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 	"dfs/master"
 )
 
@@ -89,7 +89,7 @@ func (c *Cluster) Start(ctx context.Context, n *Node) error {
 	}
 	if address != n.Address && n.Address != "" && n.Role == roleMaster && c.anyAlive(roleChunkserver) {
 		return fmt.Errorf("%s: another program is using %s, where the running chunkservers expect the master; first run: dfs local down --dir %s",
-			n.Name, wanted, quote.Shell(c.Dir))
+			n.Name, wanted, wording.Quote(c.Dir))
 	}
 	if address != wanted && !reserved[wanted] {
 		c.Logf("%s: %s is in use, using %s", n.Name, wanted, address)

@@ -11,7 +11,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
 	"dfs/internal/dfserr"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // FlushCommand returns `dfs flush`.
@@ -33,7 +33,7 @@ Use this command instead of sync(1), because the kernel does not forward sync an
 			var errs []error
 			for _, path := range paths {
 				if err := flushMount(cmd.Context(), env, path); err != nil {
-					errs = append(errs, fmt.Errorf("flush %s: %w", quote.Shell(path), err))
+					errs = append(errs, fmt.Errorf("flush %s: %w", wording.Quote(path), err))
 				}
 			}
 			return errors.Join(errs...)
@@ -53,7 +53,7 @@ func flushMount(ctx context.Context, env *cli.Env, path string) error {
 			}
 			return err
 		case <-time.After(pendingReportInterval):
-			cli.PrintWrapped(env.Err, "%s: still waiting for the cluster\n", quote.Shell(path))
+			cli.PrintWrapped(env.Err, "%s: still waiting for the cluster\n", wording.Quote(path))
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

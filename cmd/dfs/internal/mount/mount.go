@@ -30,8 +30,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
-	"dfs/internal/quote"
 	"dfs/internal/rpc"
+	"dfs/internal/wording"
 )
 
 // MountOptionHelp lists the options of -o with their help texts.
@@ -323,7 +323,7 @@ If a mount with close=async has lost closed files, the command unmounts it, prin
 			}
 			err := fusefs.Unmount(args[0], lazy)
 			if fusefs.IsBusy(err) {
-				return fmt.Errorf("%w; programs are using the mount (list them with: fuser -vm %s); use -f to detach it anyway", err, quote.Shell(args[0]))
+				return fmt.Errorf("%w; programs are using the mount (list them with: fuser -vm %s); use -f to detach it anyway", err, wording.Quote(args[0]))
 			}
 			if fusefs.IsNotMounted(err) {
 				return fmt.Errorf("%s: nothing is mounted there", args[0])

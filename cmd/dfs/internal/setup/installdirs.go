@@ -16,7 +16,7 @@ import (
 	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/conf"
 	"dfs/internal/join"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // InstallDirs are the directories of dfs on a machine.
@@ -64,7 +64,7 @@ func (s *InstallDirs) command(section string) string {
 	if _, err := os.Stat("/usr/lib/systemd/system/" + unit + ".service"); err == nil && s.Config == config.DefaultConfigDir {
 		return "systemctl enable --now " + unit
 	}
-	return "dfs " + section + " --config " + quote.Shell(s.File(section))
+	return "dfs " + section + " --config " + wording.Quote(s.File(section))
 }
 
 // chownTo recursively gives directories to the user that a systemd unit runs as. It does nothing

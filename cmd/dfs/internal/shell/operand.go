@@ -12,7 +12,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfserr"
-	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // Operand is a path in the cluster, both as the user wrote it and in absolute form.
@@ -57,7 +57,7 @@ func (o Operand) SizeKnown() error {
 	}
 	return cli.Failuref(o.Shown,
 		"Cannot determine the exact length (at least %d bytes): no chunkserver with the last chunk responds; run dfs fsck %s",
-		o.Info.Size, quote.Operand(o.Shown))
+		o.Info.Size, wording.QuoteOperand(o.Shown))
 }
 
 // child returns the operand for an entry of the directory o, without pinning o.

@@ -13,7 +13,6 @@ import (
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
-	"dfs/internal/quote"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
 )
@@ -96,7 +95,7 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 			return "", explain(o.Shown, err)
 		}
 		if trashed != "" {
-			sh.Notify("%s: %s is also in the trash, which may have a newer version: %s", sh.As, o.Shown, quote.Operand(trashed))
+			sh.Notify("%s: %s is also in the trash, which may have a newer version: %s", sh.As, o.Shown, wording.QuoteOperand(trashed))
 		}
 		return v.Path, nil
 	}
@@ -104,9 +103,9 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	case len(hiding) > 0:
 		return "", cli.Failuref(o.Shown, "The hidden snapshots were not searched, and no other has this path")
 	case trashed != "":
-		command := fmt.Sprintf("dfs mv %s %s", quote.Operand(trashed), quote.Operand(o.Path))
+		command := fmt.Sprintf("dfs mv %s %s", wording.QuoteOperand(trashed), wording.QuoteOperand(o.Path))
 		if _, err := sh.FS.Stat(ctx, shell.ParentOf(o.Path)); errors.Is(err, fs.ErrNotExist) {
-			command = fmt.Sprintf("dfs mkdir -p %s && %s", quote.Operand(shell.ParentOf(o.Path)), command)
+			command = fmt.Sprintf("dfs mkdir -p %s && %s", wording.QuoteOperand(shell.ParentOf(o.Path)), command)
 		}
 		return "", cli.Failuref(o.Shown, "No snapshot has this path, but the trash does; to restore it, run: %s", command)
 	case shell.HasMeta(o.Shown):

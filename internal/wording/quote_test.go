@@ -1,4 +1,4 @@
-package quote
+package wording
 
 import "testing"
 
@@ -6,7 +6,7 @@ func TestShell(t *testing.T) {
 	for word, want := range map[string]string{
 		"/srv/my dfs": "'/srv/my dfs'", "h1:7400,h2:7400": "h1:7400,h2:7400", "/a*[b]": "'/a*[b]'", "": "''", "/it's\n": `$'/it\'s\x0a'`,
 	} {
-		if got := Shell(word); got != want {
+		if got := Quote(word); got != want {
 			t.Errorf("%q: %s, want %s", word, got, want)
 		}
 	}
@@ -17,7 +17,7 @@ func TestOperand(t *testing.T) {
 		"/a/b-1_2.txt": "/a/b-1_2.txt", "/it's": `'/it'\''s'`, "/a*": `'/a\*'`, "/größe": "'/größe'", "/$(x)": "'/$(x)'",
 		"/a\x1b[2J": `$'/a\x1b\\[2J'`, "/\xff'": `$'/\xff\''`, "/a\\b\n": `$'/a\\\\b\x0a'`,
 	} {
-		if got := Operand(path); got != want {
+		if got := QuoteOperand(path); got != want {
 			t.Errorf("%q: %s, want %s", path, got, want)
 		}
 	}

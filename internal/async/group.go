@@ -1,15 +1,12 @@
-// Package task holds a client's background goroutines and its operation timeout. It is
-// implementation and may change.
-package task
+package async
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"time"
 )
 
-// Group tracks a client's goroutines. It is safe for concurrent use.
+// Group tracks the background goroutines of a client, and holds its operation timeout. It is safe for concurrent use.
 type Group struct {
 	sync.WaitGroup
 	Life context.Context // ends when the client is closed
@@ -29,6 +26,3 @@ func NewGroup(opTimeout time.Duration) *Group {
 func (g *Group) Op(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, g.opTimeout)
 }
-
-// ID returns a random non-zero id, for a handle, a lock owner or an entry in a wait queue.
-func ID() uint64 { return 1 + rand.Uint64N(1<<64-1) }

@@ -1,25 +1,24 @@
-// Package keyed provides one mutex per key, to serialize changes to one object without blocking
-// changes to others. It is implementation and may change.
-package keyed
+package async
 
 import (
 	"context"
 	"sync"
 )
 
-// Locks is a set of locks, one per key, that exist only while held or waited for.
-type Locks[K comparable] struct {
+// KeyedLocks is a set of locks, one per key, that exist only while held or waited for. It
+// serializes the changes to one object without blocking those to others.
+type KeyedLocks[K comparable] struct {
 	mu   sync.Mutex
-	held map[K]*lock // guarded by mu
+	held map[K]*keyedLock // guarded by mu
 }
 
-type lock struct {
+type keyedLock struct {
 	sem  chan struct{} // holds one token while the lock is free
-	refs int           // guarded by Locks.mu: holder and waiters
+	refs int           // guarded by KeyedLocks.mu: holder and waiters
 }
 
 // Lock waits for the key's lock until ctx ends, and returns the function that releases it.
-func (l *Locks[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
+func (l *KeyedLocks[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	k := l.ref(key)
 	select {
 	case <-k.sem:
@@ -31,7 +30,7 @@ func (l *Locks[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 }
 
 // TryLock takes the key's lock if it is free.
-func (l *Locks[K]) TryLock(key K) (unlock func(), ok bool) {
+func (l *KeyedLocks[K]) TryLock(key K) (unlock func(), ok bool) {
 	k := l.ref(key)
 	select {
 	case <-k.sem:
@@ -42,15 +41,15 @@ func (l *Locks[K]) TryLock(key K) (unlock func(), ok bool) {
 	}
 }
 
-func (l *Locks[K]) ref(key K) *lock {
+func (l *KeyedLocks[K]) ref(key K) *keyedLock {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.held == nil {
-		l.held = map[K]*lock{}
+		l.held = map[K]*keyedLock{}
 	}
 	k := l.held[key]
 	if k == nil {
-		k = &lock{sem: make(chan struct{}, 1)}
+		k = &keyedLock{sem: make(chan struct{}, 1)}
 		k.sem <- struct{}{}
 		l.held[key] = k
 	}
@@ -58,7 +57,7 @@ func (l *Locks[K]) ref(key K) *lock {
 	return k
 }
 
-func (l *Locks[K]) unref(key K, k *lock) {
+func (l *KeyedLocks[K]) unref(key K, k *keyedLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k.refs--; k.refs == 0 {

@@ -1,5 +1,4 @@
-// Package quote quotes names so that a user can paste them into a command line.
-package quote
+package wording
 
 import (
 	"fmt"
@@ -8,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// Shell quotes a word so that a shell reads it literally. It writes unprintable characters as
+// Quote quotes a word so that a shell reads it literally. It writes unprintable characters as
 // hexadecimal escapes.
-func Shell(word string) string {
+func Quote(word string) string {
 	plain, shown := word != "", true
 	for _, r := range word {
 		plain = plain && (strings.ContainsRune("/.-_:,@=+", r) || r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)))
@@ -36,9 +35,9 @@ func Shell(word string) string {
 	return "$'" + b.String() + "'"
 }
 
-// Operand quotes a cluster path so that both a shell and dfs, which expands glob patterns, read it
+// QuoteOperand quotes a cluster path so that both a shell and dfs, which expands glob patterns, read it
 // literally.
-func Operand(path string) string {
+func QuoteOperand(path string) string {
 	const patterns = `\*?[]{}`
 	var b strings.Builder
 	for i := range len(path) {
@@ -47,5 +46,5 @@ func Operand(path string) string {
 		}
 		b.WriteByte(path[i])
 	}
-	return Shell(b.String())
+	return Quote(b.String())
 }
