@@ -154,7 +154,7 @@ fmt-check: $(TOOLS)/gofumpt ## fail when a file is not formatted
 gen: gen-proto gen-docs gen-alerts ## generate Go from proto/ (needs Debian's protobuf-compiler), the reference pages and the alert rules
 
 gen-alerts: ## generate only the alert rules, from the table of health findings
-	$(GO) test -count=1 -run TestAlerts ./internal/health -rewrite
+	$(GO) test -count=1 -run TestAlerts ./internal/onclient/health -rewrite
 
 gen-proto: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 	PATH=$(CURDIR)/$(TOOLS):$$PATH protoc -I proto --go_out=paths=source_relative:proto --go-grpc_out=paths=source_relative:proto $(PROTOS)

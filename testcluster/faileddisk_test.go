@@ -17,7 +17,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/chunkserver/store"
 	"dfs/client"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"

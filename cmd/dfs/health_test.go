@@ -11,7 +11,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // healthy returns the report of a cluster in which all is well.

@@ -13,7 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/bubble"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 

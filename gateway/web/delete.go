@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/trashcan"
+	"dfs/internal/onclient/trashcan"
 )
 
 // deleteForm is the data of the page that deletes an entry, or moves it into the trash.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // The event history. The gateway derives events from the differences between successive reports,

@@ -11,7 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/trashcan"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/wording"
 )
 

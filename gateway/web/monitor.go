@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // Only the leader reports on the masters. While there is none, the gateway probes each of them.

@@ -17,7 +17,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/dfserr"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
-	"dfs/internal/trashcan"
 )
 
 // What an entry of the trash stands for. A checkpoint mixes the entries that the user has deleted

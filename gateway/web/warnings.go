@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // The overview's warnings about quotas, schedules and expiry rules. The report that all browsers

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 
 	"dfs/client"
-	"dfs/internal/aclspec"
+	"dfs/internal/onclient/aclspec"
 )
 
 func (q *request) aclStatus(ctx context.Context) error {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"dfs/internal/concat"
+	"dfs/internal/onclient/concat"
 )
 
 // concat appends the files in the parameter sources to the request's file, and removes them.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"dfs/gateway/frontend"
-	"dfs/internal/aclspec"
+	"dfs/internal/onclient/aclspec"
 )
 
 // operation answers a request, or returns an error without having written anything. ctx comes from

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
-	"dfs/internal/trashcan"
 )
 
 // Hadoop's client asks where the trash is, renames files into it, and expunges it by itself.

@@ -8,7 +8,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
-	"dfs/internal/trashcan"
+	"dfs/internal/onclient/trashcan"
 )
 
 // OpenSource is OpenToRead for the source of a copy to the key toKey in the bucket to. It also

@@ -10,7 +10,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // `dfs admin health` prints one line for a monitoring system, derived from the cluster report.

@@ -9,7 +9,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // This file implements `dfs admin masters`.

@@ -12,7 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 )
 
 // This file implements `dfs admin settings`.

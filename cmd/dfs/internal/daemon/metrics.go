@@ -9,8 +9,8 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfserr"
-	"dfs/internal/health"
 	"dfs/internal/meter"
+	"dfs/internal/onclient/health"
 	"dfs/master"
 )
 

@@ -8,7 +8,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/concat"
+	"dfs/internal/onclient/concat"
 )
 
 func concatVerb() *shell.Verb {

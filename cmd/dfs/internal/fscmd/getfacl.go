@@ -9,7 +9,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/aclspec"
+	"dfs/internal/onclient/aclspec"
 )
 
 func aclVerbs() []*shell.Verb {

@@ -7,7 +7,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/aclspec"
+	"dfs/internal/onclient/aclspec"
 )
 
 func runSetfacl(ctx context.Context, sh *shell.Shell, args []string) (err error) {

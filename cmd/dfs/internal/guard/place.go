@@ -15,7 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
-	"dfs/internal/trashcan"
+	"dfs/internal/onclient/trashcan"
 )
 
 // Symbolic links, mounts and snapshots lead to one directory under many paths, so overlaps are

@@ -11,8 +11,8 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfs"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
-	"dfs/internal/trashcan"
 )
 
 // Trash is the user's trash (docs/admin/trash.md). It is safe for concurrent use.

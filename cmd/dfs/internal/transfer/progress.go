@@ -15,7 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
-	"dfs/internal/health"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 

@@ -73,7 +73,7 @@ func TestEveryFinding(t *testing.T) {
 		backupBeside:        func(c *staged) { c.Backup.Beside = true },
 		groupsUnlimited:     func(c *staged) { c.AnyGroup = []client.Member{{Name: "ws"}} },
 	}
-	manual, err := os.ReadFile("../../docs/troubleshooting/README.md")
+	manual, err := os.ReadFile("../../../docs/troubleshooting/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestEveryFinding(t *testing.T) {
 
 // TestAlerts checks that the end of the rule file is what the table gives.
 func TestAlerts(t *testing.T) {
-	const file, mark = "../../monitoring/alerts.yml", "  # One rule for each finding of 'dfs admin health'. 'make gen-alerts' writes the rest of this file.\n"
+	const file, mark = "../../../monitoring/alerts.yml", "  # One rule for each finding of 'dfs admin health'. 'make gen-alerts' writes the rest of this file.\n"
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
