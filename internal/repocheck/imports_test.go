@@ -14,42 +14,38 @@ import (
 // tests) may import. An entry that ends in "/…" stands for everything below.
 func mayImport() map[string][]string {
 	return map[string][]string{
-		"proto/dfs/v1":               {},
-		"internal/dfserr":            {},
-		"internal/dfs":               {"internal/dfserr"}, // name validation returns sentinels
-		"internal/namespace":         {"internal/dfs", "internal/dfserr"},
-		"internal/vfs":               {},
-		"internal/vfs/vfstest":       {"internal/vfs"},
-		"internal/repocheck":         {},
-		"internal/async":             {},
-		"internal/smallset":          {},
-		"internal/bubble":            {},
-		"internal/suite/report":      {"internal/suite"},
-		"internal/suite":             {},
-		"internal/race":              {},
-		"internal/boottime":          {"internal/planted"},
-		"internal/rpc":               {"internal/dfs", "internal/dfserr", "internal/race"},
-		"internal/rpc/memnet":        {"internal/dfs", "internal/dfserr", "internal/rpc"},
-		"internal/resolver":          {"internal/dfs", "internal/dfserr", "internal/rpc"},
-		"internal/fdpass":            {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"internal/auth":              {"internal/dfs", "internal/dfserr", "internal/method", "internal/planted"},
-		"internal/event":             {"internal/dfs", "internal/namespace"},
-		"internal/method":            {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
-		"internal/claim":             {"proto/…"},
-		"internal/conf":              {},
-		"internal/trash":             {"internal/dfs"},
-		"internal/onclient/trashcan": {"client", "internal/accounts", "internal/dfs", "internal/dfserr", "internal/trash"},
-		"internal/digest":            {},
-		"internal/logfile":           {},
-		"internal/accounts":          {},
-		"internal/onclient/aclspec":  {"client", "internal/accounts"},
-		"internal/onclient/concat":   {"client"},
-		"internal/hadoop":            {},
-		"internal/onclient/health":   {"client", "internal/dfs", "internal/wording"},
-		"internal/wording":           {},
-		"internal/planted":           {},
-		"internal/meter":             {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":              {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
+		"proto/dfs/v1":          {},
+		"internal/dfserr":       {},
+		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
+		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
+		"internal/vfs":          {},
+		"internal/vfs/vfstest":  {"internal/vfs"},
+		"internal/repocheck":    {},
+		"internal/async":        {},
+		"internal/smallset":     {},
+		"internal/bubble":       {},
+		"internal/suite/report": {"internal/suite"},
+		"internal/suite":        {},
+		"internal/race":         {},
+		"internal/boottime":     {"internal/planted"},
+		"internal/rpc":          {"internal/dfs", "internal/dfserr", "internal/race"},
+		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
+		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
+		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
+		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/method", "internal/planted"},
+		"internal/event":        {"internal/dfs", "internal/namespace"},
+		"internal/method":       {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
+		"internal/claim":        {"proto/…"},
+		"internal/conf":         {},
+		"internal/trash":        {"internal/dfs"},
+		"internal/digest":       {},
+		"internal/logfile":      {},
+		"internal/accounts":     {},
+		"internal/hadoop":       {},
+		"internal/wording":      {},
+		"internal/planted":      {},
+		"internal/meter":        {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
+		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
 		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
@@ -118,6 +114,11 @@ func mayImport() map[string][]string {
 		"client":         {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
+
+		"internal/onclient/aclspec":  {"client", "internal/accounts"},
+		"internal/onclient/concat":   {"client"},
+		"internal/onclient/health":   {"client", "internal/dfs", "internal/wording"},
+		"internal/onclient/trashcan": {"client", "internal/accounts", "internal/dfs", "internal/dfserr", "internal/trash"},
 
 		"gateway/frontend": {"client", "internal/…"},
 		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
@@ -223,12 +224,52 @@ func checkApart(s *source) (found []finding) {
 	return found
 }
 
+// checkOnClient keeps the two halves of internal apart. Only internal/onclient is built on the SDK,
+// and neither the rest of internal nor the servers nor the SDK may reach the SDK through it.
+func checkOnClient(s *source) (found []finding) {
+	const onClient = "internal/onclient/"
+	own, _, _ := strings.Cut(s.dir, "/")
+	if s.test || strings.HasPrefix(s.dir, onClient) || !slices.Contains([]string{"internal", "master", "chunkserver", "client"}, own) {
+		return nil
+	}
+	for _, imp := range s.file.Imports {
+		pkg, ours := strings.CutPrefix(strings.Trim(imp.Path.Value, `"`), module)
+		if ours && (strings.HasPrefix(pkg, onClient) || own == "internal" && strings.HasPrefix(pkg+"/", "client/")) {
+			found = append(found, finding{s.at(imp), s.dir + " imports " + pkg})
+		}
+	}
+	return found
+}
+
+func TestOnClientRuleFires(t *testing.T) {
+	for _, c := range []struct {
+		file, imports string
+		found         int
+	}{
+		{"internal/trash/a.go", "client", 1},
+		{"internal/trash/a.go", "internal/onclient/health", 1},
+		{"master/admin/a.go", "internal/onclient/health", 1},
+		{"internal/onclient/health/a.go", "client", 0},
+		{"gateway/a.go", "internal/onclient/health", 0},
+	} {
+		s, err := parse(c.file, []byte(`package a; import "`+module+c.imports+`"`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := checkOnClient(s); len(got) != c.found {
+			t.Errorf("%s imports %s: found %v, want %d", c.file, c.imports, got, c.found)
+		}
+	}
+}
+
 func TestImports(t *testing.T) {
-	var table, apart []finding
+	var table, apart, onClient []finding
 	for _, s := range load(t).sources {
 		table = append(table, checkImports(s)...)
 		apart = append(apart, checkApart(s)...)
+		onClient = append(onClient, checkOnClient(s)...)
 	}
+	report(t, "shared packages that use the SDK belong in internal/onclient, which only the SDK's users import:", onClient)
 	report(t, "the import table keeps each package at one job, and the deterministic ones away from disk, network and wire types:", table)
 	report(t, "master, chunkserver and client meet only in proto, so that each can be understood and replaced alone; "+
 		"tests that need several belong in testcluster:", apart)
