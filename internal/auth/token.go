@@ -5,12 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
-	"hash/crc32"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -35,8 +35,6 @@ func TokenRoles() []Role { return []Role{Client, Monitor, Admin, Chunkserver, Ma
 // letters returns the encoding of a token's bytes.
 func letters() *base32.Encoding { return base32.StdEncoding.WithPadding(base32.NoPadding) }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // NewToken generates a token for a CA's cluster.
 func NewToken(role Role, ca KeyHash, ends time.Time) Token {
 	t := Token{Role: role, CA: ca, Ends: ends.Truncate(time.Second)}
@@ -60,7 +58,7 @@ func (t Token) String() string {
 }
 
 func tokenSum(role Role, b []byte) uint32 {
-	return crc32.Update(crc32.Checksum([]byte(role), castagnoli), castagnoli, b)
+	return dfs.UpdateCRC(dfs.CRC([]byte(role)), b)
 }
 
 // ParseToken parses a pasted token, ignoring white space, quotes and case. Errors wrap ErrInvalid

@@ -1,6 +1,9 @@
 package dfs
 
-import "hash/crc32"
+import (
+	"hash"
+	"hash/crc32"
+)
 
 // castagnoli is the table of CRC-32C, which processors compute in hardware. It is never modified.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -14,6 +17,9 @@ func CRC(data []byte) uint32 { return crc32.Update(0, castagnoli, data) }
 // UpdateCRC returns the CRC-32C of the bytes that gave crc followed by data, so that a checksum can
 // be taken over scattered buffers. UpdateCRC(0, data) equals CRC(data).
 func UpdateCRC(crc uint32, data []byte) uint32 { return crc32.Update(crc, castagnoli, data) }
+
+// NewCRC returns a hash that computes CRC of a stream.
+func NewCRC() hash.Hash32 { return crc32.New(castagnoli) }
 
 // BlockPieces returns how many blocks a range of length bytes at chunk offset off touches. It
 // returns 0 for an empty range.

@@ -18,7 +18,7 @@ func mayImport() map[string][]string {
 		"internal/dfserr":       {},
 		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
 		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
-		"internal/vfs":          {},
+		"internal/vfs":          {"internal/dfs", "internal/dfserr"},
 		"internal/vfs/vfstest":  {"internal/vfs"},
 		"internal/repocheck":    {},
 		"internal/async":        {},

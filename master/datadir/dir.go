@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -318,8 +317,6 @@ func (d *Dir) MarkRestored() error {
 // maxIdentity bounds the identity file, in bytes.
 const maxIdentity = 4096
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // encode returns the file's text. Its last line is the CRC of the preceding lines.
 func (i Identity) encode() []byte {
 	body := fmt.Sprintf("dfs master\nformat %d\ncluster %s\nnode %016x\nformatted %t\n", i.Format, i.Cluster, i.Node, i.Formatted)
@@ -329,7 +326,7 @@ func (i Identity) encode() []byte {
 	for _, id := range i.Without {
 		body += fmt.Sprintf("without %s\n", id)
 	}
-	return fmt.Appendf([]byte(body), "crc %08x\n", crc32.Checksum([]byte(body), castagnoli))
+	return fmt.Appendf([]byte(body), "crc %08x\n", dfs.CRC([]byte(body)))
 }
 
 // parseIdentity parses the output of encode. It reports a newer layout as ErrFormat, not as
@@ -343,7 +340,7 @@ func parseIdentity(text []byte) (Identity, error) {
 	if at < 0 || !bytes.HasPrefix(text, []byte("dfs master\n")) {
 		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s does not belong to a dfs master", IdentityFile)
 	}
-	if want := fmt.Sprintf("crc %08x\n", crc32.Checksum(text[:at], castagnoli)); string(text[at:]) != want {
+	if want := fmt.Sprintf("crc %08x\n", dfs.CRC(text[:at])); string(text[at:]) != want {
 		return i, dfserr.Errorf(dfserr.ErrCorrupt,
 			"file %s fails its checksum. The metadata may be intact: extract it with 'dfs admin salvage', "+
 				"and restore it into an empty directory with 'dfs admin restore'",

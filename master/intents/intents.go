@@ -12,7 +12,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"os"
 	"slices"
@@ -94,8 +93,6 @@ func (l *Log) load() error {
 	}
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // appendRecords encodes intents and appends them to b. sum is the CRC of the preceding record. It
 // also returns the CRC of the last one.
 func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
@@ -106,7 +103,7 @@ func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
 		b = binary.LittleEndian.AppendUint64(b, in.Number)
 		b = binary.LittleEndian.AppendUint64(b, uint64(in.Inode))
 		b = append(b, in.Data...)
-		sum = crc32.Update(sum, castagnoli, b[start+headSize:])
+		sum = dfs.UpdateCRC(sum, b[start+headSize:])
 		binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start-headSize))
 		binary.LittleEndian.PutUint32(b[start+4:], sum)
 	}
@@ -123,7 +120,7 @@ func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 		return in, 0, 0
 	}
 	body := b[headSize : headSize+n]
-	sum = crc32.Update(before, castagnoli, body)
+	sum = dfs.UpdateCRC(before, body)
 	if sum != binary.LittleEndian.Uint32(b[4:]) {
 		return in, 0, 0
 	}

@@ -2,8 +2,8 @@ package kv
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -14,8 +14,6 @@ const (
 	envelopeFormat = 1
 	envelopeSize   = 5
 )
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // MaxKey and MaxValue are the largest key and value, in bytes.
 const (
@@ -37,9 +35,9 @@ func appendSealed(b, key, value []byte) []byte {
 
 // envelopeSum takes the format byte as a slice of the envelope, because a new slice would allocate.
 func envelopeSum(key, format, value []byte) uint32 {
-	sum := crc32.Update(0, castagnoli, key)
-	sum = crc32.Update(sum, castagnoli, format)
-	return crc32.Update(sum, castagnoli, value)
+	sum := dfs.CRC(key)
+	sum = dfs.UpdateCRC(sum, format)
+	return dfs.UpdateCRC(sum, value)
 }
 
 // unseal verifies an envelope and returns the value in it, a part of stored. Errors wrap ErrCorrupt

@@ -18,6 +18,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
+	"dfs/internal/vfs"
 )
 
 func badgerIteratorOptions() badger.IteratorOptions { return badger.IteratorOptions{} }
@@ -365,7 +366,7 @@ func TestGoldenBytes(t *testing.T) {
 			"applied record", seal(appliedKey, appliedRecord{index: 9, prev: 7, floor: 3, keys: 2, hash: Hash{0x11, 0x22}}.encode()),
 			"01b4c8164f00000000000000070000000000000003000000000000000200000000000000110000000000000022",
 		},
-		{"CURRENT", withSum([]byte(currentMagic + " gen-0000000000000001")), "6466736b76637572312067656e2d30303030303030303030303030303031e9557612"},
+		{"CURRENT", vfs.WithCRC([]byte(currentMagic + " gen-0000000000000001")), "6466736b76637572312067656e2d30303030303030303030303030303031e9557612"},
 		{
 			"snapshot info", SnapshotInfo{Cluster: 1, Index: 2, Keys: 3, Hash: Hash{4, 5}}.encode(),
 			"00000000000000010000000000000002000000000000000300000000000000040000000000000005",

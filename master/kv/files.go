@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -55,39 +54,24 @@ func lockDir(dir string) (*dirLock, error) {
 
 func (l *dirLock) release() error { return l.f.Close() }
 
-// withSum returns b followed by its CRC32C.
-func withSum(b []byte) []byte {
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-}
-
-// checkSum undoes withSum.
-func checkSum(name string, b []byte) ([]byte, error) {
-	if len(b) < 4 {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s is %d bytes long", name, len(b))
-	}
-	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
-	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s has CRC %08x, but the stored value is %08x", name, got, sum)
-	}
-	return body, nil
-}
-
-// maxSmallFile bounds what readSmall allocates.
+// maxSmallFile bounds what readChecked allocates.
 const maxSmallFile = 4 << 10
 
-// readSmall reads a small file whole; nil for a missing one.
-func readSmall(name string) ([]byte, error) {
+// readChecked reads a small file and verifies its checksum. It returns nil for a missing file.
+func readChecked(name string) (b []byte, err error) {
 	info, err := os.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", name, err)
+	if err == nil && info.Size() > maxSmallFile {
+		err = dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes long", info.Size())
 	}
-	if info.Size() > maxSmallFile {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s is %d bytes long", name, info.Size())
+	if err == nil {
+		b, err = os.ReadFile(name)
 	}
-	b, err := os.ReadFile(name)
+	if err == nil {
+		b, err = vfs.CheckCRC(b)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
@@ -120,11 +104,8 @@ func syncPath(path string) error {
 
 // readCurrent returns the name of the live generation, "" for none.
 func readCurrent(dir string) (string, error) {
-	b, err := readSmall(filepath.Join(dir, currentFile))
+	b, err := readChecked(filepath.Join(dir, currentFile))
 	if b == nil || err != nil {
-		return "", err
-	}
-	if b, err = checkSum(filepath.Join(dir, currentFile), b); err != nil {
 		return "", err
 	}
 	name, ok := strings.CutPrefix(string(b), currentMagic+" ")
@@ -135,7 +116,7 @@ func readCurrent(dir string) (string, error) {
 }
 
 func writeCurrent(dir, name string) error {
-	return writeDurable(dir, currentFile, withSum([]byte(currentMagic+" "+name)))
+	return writeDurable(dir, currentFile, vfs.WithCRC([]byte(currentMagic+" "+name)))
 }
 
 func validGeneration(name string) bool {
@@ -238,17 +219,14 @@ func Discard(dir string) error {
 // writeMark writes an applied record to a marker file of a generation.
 func writeMark(genPath, name string, rec appliedRecord) error {
 	b := append([]byte(markMagic), binary.BigEndian.AppendUint64(nil, uint64(rec.index))...)
-	return writeDurable(genPath, name, withSum(append(b, rec.encode()...)))
+	return writeDurable(genPath, name, vfs.WithCRC(append(b, rec.encode()...)))
 }
 
 // readMark reads what writeMark wrote.
 func readMark(genPath, name string) (rec appliedRecord, found bool, err error) {
 	path := filepath.Join(genPath, name)
-	b, err := readSmall(path)
+	b, err := readChecked(path)
 	if b == nil || err != nil {
-		return appliedRecord{}, false, err
-	}
-	if b, err = checkSum(path, b); err != nil {
 		return appliedRecord{}, false, err
 	}
 	return decodeMark(path, b)

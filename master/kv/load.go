@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"path/filepath"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/dgraph-io/ristretto/v2/z"
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 )
@@ -131,7 +131,7 @@ func (l *loader) finish() error {
 		return fmt.Errorf("manifest: %w", err)
 	}
 	manifest := binary.BigEndian.AppendUint32([]byte(manifestHead), uint32(len(changes)))
-	manifest = binary.BigEndian.AppendUint32(manifest, crc32.Checksum(changes, castagnoli))
+	manifest = binary.BigEndian.AppendUint32(manifest, dfs.CRC(changes))
 	if err := writeNew(filepath.Join(l.path, badger.ManifestFilename), append(manifest, changes...)); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"dfs/internal/dfs"
+	"dfs/internal/vfs"
 )
 
 // sizeTracker knows how many bytes the pairs take in a snapshot stream. Raft announces the size of
@@ -82,7 +83,7 @@ func (r *ReadTxn) measured(size int64) {
 
 // writeSize writes a generation's SIZE file: the applied record's index and hash, and the size.
 func writeSize(genPath string, rec appliedRecord, size int64) error {
-	return writeDurable(genPath, sizeFile, withSum(binary.BigEndian.AppendUint64(sizeHead(rec), uint64(size))))
+	return writeDurable(genPath, sizeFile, vfs.WithCRC(binary.BigEndian.AppendUint64(sizeHead(rec), uint64(size))))
 }
 
 func sizeHead(rec appliedRecord) []byte {
@@ -94,10 +95,7 @@ func sizeHead(rec appliedRecord) []byte {
 func readSize(genPath string, rec appliedRecord) sizeTracker {
 	t := sizeTracker{known: rec.keys == 0, pinned: make(map[dfs.Index]int64)}
 	name, head := filepath.Join(genPath, sizeFile), sizeHead(rec)
-	b, err := readSmall(name)
-	if err == nil {
-		b, err = checkSum(name, b)
-	}
+	b, err := readChecked(name)
 	if err == nil && len(b) == len(head)+8 && string(b[:len(head)]) == string(head) {
 		t.base, t.known = int64(binary.BigEndian.Uint64(b[len(head):])), true
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"io"
 
 	"dfs/internal/dfs"
@@ -187,7 +186,7 @@ func (f *frameWriter) write(typ byte, body []byte) error {
 
 func frameSum(n uint64, typ byte, body []byte) uint32 {
 	salt := append(binary.BigEndian.AppendUint64(make([]byte, 0, 9), n), typ)
-	return crc32.Update(crc32.Checksum(salt, castagnoli), castagnoli, body)
+	return dfs.UpdateCRC(dfs.CRC(salt), body)
 }
 
 type frameReader struct {

@@ -4,12 +4,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+
+	"dfs/internal/dfs"
+	"dfs/internal/vfs"
 )
 
 // condition says how far a generation can be trusted. The values are stored.
@@ -43,7 +45,7 @@ func tableSetOf(ids []uint64, last uint64) tableSet {
 			b = binary.BigEndian.AppendUint64(b, id)
 		}
 	}
-	return tableSet{last, crc32.Checksum(b, castagnoli)}
+	return tableSet{last, dfs.CRC(b)}
 }
 
 const statusSize = len(statusMagic) + 1 + 8 + 4 + 4
@@ -51,12 +53,12 @@ const statusSize = len(statusMagic) + 1 + 8 + 4 + 4
 func (r statusRecord) encode() []byte {
 	b := append([]byte(statusMagic), byte(r.condition))
 	b = binary.BigEndian.AppendUint64(b, r.before.last)
-	return withSum(binary.BigEndian.AppendUint32(b, r.before.sum))
+	return vfs.WithCRC(binary.BigEndian.AppendUint32(b, r.before.sum))
 }
 
 // decodeStatus takes anything that it cannot read, such as a torn write, for a suspicion.
 func decodeStatus(b []byte) statusRecord {
-	body, err := checkSum(statusFile, b)
+	body, err := vfs.CheckCRC(b)
 	if err != nil || len(b) != statusSize || string(body[:len(statusMagic)]) != statusMagic {
 		return statusRecord{condition: suspect}
 	}

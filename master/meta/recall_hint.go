@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -32,7 +31,7 @@ const RecalledEvery = 200 * time.Millisecond
 
 func recalledLine(cluster dfs.ClusterID, index dfs.Index) string {
 	number := fmt.Sprintf("%016x", uint64(index))
-	return fmt.Sprintf("%s %08x\n", number, crc32.Checksum([]byte(cluster.String()+number), crc32.MakeTable(crc32.Castagnoli)))
+	return fmt.Sprintf("%s %08x\n", number, dfs.CRC([]byte(cluster.String()+number)))
 }
 
 // readRecalled returns the saved index, or 0 if there is no valid one.

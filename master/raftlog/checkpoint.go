@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"os"
 	"path"
@@ -107,11 +106,11 @@ const (
 func encodeCkptHead(index dfs.Index, size int64, sum uint32) []byte {
 	b := binary.BigEndian.AppendUint64([]byte(ckptMagic), uint64(index))
 	b = binary.BigEndian.AppendUint64(b, uint64(size))
-	return withSum(binary.BigEndian.AppendUint32(b, sum))
+	return vfs.WithCRC(binary.BigEndian.AppendUint32(b, sum))
 }
 
 func decodeCkptHead(b []byte, index dfs.Index) (size int64, sum uint32, err error) {
-	body, err := checkSum(b)
+	body, err := vfs.CheckCRC(b)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -223,7 +222,7 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 	n, err := w.f.WriteAt(p, w.off)
 	w.keepError(err)
 	w.off += int64(n)
-	w.sum = crc32.Update(w.sum, castagnoli, p[:n])
+	w.sum = dfs.UpdateCRC(w.sum, p[:n])
 	if w.pending += int64(n); err != nil || w.pending < checkpointStep {
 		return n, err
 	}
@@ -250,7 +249,7 @@ func (s *snapshotStore) openCheckpoint(ctx context.Context) (dfs.Index, io.ReadC
 	}
 	size, sum, err := decodeCkptHead(head, index)
 	if err == nil {
-		h := crc32.New(castagnoli)
+		h := dfs.NewCRC()
 		_, err = io.Copy(h, &ctxReader{ctx, &fileReader{f: f, off: ckptHeadSize, size: ckptHeadSize + size}})
 		if err == nil && h.Sum32() != sum {
 			err = dfserr.Errorf(dfserr.ErrCorrupt, "stream has CRC %08x, but the stored value is %08x", h.Sum32(), sum)

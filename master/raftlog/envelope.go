@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 
 	"github.com/hashicorp/raft"
 
@@ -19,8 +18,6 @@ const (
 	envelopeBytes  = 8
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // MaxEntry is the largest data that Propose takes, in bytes.
 const MaxEntry = dfs.MaxEntrySize
 
@@ -35,7 +32,7 @@ func seal(payload []byte) []byte {
 }
 
 func envelopeSum(sealed []byte) uint32 {
-	return crc32.Update(crc32.Checksum(sealed[:4], castagnoli), castagnoli, sealed[envelopeBytes:])
+	return dfs.UpdateCRC(dfs.CRC(sealed[:4]), sealed[envelopeBytes:])
 }
 
 // unseal verifies an envelope and returns the payload, a part of data. Errors wrap ErrCorrupt or

@@ -113,7 +113,7 @@ func (s *listState) WriteSnapshot(_ context.Context, index dfs.Index, w io.Write
 		b = binary.BigEndian.AppendUint64(b, uint64(a.index))
 		b = appendBytes(b, []byte(a.data))
 	}
-	_, err := w.Write(withSum(b))
+	_, err := w.Write(vfs.WithCRC(b))
 	return err
 }
 
@@ -137,7 +137,7 @@ func (s *listState) Restore(r io.ReadCloser) error {
 	if err = errors.Join(err, r.Close()); err != nil {
 		return err
 	}
-	if b, err = checkSum(b); err != nil {
+	if b, err = vfs.CheckCRC(b); err != nil {
 		return err
 	}
 	var list []applied

@@ -2,11 +2,11 @@ package raftlog
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -37,7 +37,7 @@ func encodeSegmentHead(first uint64, chain uint32) []byte {
 	b := append(make([]byte, 0, segmentHeadSize), segmentMagic...)
 	b = binary.BigEndian.AppendUint64(b, first)
 	b = binary.BigEndian.AppendUint32(b, chain)
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return binary.BigEndian.AppendUint32(b, dfs.CRC(b))
 }
 
 // decodeSegmentHead reads a segment's head and returns the chain value before its first record.
@@ -46,7 +46,7 @@ func decodeSegmentHead(b []byte, first uint64) (chain uint32, err error) {
 		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "segment head of %d bytes", len(b))
 	}
 	b = b[:segmentHeadSize]
-	if got, want := crc32.Checksum(b[:20], castagnoli), binary.BigEndian.Uint32(b[20:]); got != want {
+	if got, want := dfs.CRC(b[:20]), binary.BigEndian.Uint32(b[20:]); got != want {
 		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "segment head has CRC %08x, but the stored value is %08x", got, want)
 	}
 	if string(b[:8]) != segmentMagic {
@@ -72,8 +72,8 @@ func headSum(b []byte, first uint64, off int64) uint32 {
 	binary.BigEndian.PutUint64(salt[:], first)
 	binary.BigEndian.PutUint64(salt[8:], uint64(off))
 	// The header CRC also covers the body CRC, which is stored after it.
-	sum := crc32.Update(crc32.Checksum(salt[:], castagnoli), castagnoli, b[:24])
-	return crc32.Update(sum, castagnoli, b[28:32])
+	sum := dfs.UpdateCRC(dfs.CRC(salt[:]), b[:24])
+	return dfs.UpdateCRC(sum, b[28:32])
 }
 
 // appendRecord appends the record of l for offset off and returns the new chain value.
@@ -106,7 +106,7 @@ func chainSum(chain uint32, index uint64, body []byte) uint32 {
 	var salt [12]byte
 	binary.BigEndian.PutUint32(salt[:], chain)
 	binary.BigEndian.PutUint64(salt[4:], index)
-	return crc32.Update(crc32.Checksum(salt[:], castagnoli), castagnoli, body)
+	return dfs.UpdateCRC(dfs.CRC(salt[:]), body)
 }
 
 // decodeHead verifies a record header at offset off of the segment that begins at index first.

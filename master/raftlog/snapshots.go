@@ -100,11 +100,11 @@ func (r record) encode() []byte {
 	if r.received {
 		received = 1
 	}
-	return withSum(appendBytes(append(b, received), r.conf))
+	return vfs.WithCRC(appendBytes(append(b, received), r.conf))
 }
 
 func decodeRecord(b []byte) (record, error) {
-	b, err := checkSum(b)
+	b, err := vfs.CheckCRC(b)
 	if err != nil {
 		return record{}, err
 	}

@@ -4,10 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"io"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"sync"
@@ -65,11 +62,11 @@ func encodeStable(values map[string][]byte) []byte {
 	for _, k := range keys {
 		b = appendBytes(appendBytes(b, []byte(k)), values[k])
 	}
-	return withSum(b)
+	return vfs.WithCRC(b)
 }
 
 func decodeStable(b []byte) (map[string][]byte, error) {
-	b, err := checkSum(b)
+	b, err := vfs.CheckCRC(b)
 	if err != nil {
 		return nil, err
 	}
@@ -214,47 +211,16 @@ func (s *stableStore) takeEnd() (last uint64, chain uint32, found bool, err erro
 	return binary.BigEndian.Uint64(v), binary.BigEndian.Uint32(v[8:]), true, nil
 }
 
-// withSum returns b followed by its CRC32C.
-func withSum(b []byte) []byte {
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-}
-
-// checkSum undoes withSum.
-func checkSum(b []byte) ([]byte, error) {
-	if len(b) < 4 {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes long", len(b))
-	}
-	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
-	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "CRC %08x, but the stored value is %08x", got, sum)
-	}
-	return body, nil
-}
-
 // readSmall reads a file of at most limit bytes whole; nil for a missing one.
 func readSmall(fsys vfs.FS, name string, limit int64) ([]byte, error) {
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+	b, err := vfs.ReadFile(fsys, name, limit)
+	switch {
+	case err == nil || errors.Is(err, fs.ErrNotExist):
+		return b, nil
+	case errors.Is(err, vfs.ErrTooLong):
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "file %s is longer than %d bytes", name, limit)
 	}
-	if err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "read: %v", err)
-	}
-	size, err := f.Size()
-	if err == nil && size > limit {
-		return nil, errors.Join(dfserr.Errorf(dfserr.ErrCorrupt, "file %s is %d bytes long", name, size), f.Close())
-	}
-	b := make([]byte, max(size, 0))
-	if err == nil && size > 0 {
-		var n int
-		if n, err = f.ReadAt(b, 0); n == len(b) && errors.Is(err, io.EOF) {
-			err = nil
-		}
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "read %s: %v", name, err)
-	}
-	return b, nil
+	return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "read %s: %v", name, err)
 }
 
 // writeDurable replaces file dir/name by content, atomically and durably.

@@ -5,11 +5,11 @@ import (
 	"crypto/md5"
 	"encoding/hex"
 	"hash"
-	"hash/crc32"
 	"io"
 
 	"dfs/gateway/frontend"
 	"dfs/gateway/s3/s3err"
+	"dfs/internal/dfs"
 )
 
 // Check ensures that the bytes which are read from an object belong to one version of its file,
@@ -24,10 +24,8 @@ type Check struct {
 
 // Check returns the check for a read of n bytes at off.
 func (c *Content) Check(ctx context.Context, off, n int64) *Check {
-	return &Check{ctx: ctx, c: c, off: off, n: n, crc: newCRC()}
+	return &Check{ctx: ctx, c: c, off: off, n: n, crc: dfs.NewCRC()}
 }
-
-func newCRC() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
 func errRewritten() error {
 	return s3err.New(s3err.OperationAborted, "The object's file was written while it was being read. Try again.")
@@ -90,7 +88,7 @@ func (k *Check) hasSumOfFile() bool {
 
 // readAgain returns an error unless the file still has the bytes that were read.
 func (k *Check) readAgain() error {
-	again := newCRC()
+	again := dfs.NewCRC()
 	n, err := io.CopyBuffer(again, io.NewSectionReader(k.c.File.WithContext(k.ctx), k.off, k.n), make([]byte, min(k.n, 1<<20)))
 	if err == nil && (n != k.n || again.Sum32() != k.crc.Sum32()) {
 		return errRewritten()
