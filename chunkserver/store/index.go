@@ -66,7 +66,7 @@ type index struct {
 // newIndex is the index of a log that consists of its file header.
 func newIndex(h *fileHeader) *index {
 	x := &index{
-		version: h.created, writers: newWriterTable(),
+		version: h.created, writers: new(writerTable),
 		end: fileHeaderSize, chain: h.crc, baseEnd: fileHeaderSize, dirtyEnd: fileHeaderSize,
 	}
 	x.epochs = []Epoch{{Version: h.created, First: 1}}

@@ -122,16 +122,16 @@ func TestTimelinesAreBounded(t *testing.T) {
 			c.limit = c.memory
 		}
 	}
-	if len(c.byLog) != 3 || c.memory > c.limit {
-		t.Errorf("%d timelines take %d bytes, and the limit is %d", len(c.byLog), c.memory, c.limit)
+	if c.byLog.Len() != 3 || c.memory > c.limit {
+		t.Errorf("%d timelines take %d bytes, and the limit is %d", c.byLog.Len(), c.memory, c.limit)
 	}
 	for _, h := range all {
 		h.check(t, h.pins[0])
 	}
 	compactAll(t, all[5].r)
 	must(t, s.Delete(5, 100))
-	if len(c.byLog) != 1 {
-		t.Errorf("%d timelines are left after one log of three was replaced and one deleted", len(c.byLog))
+	if c.byLog.Len() != 1 {
+		t.Errorf("%d timelines are left after one log of three was replaced and one deleted", c.byLog.Len())
 	}
 }
 

@@ -1,13 +1,13 @@
 package store
 
 import (
-	"container/list"
 	"math"
 	"slices"
 	"sort"
 	"sync"
 
 	"dfs/internal/dfs"
+	"dfs/internal/lru"
 )
 
 // timeline is the beginning of a log, merged into one layer for each effective version. The chunk's
@@ -107,8 +107,7 @@ type timelineCache struct {
 	limit int64
 
 	mu     sync.Mutex // no other lock is taken under it; guards the fields below
-	byLog  map[*openLog]*list.Element
-	recent list.List // of cachedTimeline, the most recently used first
+	byLog  lru.Map[*openLog, cachedTimeline]
 	memory int64
 }
 
@@ -122,12 +121,7 @@ type cachedTimeline struct {
 func (c *timelineCache) get(st *openLog) *timeline {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.byLog[st]
-	if e == nil {
-		return nil
-	}
-	c.recent.MoveToFront(e)
-	return e.Value.(cachedTimeline).t
+	return c.byLog.Use(st).t
 }
 
 // put replaces the timeline of a log, and evicts others to stay within the limit.
@@ -136,10 +130,10 @@ func (c *timelineCache) put(st *openLog, t *timeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.removeLocked(st)
-	for c.memory+memory > c.limit && c.recent.Len() > 0 {
-		c.removeLocked(c.recent.Back().Value.(cachedTimeline).st)
+	for c.memory+memory > c.limit && c.byLog.Len() > 0 {
+		c.removeLocked(c.byLog.Oldest().st)
 	}
-	c.byLog[st] = c.recent.PushFront(cachedTimeline{st, t, memory})
+	c.byLog.Put(st, cachedTimeline{st, t, memory})
 	c.memory += memory
 }
 
@@ -151,8 +145,6 @@ func (c *timelineCache) remove(st *openLog) {
 }
 
 func (c *timelineCache) removeLocked(st *openLog) {
-	if e := c.byLog[st]; e != nil {
-		c.memory -= c.recent.Remove(e).(cachedTimeline).memory
-		delete(c.byLog, st)
-	}
+	c.memory -= c.byLog.Peek(st).memory
+	c.byLog.Delete(st)
 }

@@ -1,12 +1,12 @@
 package store
 
 import (
-	"container/list"
 	"maps"
 	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/lru"
 )
 
 // maxWriters is how many writers a replica remembers per chunk. It forgets the least recent writer
@@ -29,12 +29,7 @@ type writer struct {
 
 // writerTable recognises requests that were already carried out. Not safe for concurrent use.
 type writerTable struct {
-	byID  map[uint64]*list.Element // of *writer
-	order *list.List               // most recent writer first
-}
-
-func newWriterTable() *writerTable {
-	return &writerTable{byID: map[uint64]*list.Element{}, order: list.New()}
+	byID lru.Map[uint64, *writer]
 }
 
 // put remembers a mutation. Writer 0 opts out of duplicate detection.
@@ -42,19 +37,14 @@ func (t *writerTable) put(id, request uint64, d done) {
 	if id == 0 {
 		return
 	}
-	e := t.byID[id]
-	if e == nil {
-		if t.order.Len() >= maxWriters {
-			oldest := t.order.Back()
-			delete(t.byID, oldest.Value.(*writer).id)
-			t.order.Remove(oldest)
+	w := t.byID.Use(id)
+	if w == nil {
+		if t.byID.Len() >= maxWriters {
+			t.byID.Delete(t.byID.Oldest().id)
 		}
-		e = t.order.PushFront(&writer{id: id, recent: map[uint64]done{}})
-		t.byID[id] = e
-	} else {
-		t.order.MoveToFront(e)
+		w = &writer{id: id, recent: map[uint64]done{}}
+		t.byID.Put(id, w)
 	}
-	w := e.Value.(*writer)
 	if request > w.highest {
 		// Forget the requests that leave the window. After a large jump, clear them all at once.
 		if request-w.highest >= dfs.WriterWindow {
@@ -75,11 +65,10 @@ func (t *writerTable) put(id, request uint64, d done) {
 
 // get finds a request. It fails with ErrDuplicate when the request is too old to know.
 func (t *writerTable) get(id, request uint64) (d done, found bool, err error) {
-	e := t.byID[id]
-	if id == 0 || e == nil {
+	w := t.byID.Peek(id)
+	if id == 0 || w == nil {
 		return d, false, nil
 	}
-	w := e.Value.(*writer)
 	if d, found = w.recent[request]; found {
 		return d, true, nil
 	}
@@ -93,14 +82,13 @@ func (t *writerTable) get(id, request uint64) (d done, found bool, err error) {
 // writer, so lacks then returns false.
 func (t *writerTable) lacks(id, request uint64) bool {
 	_, found, err := t.get(id, request)
-	return id != 0 && request != 0 && !found && err == nil && t.order.Len() < maxWriters
+	return id != 0 && request != 0 && !found && err == nil && t.byID.Len() < maxWriters
 }
 
 // encode appends the table to e, the writer that wrote longest ago first.
 func (t *writerTable) encode(e *encoder) {
-	e.u32(uint32(t.order.Len()))
-	for el := t.order.Back(); el != nil; el = el.Prev() {
-		w := el.Value.(*writer)
+	e.u32(uint32(t.byID.Len()))
+	for w := range t.byID.Values() {
 		e.u64(w.id)
 		e.u64(w.highest)
 		e.u32(uint32(len(w.recent)))
@@ -115,11 +103,11 @@ func (t *writerTable) encode(e *encoder) {
 
 // decodeWriters reads what encode wrote.
 func decodeWriters(d *decoder) *writerTable {
-	t := newWriterTable()
+	t := new(writerTable)
 	writers := d.count(20, maxWriters)
 	for range writers {
 		id, highest := d.u64(), d.u64()
-		if id == 0 || t.byID[id] != nil {
+		if id == 0 || t.byID.Peek(id) != nil {
 			d.fail("writer %d is listed twice or is invalid", id)
 			return t
 		}
@@ -133,7 +121,7 @@ func decodeWriters(d *decoder) *writerTable {
 				return t
 			}
 		}
-		t.byID[id] = t.order.PushFront(w)
+		t.byID.Put(id, w)
 	}
 	return t
 }

@@ -1,11 +1,11 @@
 package ahead
 
 import (
-	"container/list"
 	"io"
 	"sync"
 
 	"dfs/internal/dfs"
+	"dfs/internal/lru"
 )
 
 const (
@@ -23,10 +23,9 @@ const (
 type Contents struct {
 	leases Leases
 
-	mu     sync.Mutex
-	files  map[dfs.InodeID]*content // guarded by mu
-	recent list.List                // guarded by mu: of *content, most recently used first
-	bytes  int64                    // guarded by mu
+	mu    sync.Mutex
+	files lru.Map[dfs.InodeID, *content] // guarded by mu
+	bytes int64                          // guarded by mu
 }
 
 // content is the cached bytes of one file. Contents.mu guards it.
@@ -36,7 +35,6 @@ type content struct {
 	lease       uint64 // lease number at creation
 	dataVersion uint64 // of prefetched bytes; 0 for a created file
 	data        []byte
-	at          *list.Element
 }
 
 // Leases validates cached bytes. Both methods return 0 if they cannot tell.
@@ -49,7 +47,7 @@ type Leases interface {
 
 // NewContents returns an empty cache.
 func NewContents(leases Leases) *Contents {
-	return &Contents{leases: leases, files: map[dfs.InodeID]*content{}}
+	return &Contents{leases: leases}
 }
 
 // Made starts tracking a file that was just created through a write handle.
@@ -67,11 +65,10 @@ func (t *Contents) put(inode dfs.InodeID, dataVersion uint64, data []byte) {
 func (t *Contents) add(e *content) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old := t.files[e.inode]; old != nil {
+	if old := t.files.Peek(e.inode); old != nil {
 		t.dropLocked(old)
 	}
-	e.at = t.recent.PushFront(e)
-	t.files[e.inode] = e
+	t.files.Put(e.inode, e)
 	t.growLocked(contentCost + int64(len(e.data)))
 }
 
@@ -79,7 +76,7 @@ func (t *Contents) add(e *content) {
 func (t *Contents) has(inode dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.files[inode] != nil
+	return t.files.Peek(inode) != nil
 }
 
 // valid reports whether an entry still matches the file.
@@ -94,7 +91,7 @@ func (t *Contents) valid(e *content) bool {
 // limit.
 func (t *Contents) growLocked(n int64) {
 	for t.bytes += n; t.bytes > contentsMax; {
-		t.dropLocked(t.recent.Back().Value.(*content))
+		t.dropLocked(t.files.Oldest())
 	}
 }
 
@@ -102,14 +99,13 @@ func (t *Contents) growLocked(n int64) {
 func (t *Contents) Drop(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.files[inode]; e != nil {
+	if e := t.files.Peek(inode); e != nil {
 		t.dropLocked(e)
 	}
 }
 
 func (t *Contents) dropLocked(e *content) {
-	delete(t.files, e.inode)
-	t.recent.Remove(e.at)
+	t.files.Delete(e.inode)
 	t.bytes -= contentCost + int64(len(e.data))
 }
 
@@ -117,7 +113,7 @@ func (t *Contents) dropLocked(e *content) {
 func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.files[inode]; e != nil && (e.creator != handle || off != int64(len(e.data))) {
+	if e := t.files.Peek(inode); e != nil && (e.creator != handle || off != int64(len(e.data))) {
 		t.dropLocked(e)
 	}
 }
@@ -126,7 +122,7 @@ func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.files[inode]
+	e := t.files.Peek(inode)
 	if e == nil {
 		return
 	}
@@ -143,7 +139,7 @@ func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.files[inode]; e != nil && e.creator == handle {
+	if e := t.files.Peek(inode); e != nil && e.creator == handle {
 		if e.creator = nil; !ok {
 			t.dropLocked(e)
 		}
@@ -155,11 +151,11 @@ func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 func (t *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err error, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.files[inode]
+	e := t.files.Peek(inode)
 	if e == nil || !t.valid(e) {
 		return 0, nil, false
 	}
-	t.recent.MoveToFront(e.at)
+	t.files.Use(inode)
 	if off < int64(len(e.data)) {
 		n = copy(p, e.data[off:])
 	}

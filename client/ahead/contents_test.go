@@ -62,7 +62,7 @@ func TestContents(t *testing.T) {
 	for i := range dfs.InodeID(contentsMax/contentCost + 1000) {
 		made(10 + i)
 	}
-	if n := len(kept.files); n > contentsMax/contentCost {
+	if n := kept.files.Len(); n > contentsMax/contentCost {
 		t.Errorf("%d files are kept", n)
 	}
 }

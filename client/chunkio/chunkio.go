@@ -189,7 +189,6 @@ func New(cfg Config) *IO {
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	x.logs = logs{x: x, m: map[logKey]*openLog{}}
 	x.planner = planner{x: x, m: map[planKey]*planning{}}
-	x.plans.m = map[stretchKey]*stretch{}
 	x.detector = rpc.NewFailureDetector(x.probe)
 	return x
 }

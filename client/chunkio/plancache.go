@@ -1,11 +1,11 @@
 package chunkio
 
 import (
-	"container/list"
 	"context"
 	"sync"
 
 	"dfs/internal/dfs"
+	"dfs/internal/lru"
 )
 
 // The cache of read plans (docs/design/read-path.md). A plan can be reused while the file's data
@@ -46,15 +46,13 @@ type stretch struct {
 	dataVersion uint64 // of the file, for which p is valid
 	reads       int    // reads of that data version without a plan
 	p           *plan  // nil if not fetched
-	at          *list.Element
 }
 
 // planCache is an LRU cache of read plans by stretch.
 type planCache struct {
-	mu     sync.Mutex              // a leaf
-	m      map[stretchKey]*stretch // guarded by mu
-	recent list.List               // guarded by mu: of *stretch, most recently used first
-	bytes  int64                   // guarded by mu: of plans
+	mu    sync.Mutex                    // a leaf
+	m     lru.Map[stretchKey, *stretch] // guarded by mu
+	bytes int64                         // guarded by mu: of plans
 }
 
 // find returns a stretch's plan for a data version, or nil. If due is true, the caller must fetch
@@ -62,14 +60,12 @@ type planCache struct {
 func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.m[key]
+	s := t.m.Use(key)
 	if s == nil {
 		s = &stretch{key: key, dataVersion: dataVersion}
-		s.at = t.recent.PushFront(s)
-		t.m[key] = s
+		t.m.Put(key, s)
 		t.shrinkLocked()
 	}
-	t.recent.MoveToFront(s.at)
 	if s.dataVersion != dataVersion {
 		t.bytes -= s.p.memory()
 		s.dataVersion, s.reads, s.p = dataVersion, 0, nil
@@ -85,7 +81,7 @@ func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool)
 func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.m[key]; s != nil && s.dataVersion == dataVersion {
+	if s := t.m.Peek(key); s != nil && s.dataVersion == dataVersion {
 		t.bytes += p.memory() - s.p.memory()
 		s.p = p
 		t.shrinkLocked()
@@ -96,21 +92,20 @@ func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
 func (t *planCache) drop(key stretchKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.m[key]; s != nil {
+	if s := t.m.Peek(key); s != nil {
 		t.dropLocked(s)
 	}
 }
 
 func (t *planCache) dropLocked(s *stretch) {
-	delete(t.m, s.key)
-	t.recent.Remove(s.at)
+	t.m.Delete(s.key)
 	t.bytes -= s.p.memory()
 }
 
 // shrinkLocked evicts the least recently used stretches beyond the limits.
 func (t *planCache) shrinkLocked() {
-	for t.recent.Len() > maxStretches || t.bytes > maxPlanBytes {
-		t.dropLocked(t.recent.Back().Value.(*stretch))
+	for t.m.Len() > maxStretches || t.bytes > maxPlanBytes {
+		t.dropLocked(t.m.Oldest())
 	}
 }
 
@@ -118,8 +113,7 @@ func (t *planCache) shrinkLocked() {
 func (t *planCache) clear() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	clear(t.m)
-	t.recent.Init()
+	t.m.Clear()
 	t.bytes = 0
 }
 

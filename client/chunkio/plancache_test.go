@@ -3,6 +3,7 @@ package chunkio
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -10,11 +11,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-func newPlanCache() *planCache { return &planCache{m: map[stretchKey]*stretch{}} }
-
 // A cached plan is valid for one data version, and is fetched after several reads.
 func TestCachedPlan(t *testing.T) {
-	kept, key, p := newPlanCache(), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
+	kept, key, p := new(planCache), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
 	want := func(dataVersion uint64, plan *plan, due bool) {
 		t.Helper()
 		if got, d := kept.find(key, dataVersion); got != plan || d != due {
@@ -46,15 +45,15 @@ func TestCachedPlan(t *testing.T) {
 
 // The number and the memory of cached plans are bounded, and the most recently used ones stay.
 func TestPlanCacheBounded(t *testing.T) {
-	kept := newPlanCache()
+	kept := new(planCache)
 	check := func() {
 		t.Helper()
 		sum := int64(0)
-		for _, s := range kept.m {
+		for s := range kept.m.Values() {
 			sum += s.p.memory()
 		}
-		if len(kept.m) != kept.recent.Len() || len(kept.m) > maxStretches || sum != kept.bytes || sum > maxPlanBytes {
-			t.Fatalf("%d stretches, %d in order, plans of %d bytes, counted as %d", len(kept.m), kept.recent.Len(), sum, kept.bytes)
+		if kept.m.Len() > maxStretches || sum != kept.bytes || sum > maxPlanBytes {
+			t.Fatalf("%d stretches, plans of %d bytes, counted as %d", kept.m.Len(), sum, kept.bytes)
 		}
 	}
 	first, plain := stretchKey{index: 0}, &plan{crcs: make([]uint32, 2048), extents: make([]*dfsv1.PlannedExtent, 8)}
@@ -66,8 +65,8 @@ func TestPlanCacheBounded(t *testing.T) {
 			t.Fatalf("the one in use was forgotten for number %d", i)
 		}
 	}
-	if len(kept.m) != maxStretches {
-		t.Errorf("%d plans of usual size are kept", len(kept.m))
+	if kept.m.Len() != maxStretches {
+		t.Errorf("%d plans of usual size are kept", kept.m.Len())
 	}
 	cut := &plan{crcs: make([]uint32, 4096), extents: make([]*dfsv1.PlannedExtent, 1024)}
 	for i := range int64(maxStretches) {
@@ -75,7 +74,8 @@ func TestPlanCacheBounded(t *testing.T) {
 		kept.keep(stretchKey{index: i}, 2, cut)
 		check()
 	}
-	for key := range kept.m {
+	for _, s := range slices.Collect(kept.m.Values()) {
+		key := s.key
 		kept.drop(key)
 	}
 	check()

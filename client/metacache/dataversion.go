@@ -18,12 +18,12 @@ func (t *Tree[A]) DataVersion(inode dfs.InodeID) uint64 {
 	if _, ok := t.attrLocked(inode); !ok {
 		return 0
 	}
-	return t.nodes[inode].dataVersion
+	return t.nodes.Peek(inode).dataVersion
 }
 
 // bumpDataVersionLocked starts a new data version when the client begins to change a file.
 func (t *Tree[A]) bumpDataVersionLocked(inode dfs.InodeID) {
-	if n := t.nodes[inode]; n != nil {
+	if n := t.nodes.Peek(inode); n != nil {
 		t.serial++
 		n.dataVersion = t.serial
 	}

@@ -31,7 +31,7 @@ func (e Edit[A]) Target(name Name) (inode dfs.InodeID, ok bool) { return e.t.tar
 
 // Set stores the attributes of a changed or new inode.
 func (e Edit[A]) Set(inode dfs.InodeID, attr A) {
-	if e.t.nodes[inode] == nil && !e.t.kind.Open(attr) {
+	if e.t.nodes.Peek(inode) == nil && !e.t.kind.Open(attr) {
 		e.t.inDoubt.Finalized(inode) // a new file has no writes in doubt
 	}
 	n := e.t.nodeLocked(inode)
@@ -52,7 +52,7 @@ func (e Edit[A]) EmptyDir(inode, parent dfs.InodeID, attr A) {
 
 // Empty reports whether a directory is known to be empty.
 func (e Edit[A]) Empty(dir dfs.InodeID) bool {
-	n := e.t.nodes[dir]
+	n := e.t.nodes.Peek(dir)
 	if n == nil || !n.complete {
 		return false
 	}
@@ -67,14 +67,14 @@ func (e Edit[A]) Empty(dir dfs.InodeID) bool {
 // Some returns up to limit inodes in a directory whose attributes are cached and that pick accepts.
 // It examines at most 4*limit arbitrary names, because it blocks all other users of the Tree.
 func (e Edit[A]) Some(dir dfs.InodeID, limit int, pick func(inode dfs.InodeID, attr A) bool) (list []dfs.InodeID) {
-	if n := e.t.nodes[dir]; n != nil {
+	if n := e.t.nodes.Peek(dir); n != nil {
 		looked := 0
 		for _, inode := range n.names {
 			if len(list) == limit || looked == 4*limit {
 				break
 			}
 			looked++
-			if of := e.t.nodes[inode]; of != nil && of.known && pick(inode, of.attr) {
+			if of := e.t.nodes.Peek(inode); of != nil && of.known && pick(inode, of.attr) {
 				list = append(list, inode)
 			}
 		}
@@ -84,7 +84,7 @@ func (e Edit[A]) Some(dir dfs.InodeID, limit int, pick func(inode dfs.InodeID, a
 
 // Name points a name at an inode, or marks it absent if inode is 0.
 func (e Edit[A]) Name(name Name, inode dfs.InodeID) {
-	if n := e.t.nodes[name.Dir]; n != nil {
+	if n := e.t.nodes.Peek(name.Dir); n != nil {
 		e.t.setNameLocked(n, name.Name, inode)
 	}
 	e.t.touchLocked(name.Dir)
@@ -95,7 +95,7 @@ func (e Edit[A]) Name(name Name, inode dfs.InodeID) {
 func (t *Tree[A]) Revise(inode dfs.InodeID, revise func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.nodes[inode]; n != nil && n.known {
+	if n := t.nodes.Peek(inode); n != nil && n.known {
 		revise(&n.attr)
 	}
 }

@@ -52,7 +52,7 @@ func (t *Tree[A]) Names(dir dfs.InodeID, after string, limit int) (parent dfs.In
 	ok = t.withPage(dir, after, limit, func(above dfs.InodeID, names []sortedName, last bool) bool {
 		found := make([]Dirent, len(names))
 		for i, e := range names {
-			n := t.nodes[e.inode]
+			n := t.nodes.Peek(e.inode)
 			if n == nil || !n.known {
 				return false
 			}
@@ -81,7 +81,7 @@ func (t *Tree[A]) withPage(dir dfs.InodeID, after string, limit int, use func(pa
 	if !use(n.parent, names[:min(len(names), limit)], len(names) <= limit) {
 		return false
 	}
-	t.recent.MoveToFront(n.at)
+	t.nodes.Use(n.inode)
 	return t.trustedLocked() // again, because the process may have been paused meanwhile
 }
 
@@ -118,7 +118,7 @@ func (t *Tree[A]) sort(place *sortedNames, names []sortedName) {
 // listableLocked returns the node of a directory if all its names are cached and current, or nil.
 func (t *Tree[A]) listableLocked(dir dfs.InodeID) *node[A] {
 	t.usedAt = t.boot.Now()
-	n := t.nodes[dir]
+	n := t.nodes.Peek(dir)
 	if n == nil || !n.complete || n.parent == 0 || !t.trustedLocked() || t.expired(dir) {
 		return nil
 	}

@@ -9,12 +9,12 @@
 package metacache
 
 import (
-	"container/list"
 	"sync"
 	"time"
 
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
+	"dfs/internal/lru"
 )
 
 // Cache maps (inode, chunk index) to V. The zero value is not usable; use New. Safe for concurrent
@@ -26,13 +26,17 @@ type Cache[V any] struct {
 	maxAge time.Duration // the age up to which Last returns entries
 
 	mu     sync.Mutex
-	recent list.List                               // guarded by mu: of *entry[V], most recently used first
-	byFile map[dfs.InodeID]map[int64]*list.Element // guarded by mu: no empty inner maps
+	recent lru.Map[chunkKey, *entry[V]]        // guarded by mu
+	byFile map[dfs.InodeID]map[int64]*entry[V] // guarded by mu: no empty inner maps
+}
+
+type chunkKey struct {
+	inode dfs.InodeID
+	index int64
 }
 
 type entry[V any] struct {
-	inode dfs.InodeID
-	index int64
+	chunkKey
 	value V
 	asOf  boottime.Instant
 }
@@ -41,7 +45,7 @@ type entry[V any] struct {
 // the time at which it was valid, and Last for maxAge. If ttl is not positive, the cache stores
 // nothing.
 func New[V any](boot *boottime.Clock, limit int, ttl, maxAge time.Duration) *Cache[V] {
-	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, maxAge: max(ttl, maxAge), byFile: map[dfs.InodeID]map[int64]*list.Element{}}
+	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, maxAge: max(ttl, maxAge), byFile: map[dfs.InodeID]map[int64]*entry[V]{}}
 }
 
 // Get returns what Put last stored, if it is still there and not older than the ttl.
@@ -60,15 +64,14 @@ func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bo
 	if e == nil {
 		return none, false
 	}
-	v := e.Value.(*entry[V])
-	if old := c.boot.Since(v.asOf); old >= age {
+	if old := c.boot.Since(e.asOf); old >= age {
 		if old >= c.maxAge {
 			c.removeLocked(e)
 		}
 		return none, false
 	}
-	c.recent.MoveToFront(e)
-	return v.value, true
+	c.recent.Use(e.chunkKey)
+	return e.value, true
 }
 
 // Put stores or replaces a value. For a reply, asOf must precede the sending of the request: the
@@ -79,21 +82,21 @@ func (c *Cache[V]) Put(asOf boottime.Instant, inode dfs.InodeID, index int64, va
 	if c.ttl <= 0 {
 		return
 	}
-	if e := c.byFile[inode][index]; e != nil {
-		v := e.Value.(*entry[V])
-		v.value, v.asOf = value, asOf
-		c.recent.MoveToFront(e)
+	key := chunkKey{inode, index}
+	if e := c.recent.Use(key); e != nil {
+		e.value, e.asOf = value, asOf
 		return
 	}
 	if c.recent.Len() >= c.limit {
-		c.removeLocked(c.recent.Back())
+		c.removeLocked(c.recent.Oldest())
 	}
 	file := c.byFile[inode]
 	if file == nil {
-		file = map[int64]*list.Element{}
+		file = map[int64]*entry[V]{}
 		c.byFile[inode] = file
 	}
-	file[index] = c.recent.PushFront(&entry[V]{inode: inode, index: index, value: value, asOf: asOf})
+	file[index] = &entry[V]{key, value, asOf}
+	c.recent.Put(key, file[index])
 }
 
 // Drop forgets one chunk.
@@ -124,11 +127,11 @@ func (c *Cache[V]) Len() int {
 	return c.recent.Len()
 }
 
-func (c *Cache[V]) removeLocked(e *list.Element) {
-	v := c.recent.Remove(e).(*entry[V])
-	file := c.byFile[v.inode]
-	delete(file, v.index)
+func (c *Cache[V]) removeLocked(e *entry[V]) {
+	c.recent.Delete(e.chunkKey)
+	file := c.byFile[e.inode]
+	delete(file, e.index)
 	if len(file) == 0 {
-		delete(c.byFile, v.inode)
+		delete(c.byFile, e.inode)
 	}
 }

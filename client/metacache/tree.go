@@ -1,12 +1,12 @@
 package metacache
 
 import (
-	"container/list"
 	"sync"
 	"time"
 
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
+	"dfs/internal/lru"
 )
 
 // Tree caches attributes of type A by inode, and directory entries, including negative ones, under
@@ -31,8 +31,7 @@ type Tree[A any] struct {
 	usedAt  boottime.Instant               // guarded by mu: time of the latest lookup
 	clock   Mark                           // guarded by mu: grows with every change
 	gen     uint64                         // guarded by mu: grows whenever the Tree is cleared
-	nodes   map[dfs.InodeID]*node[A]       // guarded by mu
-	recent  list.List                      // guarded by mu: of *node[A], most recently used first
+	nodes   lru.Map[dfs.InodeID, *node[A]] // guarded by mu
 	serial  uint64                         // guarded by mu: the latest lease number or data version
 	size    int                            // guarded by mu: number of nodes and names
 	changed map[dfs.InodeID]Mark           // guarded by mu: each inode's latest change, if after floor
@@ -75,7 +74,6 @@ type node[A any] struct {
 	listed      string                 // names has every entry up to this one; empty if no prefix is known
 	parent      dfs.InodeID            // of a fully listed directory; 0 if unknown
 	sorted      *sortedNames           // nil unless it was listed since the last change of names
-	at          *list.Element
 }
 
 // ownChanges tracks the client's concurrent changes of one inode or name.
@@ -95,8 +93,8 @@ const changedMax = 1 << 16
 func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind Kind[A]) *Tree[A] {
 	return &Tree[A]{
 		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot), expired: func(dfs.InodeID) bool { return false },
-		nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
-		attrs: map[dfs.InodeID]*ownChanges[A]{}, names: map[Name]*ownChanges[A]{},
+		changed: map[dfs.InodeID]Mark{},
+		attrs:   map[dfs.InodeID]*ownChanges[A]{}, names: map[Name]*ownChanges[A]{},
 	}
 }
 
@@ -131,8 +129,7 @@ func (t *Tree[A]) resetLocked() {
 	t.gen++
 	t.ageLocked()
 	t.resizedAllLocked()
-	clear(t.nodes)
-	t.recent.Init()
+	t.nodes.Clear()
 	t.size = 0
 }
 
@@ -184,11 +181,11 @@ func (t *Tree[A]) attrLocked(inode dfs.InodeID) (attr A, ok bool) {
 
 // knownLocked is attrLocked without the check of trust.
 func (t *Tree[A]) knownLocked(inode dfs.InodeID) (attr A, ok bool) {
-	n := t.nodes[inode]
+	n := t.nodes.Peek(inode)
 	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) || t.expired(inode) {
 		return attr, false
 	}
-	t.recent.MoveToFront(n.at)
+	t.nodes.Use(n.inode)
 	return n.attr, true
 }
 
@@ -198,7 +195,7 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.usedAt = t.boot.Now()
-	n := t.nodes[name.Dir]
+	n := t.nodes.Peek(name.Dir)
 	if n == nil || t.names[name] != nil {
 		return attr, false, false
 	}
@@ -210,11 +207,11 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 		if !t.trustedLocked() || t.expired(name.Dir) {
 			return attr, false, false
 		}
-		t.recent.MoveToFront(n.at)
+		t.nodes.Use(n.inode)
 		return attr, true, true
 	}
 	if attr, ok = t.attrLocked(inode); ok {
-		t.recent.MoveToFront(n.at)
+		t.nodes.Use(n.inode)
 	}
 	return attr, false, ok
 }
@@ -224,7 +221,7 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 func (t *Tree[A]) Serial(inode dfs.InodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.nodes[inode]; n != nil && t.trustedLocked() {
+	if n := t.nodes.Peek(inode); n != nil && t.trustedLocked() {
 		return n.serial
 	}
 	return 0
@@ -240,7 +237,7 @@ func (t *Tree[A]) Target(name Name) (inode dfs.InodeID, ok bool) {
 }
 
 func (t *Tree[A]) targetLocked(name Name) (inode dfs.InodeID, ok bool) {
-	n := t.nodes[name.Dir]
+	n := t.nodes.Peek(name.Dir)
 	if n == nil || t.names[name] != nil {
 		return 0, false
 	}
@@ -269,7 +266,7 @@ func (t *Tree[A]) putAttrLocked(m Mark, inode dfs.InodeID, attr A) {
 func (t *Tree[A]) Update(inode dfs.InodeID, update func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.nodes[inode]; n != nil && n.known {
+	if n := t.nodes.Peek(inode); n != nil && n.known {
 		update(&n.attr)
 	}
 	if o := t.attrs[inode]; o != nil {
@@ -283,7 +280,7 @@ func (t *Tree[A]) NoXattrs(inode dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.usedAt = t.boot.Now()
-	n := t.nodes[inode]
+	n := t.nodes.Peek(inode)
 	return n != nil && n.noXattrs && t.trustedLocked()
 }
 
@@ -291,7 +288,7 @@ func (t *Tree[A]) NoXattrs(inode dfs.InodeID) bool {
 func (t *Tree[A]) MayHaveXattrs(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.nodes[inode]; n != nil {
+	if n := t.nodes.Peek(inode); n != nil {
 		n.noXattrs = false
 	}
 }
@@ -355,7 +352,7 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := t.nodes[dir]
+	n := t.nodes.Peek(dir)
 	return n != nil && n.complete && t.trustedLocked()
 }
 
@@ -363,7 +360,7 @@ func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 func (t *Tree[A]) PutEmptyDir(m Mark, inode, parent dfs.InodeID, attr A) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.freshLocked(m, inode) || t.nodes[inode] != nil {
+	if !t.freshLocked(m, inode) || t.nodes.Peek(inode) != nil {
 		return
 	}
 	n := t.nodeLocked(inode)
@@ -376,15 +373,12 @@ func (t *Tree[A]) freshLocked(m Mark, inode dfs.InodeID) bool {
 }
 
 func (t *Tree[A]) nodeLocked(inode dfs.InodeID) *node[A] {
-	n := t.nodes[inode]
+	n := t.nodes.Use(inode)
 	if n == nil {
 		t.serial++
 		n = &node[A]{inode: inode, serial: t.serial, dataVersion: t.serial}
-		n.at = t.recent.PushFront(n)
-		t.nodes[inode] = n
+		t.nodes.Put(inode, n)
 		t.size++
-	} else {
-		t.recent.MoveToFront(n.at)
 	}
 	return n
 }
@@ -413,13 +407,12 @@ func (n *node[A]) unlist() { n.complete, n.listed, n.sorted = false, "", nil }
 
 func (t *Tree[A]) shrinkLocked() {
 	for t.size > t.limit {
-		t.forgetLocked(t.recent.Back().Value.(*node[A]))
+		t.forgetLocked(t.nodes.Oldest())
 	}
 }
 
 func (t *Tree[A]) forgetLocked(n *node[A]) {
-	t.recent.Remove(n.at)
-	delete(t.nodes, n.inode)
+	t.nodes.Delete(n.inode)
 	t.size -= 1 + len(n.names)
 }
 
@@ -428,7 +421,7 @@ func (t *Tree[A]) Drop(inodes ...dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, inode := range inodes {
-		if n := t.nodes[inode]; n != nil {
+		if n := t.nodes.Peek(inode); n != nil {
 			t.forgetLocked(n)
 		}
 		t.touchLocked(inode)
@@ -471,11 +464,11 @@ func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 		t.attrs[inode] = t.attrs[inode].begin()
 		t.attrs[inode].wrote = t.attrs[inode].wrote || t.writes[inode] != nil
 		t.bumpDataVersionLocked(inode)
-		c.nodes = append(c.nodes, t.nodes[inode])
+		c.nodes = append(c.nodes, t.nodes.Peek(inode))
 	}
 	for _, name := range names {
 		t.names[name] = t.names[name].begin()
-		c.nodes = append(c.nodes, t.nodes[name.Dir])
+		c.nodes = append(c.nodes, t.nodes.Peek(name.Dir))
 	}
 	return c
 }
@@ -520,7 +513,7 @@ func (c *Change[A]) Cancel() {
 	defer c.t.mu.Unlock()
 	defer c.t.endedLocked()
 	for _, inode := range c.attrs {
-		c.t.attrsEndedLocked(c.t.nodes[inode], endOwn(c.t.attrs, inode), false)
+		c.t.attrsEndedLocked(c.t.nodes.Peek(inode), endOwn(c.t.attrs, inode), false)
 	}
 	for _, name := range c.names {
 		endOwn(c.t.names, name)
@@ -545,7 +538,7 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 	defer t.mu.Unlock()
 	defer t.endedLocked()
 	for i, inode := range c.attrs {
-		o, n := endOwn(t.attrs, inode), t.nodes[inode]
+		o, n := endOwn(t.attrs, inode), t.nodes.Peek(inode)
 		if n != nil && len(c.names) > 1 {
 			n.parent = 0 // a rename may have moved it
 		}
@@ -566,7 +559,7 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 		}
 	}
 	for i, name := range c.names {
-		o, n := endOwn(t.names, name), t.nodes[name.Dir]
+		o, n := endOwn(t.names, name), t.nodes.Peek(name.Dir)
 		switch {
 		case n == nil:
 		case targets != nil && !o.overlapped && n == c.nodes[len(c.attrs)+i]:

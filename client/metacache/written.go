@@ -70,7 +70,7 @@ func (t *Tree[A]) Accepted(inode dfs.InodeID, end int64) (size int64, known bool
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.usedAt = t.boot.Now()
-	n := t.nodes[inode]
+	n := t.nodes.Peek(inode)
 	if n == nil || !n.known {
 		return 0, false
 	}
@@ -85,7 +85,7 @@ func (t *Tree[A]) Accepted(inode dfs.InodeID, end int64) (size int64, known bool
 func (t *Tree[A]) EndWrite(inode dfs.InodeID, end int64, how Outcome) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w, n := t.writes[inode], t.nodes[inode]
+	w, n := t.writes[inode], t.nodes.Peek(inode)
 	if w.pending--; w.pending == 0 {
 		delete(t.writes, inode)
 	}

@@ -23,6 +23,7 @@ func mayImport() map[string][]string {
 		"internal/repocheck":    {},
 		"internal/async":        {},
 		"internal/smallset":     {},
+		"internal/lru":          {},
 		"internal/bubble":       {},
 		"internal/suite/report": {"internal/suite"},
 		"internal/suite":        {},
@@ -95,13 +96,13 @@ func mayImport() map[string][]string {
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
+		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
 		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
-		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
-		"client/ahead":     {"internal/dfs"},
-		"client/metacache": {"proto/…", "internal/dfs", "internal/boottime", "internal/namespace"},
+		"client/chunkio":   {"proto/…", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
+		"client/ahead":     {"internal/lru", "internal/dfs"},
+		"client/metacache": {"proto/…", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
 		"client/locks":     {"client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/pending": {
 			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
