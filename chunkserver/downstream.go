@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -166,10 +167,7 @@ func (d *downstream) flush(w *work) {
 
 // wakeUp makes the stream's goroutine check the queue.
 func (d *downstream) wakeUp() {
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	async.Wake(d.wake)
 }
 
 // sendQueueLocked sends the queued frames. It sets sending and releases mu during each send.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfserr"
 )
@@ -22,12 +23,12 @@ type serving struct {
 	state atomic.Pointer[servingState]
 
 	mu      sync.Mutex
-	granted chan struct{} // guarded by mu; closed at the next grant or refusal
-	refused error         // guarded by mu: the masters' refusal; the next grant clears it
+	granted async.Broadcast // guarded by mu; notified at the next grant or refusal
+	refused error           // guarded by mu: the masters' refusal; the next grant clears it
 }
 
 func newServing(boot *boottime.Clock) *serving {
-	s := &serving{boot: boot, granted: make(chan struct{})}
+	s := &serving{boot: boot}
 	s.state.Store(&servingState{})
 	return s
 }
@@ -71,8 +72,7 @@ func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool
 
 // wakeLocked wakes the callers of wait.
 func (s *serving) wakeLocked() {
-	close(s.granted)
-	s.granted = make(chan struct{})
+	s.granted.Notify()
 }
 
 // end ends the lease immediately.
@@ -101,7 +101,7 @@ func (s *serving) wait(ctx context.Context, limit time.Duration) (uint64, error)
 	defer t.Stop()
 	for {
 		s.mu.Lock()
-		granted, refused := s.granted, s.refused
+		granted, refused := s.granted.Next(), s.refused
 		s.mu.Unlock()
 		if p, ok := s.current(s.boot.Now()); ok {
 			return p, nil

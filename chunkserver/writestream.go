@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
@@ -163,10 +164,7 @@ func (ws *writeStream) put(a clientAck) {
 	first := len(ws.acks) == 1
 	ws.mu.Unlock()
 	if first {
-		select {
-		case ws.wake <- struct{}{}:
-		default:
-		}
+		async.Wake(ws.wake)
 	}
 }
 
@@ -199,10 +197,7 @@ func (ws *writeStream) send(ctx context.Context, s *Server) error {
 		ws.mu.Lock()
 		ws.unanswered -= len(batch)
 		ws.mu.Unlock()
-		select {
-		case ws.sent <- struct{}{}:
-		default:
-		}
+		async.Wake(ws.sent)
 		clear(batch)
 		spare = batch
 	}

@@ -11,6 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/fusefs/internal/wire"
+	"dfs/internal/async"
 	"dfs/internal/namespace"
 )
 
@@ -90,10 +91,7 @@ func (r *accessReader) add(line string) {
 }
 
 func (r *accessReader) wake() {
-	select {
-	case r.more <- struct{}{}:
-	default:
-	}
+	async.Wake(r.more)
 }
 
 // ReadAt returns the next bytes of the log regardless of the offset, and waits if there are none. A

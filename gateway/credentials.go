@@ -18,6 +18,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/accounts"
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 )
 
@@ -57,7 +58,7 @@ type credentialCache struct {
 	mu          sync.Mutex
 	all         map[cacheSlot]*credential // guarded by mu
 	lastRoundAt time.Time                 // guarded by mu: start of the last round that a master answered
-	confirmed   chan struct{}             // guarded by mu: closed when the next round succeeds
+	confirmed   async.Broadcast           // guarded by mu: notified when the next round succeeds
 }
 
 // cacheSlot identifies a credential by the hash of a proof, or else by the id of a key that has
@@ -88,7 +89,7 @@ type credential struct {
 func newCredentialCache(master keyService, names *accounts.Names) *credentialCache {
 	return &credentialCache{
 		master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, maxConcurrentChecks),
-		all: map[cacheSlot]*credential{}, confirmed: make(chan struct{}),
+		all: map[cacheSlot]*credential{},
 	}
 }
 
@@ -233,7 +234,7 @@ func (cache *credentialCache) principalOf(cred *credential, k client.Key) *front
 func (cache *credentialCache) awaitConfirmed(ctx context.Context, cred *credential) error {
 	for {
 		cache.mu.Lock()
-		age, confirmed := time.Since(cred.confirmedAt), cache.confirmed
+		age, confirmed := time.Since(cred.confirmedAt), cache.confirmed.Next()
 		cache.mu.Unlock()
 		if age < confirmedFor {
 			return nil
@@ -288,8 +289,7 @@ func (cache *credentialCache) confirm(ctx context.Context, address string) error
 		}
 	}
 	cache.lastRoundAt = asked
-	close(cache.confirmed)
-	cache.confirmed = make(chan struct{})
+	cache.confirmed.Notify()
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -157,10 +158,7 @@ func (st *stream) pump() {
 
 // wakeUp makes the stream's goroutine check the queue.
 func (st *stream) wakeUp() {
-	select {
-	case st.wake <- struct{}{}:
-	default:
-	}
+	async.Wake(st.wake)
 }
 
 // small reports whether a single attempt is queued and it may be sent directly.

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -70,14 +71,14 @@ type Writer struct {
 	ackedAt atomic.Int64 // Unix nanoseconds, of the last acknowledgement
 
 	mu         sync.Mutex
-	loc        Location      // guarded by mu
-	next       uint64        // guarded by mu: the next request number
-	queue      []*Pending    // guarded by mu: outstanding, by request number
-	bytes      int64         // guarded by mu: payload of queue
-	changed    chan struct{} // guarded by mu: closed and replaced when queue shrinks
-	retry      []*Pending    // guarded by mu: those of queue that must be sent again
-	recovering bool          // guarded by mu: recover is running
-	unsynced   unsynced      // guarded by mu
+	loc        Location        // guarded by mu
+	next       uint64          // guarded by mu: the next request number
+	queue      []*Pending      // guarded by mu: outstanding, by request number
+	bytes      int64           // guarded by mu: payload of queue
+	changed    async.Broadcast // guarded by mu: notified when queue shrinks
+	retry      []*Pending      // guarded by mu: those of queue that must be sent again
+	recovering bool            // guarded by mu: recover is running
+	unsynced   unsynced        // guarded by mu
 	// wide selects the stream, and is guarded by mu. It changes only while queue is empty, because
 	// unsynced relies on the order of a server's acknowledgements.
 	wide bool
@@ -121,7 +122,7 @@ func (x *IO) NewWriter(l Location) *Writer {
 	for id == 0 {
 		id = rand.Uint64()
 	}
-	return &Writer{x: x, id: id, loc: l, next: 1, changed: make(chan struct{})}
+	return &Writer{x: x, id: id, loc: l, next: 1}
 }
 
 // Location returns the configuration that the Writer uses now.
@@ -155,7 +156,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	var heldAt time.Time // when the Guard first held the mutation back
 	w.mu.Lock()
 	for {
-		changed, chunk := (<-chan struct{})(w.changed), w.loc.Chunk
+		changed, chunk := w.changed.Next(), w.loc.Chunk
 		var kept *stream // may be holding back the mutations that block this one
 		var poll <-chan time.Time
 		if w.canSendLocked(&m) {
@@ -316,8 +317,7 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 	if i := slices.Index(w.queue, p); i >= 0 {
 		w.queue = slices.Delete(w.queue, i, i+1)
 	}
-	close(w.changed)
-	w.changed = make(chan struct{})
+	w.changed.Notify()
 	close(p.done)
 }
 

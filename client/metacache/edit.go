@@ -108,16 +108,5 @@ func (t *Tree[A]) Changing(inode dfs.InodeID) <-chan struct{} {
 	if t.attrs[inode] == nil {
 		return nil
 	}
-	if t.ended == nil {
-		t.ended = make(chan struct{})
-	}
-	return t.ended
-}
-
-// endedLocked wakes the callers of Changing.
-func (t *Tree[A]) endedLocked() {
-	if t.ended != nil {
-		close(t.ended)
-		t.ended = nil
-	}
+	return t.ended.Next()
 }

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/lru"
@@ -38,7 +39,7 @@ type Tree[A any] struct {
 	floor   Mark                           // guarded by mu: replies with an older Mark may be stale
 	attrs   map[dfs.InodeID]*ownChanges[A] // guarded by mu: the client's attribute changes in flight
 	names   map[Name]*ownChanges[A]        // guarded by mu: the client's name changes in flight
-	ended   chan struct{}                  // guarded by mu: closed when the next Change ends; nil without waiters
+	ended   async.Broadcast                // notified when a Change ends
 	written                                // guarded by mu
 }
 
@@ -511,7 +512,7 @@ func (t *Tree[A]) attrsEndedLocked(n *node[A], o *ownChanges[A], keeps bool) {
 func (c *Change[A]) Cancel() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
-	defer c.t.endedLocked()
+	defer c.t.ended.Notify()
 	for _, inode := range c.attrs {
 		c.t.attrsEndedLocked(c.t.nodes.Peek(inode), endOwn(c.t.attrs, inode), false)
 	}
@@ -536,7 +537,7 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 	t := c.t
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	defer t.endedLocked()
+	defer t.ended.Notify()
 	for i, inode := range c.attrs {
 		o, n := endOwn(t.attrs, inode), t.nodes.Peek(inode)
 		if n != nil && len(c.names) > 1 {

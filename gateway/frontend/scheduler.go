@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -48,8 +49,8 @@ type Scheduler struct {
 
 	mu sync.Mutex
 	// Transfers of at most one piece share no limit with streams, and so never queue behind them.
-	small, streams class         // guarded by mu
-	changed        chan struct{} // guarded by mu: closed when a transfer gets or releases a slot, or ends
+	small, streams class           // guarded by mu
+	changed        async.Broadcast // guarded by mu: notified when a transfer gets or releases a slot, or ends
 }
 
 // class is a group of transfers that compete for the same slots. Every change ends with
@@ -73,7 +74,6 @@ func NewScheduler() *Scheduler {
 		pieces:  sync.Pool{New: func() any { return new(piece) }},
 		small:   class{userSlots: userSmallSlots, totalSlots: totalSmallSlots, users: map[uint32]*share{}},
 		streams: class{userSlots: userStreamSlots, totalSlots: totalStreamSlots, users: map[uint32]*share{}},
-		changed: make(chan struct{}),
 	}
 }
 
@@ -184,8 +184,7 @@ func (l *transfer) dispatchLocked() {
 		}
 		*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t.hasSlot })
 	}
-	close(l.changed)
-	l.changed = make(chan struct{})
+	l.changed.Notify()
 }
 
 func (l *transfer) releaseLocked() {
@@ -242,7 +241,7 @@ func (l *Scheduler) Counts() TransferCounts {
 func (l *Scheduler) Transfers() (n int, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed
+	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed.Next()
 }
 
 // tryPipeline reevaluates whether the transfer may have many pieces in flight, and reports the

@@ -4,6 +4,7 @@ package async
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -25,6 +26,34 @@ func Wake(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
+	}
+}
+
+// Broadcast wakes all goroutines that wait for some state to change. A waiter calls Next before it
+// releases the lock under which it has read the state, so that it cannot miss a change. The zero
+// value is ready, and it is safe for concurrent use.
+type Broadcast struct {
+	mu   sync.Mutex
+	next chan struct{} // guarded by mu: nil without waiters
+}
+
+// Next returns a channel that the next Notify closes.
+func (b *Broadcast) Next() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next == nil {
+		b.next = make(chan struct{})
+	}
+	return b.next
+}
+
+// Notify wakes the current waiters.
+func (b *Broadcast) Notify() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next != nil {
+		close(b.next)
+		b.next = nil
 	}
 }
 

@@ -29,7 +29,7 @@ func mayImport() map[string][]string {
 		"internal/suite":        {},
 		"internal/race":         {},
 		"internal/boottime":     {"internal/planted"},
-		"internal/rpc":          {"internal/dfs", "internal/dfserr", "internal/race"},
+		"internal/rpc":          {"internal/async", "internal/dfs", "internal/dfserr", "internal/race"},
 		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
@@ -49,14 +49,14 @@ func mayImport() map[string][]string {
 		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
 		"master/kv":        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
+		"master/raftlog":   {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
 		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/trash", "internal/wording"},
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},
-		"master/coherence": {"internal/dfs", "internal/dfserr", "internal/smallset"},
+		"master/coherence": {"internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		"master/placement": {"internal/dfs", "internal/dfserr"},
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
@@ -100,9 +100,9 @@ func mayImport() map[string][]string {
 		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
-		"client/chunkio":   {"proto/…", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
+		"client/chunkio":   {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
 		"client/ahead":     {"internal/lru", "internal/dfs"},
-		"client/metacache": {"proto/…", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
+		"client/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
 		"client/locks":     {"client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/pending": {
 			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
@@ -138,7 +138,7 @@ func mayImport() map[string][]string {
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/proc":   {"client"},
 
-		"fusefs":      {"fusefs/…", "client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/wording"},
+		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/wording"},
 		"testcluster": {"…"},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.

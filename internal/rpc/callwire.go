@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -189,10 +190,7 @@ func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) b
 	*o.last = write(*o.last)
 	o.bytes += len(*o.last) - before
 	o.mu.Unlock()
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
+	async.Wake(o.wake)
 	return true
 }
 

@@ -33,6 +33,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/smallset"
@@ -122,10 +123,7 @@ func (s *session) lapsed(now time.Time) bool { return now.Sub(s.renewedAt) > dfs
 
 // notify wakes the session's stream so that it sends pending notifications.
 func (s *session) notify() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	async.Wake(s.wake)
 }
 
 // New returns the table for a term that begins now.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -145,8 +146,8 @@ func (m *stateMachine) Restore(io.ReadCloser) error {
 // progress is a monotonic index for which goroutines can wait. It is safe for concurrent use.
 type progress struct {
 	mu    sync.Mutex
-	index dfs.Index     // Guarded by mu.
-	grown chan struct{} // closed at the next advance; nil without waiters. Guarded by mu.
+	index dfs.Index       // Guarded by mu.
+	grown async.Broadcast // notified by advance
 }
 
 func (p *progress) init(index dfs.Index) { p.advance(index) }
@@ -161,10 +162,7 @@ func (p *progress) advance(to dfs.Index) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.index = max(p.index, to)
-	if p.grown != nil {
-		close(p.grown)
-		p.grown = nil
-	}
+	p.grown.Notify()
 }
 
 // wait returns when the index has reached target, ctx has ended, or stop is closed.
@@ -175,10 +173,7 @@ func (p *progress) wait(ctx context.Context, target dfs.Index, stop <-chan struc
 			p.mu.Unlock()
 			return nil
 		}
-		if p.grown == nil {
-			p.grown = make(chan struct{})
-		}
-		grown := p.grown
+		grown := p.grown.Next()
 		p.mu.Unlock()
 		select {
 		case <-grown:

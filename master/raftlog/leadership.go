@@ -78,8 +78,7 @@ func (n *Node) setLeading(l *leadership) {
 	n.leading.Store(l)
 	n.leaderMu.Lock()
 	defer n.leaderMu.Unlock()
-	close(n.leaderCh)
-	n.leaderCh = make(chan struct{})
+	n.leaderChanged.Notify()
 }
 
 // IsLeader reports whether this node is the leader and has caught up. The result may already be
@@ -115,7 +114,7 @@ func (n *Node) LeaderAddr() string {
 func (n *Node) WaitLeader(ctx context.Context) error {
 	for {
 		n.leaderMu.Lock()
-		changed := n.leaderCh
+		changed := n.leaderChanged.Next()
 		n.leaderMu.Unlock()
 		if n.IsLeader() {
 			return nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -40,7 +41,7 @@ type Node struct {
 	barrier          barrier
 	leading          atomic.Pointer[leadership]
 	leaderMu         sync.Mutex
-	leaderCh         chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
+	leaderChanged    async.Broadcast // notified when leading changes. Guarded by leaderMu.
 
 	notify   chan bool
 	intake   context.Context // proposals are accepted until it ends
@@ -76,7 +77,6 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		transfers:        make(chan *transfer),
 		snapshotRequests: make(chan chan error),
 		inFlight:         make(chan proposed, 4*maxAppendEntries),
-		leaderCh:         make(chan struct{}),
 		notify:           make(chan bool, 64),
 	}
 	n.ctx, n.stop = context.WithCancel(context.WithoutCancel(ctx))

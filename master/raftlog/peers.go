@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -145,10 +146,7 @@ func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match 
 	}
 	h.message, h.at, h.matched = max(h.message, message), time.Now(), dfs.Index(match(uint64(h.matched)))
 	o.acks[id] = h
-	select {
-	case o.acked <- struct{}{}:
-	default:
-	}
+	async.Wake(o.acked)
 }
 
 func (o *peerTransport) lastAck(id raft.ServerID) ack {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -36,10 +37,7 @@ func (b *barrier) join() *round {
 	b.mu.Lock()
 	r := b.next
 	b.mu.Unlock()
-	select {
-	case b.kick <- struct{}{}:
-	default:
-	}
+	async.Wake(b.kick)
 	return r
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -62,7 +63,7 @@ type Inventory struct {
 	mu           sync.Mutex
 	servers      map[dfs.ServerID]*server // guarded by mu: all that are awaited or have registered
 	highestIndex dfs.Index                // guarded by mu: highest master index that any of them has seen
-	changed      chan struct{}            // guarded by mu: closed and replaced when servers changes
+	changed      async.Broadcast          // guarded by mu: notified when servers changes
 }
 
 // server is a chunkserver. Inventory.mu guards it.
@@ -80,7 +81,7 @@ type server struct {
 func New(cfg Config) (*Inventory, error) {
 	s := &Inventory{
 		cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{},
-		servers: map[dfs.ServerID]*server{}, changed: make(chan struct{}),
+		servers: map[dfs.ServerID]*server{},
 	}
 	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)
 	if err != nil {
@@ -98,8 +99,7 @@ func New(cfg Config) (*Inventory, error) {
 
 // notifyLocked wakes the goroutines that wait on changed.
 func (s *Inventory) notifyLocked() {
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changed.Notify()
 }
 
 // Heartbeat counts a chunkserver as present while the stream is open, and requests its chunk
@@ -268,7 +268,7 @@ func (s *Inventory) await(ctx context.Context) (lists map[dfs.ServerID]chunkList
 	defer tell.Stop()
 	for early := true; ; {
 		s.mu.Lock()
-		changed, missing := s.changed, s.missingLocked()
+		changed, missing := s.changed.Next(), s.missingLocked()
 		if missing == "" && !early {
 			lists, highestIndex = map[dfs.ServerID]chunkList{}, s.highestIndex
 			for id, sv := range s.servers {
