@@ -32,7 +32,7 @@ func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, o
 		t.c.tree.PutAttr(mark, inode, attr)
 	}
 	if err == nil {
-		t.c.keepEntrance(asked, Caller{}, metacache.Name{}, &attr)
+		t.c.keepSnapshotRoot(asked, Caller{}, metacache.Name{}, &attr)
 	}
 	a, err = attrResult(attr, err)
 	return a, reply.GetOtherWriters(), err

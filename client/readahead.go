@@ -56,7 +56,7 @@ type fetch struct {
 }
 
 // prime queues the inline bytes that came with the open, for the first read.
-func (s *readAhead) prime(f *file, data []byte, length int64) {
+func (r *readAhead) prime(f *file, data []byte, length int64) {
 	if !f.c.cfg.readsAhead() || length > dfs.InlineMax {
 		return
 	}
@@ -64,55 +64,55 @@ func (s *readAhead) prime(f *file, data []byte, length int64) {
 	files.CopyInline(buf, 0, data, length)
 	t := &fetch{buf: &buf, done: make(chan struct{}), n: int(length), err: io.EOF, at: f.c.boot.Now()}
 	close(t.done)
-	s.queue, s.next = []*fetch{t}, length
+	r.queue, r.next = []*fetch{t}, length
 }
 
 // reset cancels and discards all fetches, and leaves their buffers to the garbage collector.
-func (s *readAhead) reset() {
-	if s.ctx != nil {
-		s.cancel()
+func (r *readAhead) reset() {
+	if r.ctx != nil {
+		r.cancel()
 	}
-	for _, t := range s.queue {
+	for _, t := range r.queue {
 		t.release()
 	}
-	s.queue, s.next, s.window, s.consumed, s.locateAt, s.ctx = nil, 0, 0, 0, 0, nil
+	r.queue, r.next, r.window, r.consumed, r.locateAt, r.ctx = nil, 0, 0, 0, 0, nil
 }
 
 // seek ends a run of sequential reads, and starts the next at pos.
-func (s *readAhead) seek(pos int64) {
-	s.reset()
-	s.runStart, s.lastRun = pos, max(0, s.last-s.runStart)
+func (r *readAhead) seek(pos int64) {
+	r.reset()
+	r.runStart, r.lastRun = pos, max(0, r.last-r.runStart)
 }
 
 // release returns the fetch's share of the budget.
-func (t *fetch) release() {
-	if t.budget != nil {
-		t.budget.give(t.size)
+func (f *fetch) release() {
+	if f.budget != nil {
+		f.budget.give(f.size)
 	}
 }
 
 // fresh reports whether a call that began at begun may use a finished fetch. The fetch must have
 // started less than LocationTTL earlier, and this client must not have changed the file since.
-func (t *fetch) fresh(f *file, begun boottime.Instant) bool {
-	return t.changes == f.open.Changes() && begun.Sub(t.at) < f.c.cfg.LocationTTL
+func (f *fetch) fresh(of *file, begun boottime.Instant) bool {
+	return f.changes == of.open.Changes() && begun.Sub(f.at) < of.c.cfg.LocationTTL
 }
 
 // wait waits until the fetch is done, or else until ctx ends.
-func (t *fetch) wait(ctx context.Context) error {
-	if t.isDone() {
+func (f *fetch) wait(ctx context.Context) error {
+	if f.isDone() {
 		return nil
 	}
 	select {
-	case <-t.done:
+	case <-f.done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (t *fetch) isDone() bool {
+func (f *fetch) isDone() bool {
 	select {
-	case <-t.done:
+	case <-f.done:
 		return true
 	default:
 		return false
@@ -121,27 +121,27 @@ func (t *fetch) isDone() bool {
 
 // fit limits the window to what arrives in half of LocationTTL, given that n bytes needed the time
 // took. A larger window would expire before it is read.
-func (s *readAhead) fit(f *file, n int64, took time.Duration) {
+func (r *readAhead) fit(f *file, n int64, took time.Duration) {
 	if n == 0 {
 		return
 	}
 	fits := float64(n) / float64(max(took, 1)) * float64(f.c.cfg.LocationTTL/2)
-	s.window = int64(min(float64(s.window), max(fits, aheadLeast)))
+	r.window = int64(min(float64(r.window), max(fits, aheadLeast)))
 }
 
 // start queues a fetch and begins it.
-func (s *readAhead) start(f *file, t *fetch) {
-	if s.ctx == nil {
-		s.ctx, s.cancel = context.WithCancel(f.ahead)
+func (r *readAhead) start(f *file, t *fetch) {
+	if r.ctx == nil {
+		r.ctx, r.cancel = context.WithCancel(f.ahead)
 	}
-	ctx := s.ctx
+	ctx := r.ctx
 	if t.wide {
 		ctx = chunkio.Striped(ctx)
 	}
 	t.done, t.changes = make(chan struct{}), f.open.Changes()
-	s.queue = append(s.queue, t)
-	s.next = t.off + t.size
-	wait := s.link.begin(t)
+	r.queue = append(r.queue, t)
+	r.next = t.off + t.size
+	wait := r.link.begin(t)
 	f.fetches.Go(func() {
 		defer close(t.done)
 		if wait > 0 {
@@ -150,125 +150,125 @@ func (s *readAhead) start(f *file, t *fetch) {
 			case <-ctx.Done():
 			}
 		}
-		before := s.link.total()
+		before := r.link.total()
 		t.buf = f.c.dataPool.Buffers().Get(int(t.size))
 		t.at = f.c.boot.Now()
 		t.n, t.err = f.open.ReadAt(ctx, *t.buf, t.off)
 		t.took = f.c.boot.Since(t.at)
-		s.link.end(t, before, f.c.cfg.LocationTTL/2)
+		r.link.end(t, before, f.c.cfg.LocationTTL/2)
 	})
 }
 
 // extend keeps the window after from in flight, in pieces that are large enough to justify an RPC.
-func (s *readAhead) extend(f *file, from int64) {
-	window, wide := s.window, false
+func (r *readAhead) extend(f *file, from int64) {
+	window, wide := r.window, false
 	if f.c.cfg.Readahead == 0 {
-		needed, wantsProbe, idle := s.link.state()
-		if wantsProbe && s.consumed >= aheadBase && s.hint-s.next >= probeWorth {
+		needed, wantsProbe, idle := r.link.state()
+		if wantsProbe && r.consumed >= aheadBase && r.hint-r.next >= probeWorth {
 			if idle {
-				s.start(f, &fetch{off: s.next, size: aheadLeast, probe: true})
+				r.start(f, &fetch{off: r.next, size: aheadLeast, probe: true})
 			}
 			return
 		}
 		// A reader earns a wide window by consuming what was fetched for it.
-		if needed = min(needed, 4*s.consumed); needed > aheadBase {
+		if needed = min(needed, 4*r.consumed); needed > aheadBase {
 			window, wide = needed, true
 		}
 	}
-	window, end := s.limitToRun(window, from)
+	window, end := r.limitToRun(window, from)
 	piece := f.c.files.ReadUnit()
-	for s.next < end && s.next-from <= window-min(piece, window/2) {
-		t := &fetch{off: s.next, size: min(piece-s.next%piece, window-(s.next-from), end-s.next), wide: wide}
-		if (s.optional || wide && t.off+t.size-from > aheadBase) && !s.charge(f, t) {
+	for r.next < end && r.next-from <= window-min(piece, window/2) {
+		t := &fetch{off: r.next, size: min(piece-r.next%piece, window-(r.next-from), end-r.next), wide: wide}
+		if (r.optional || wide && t.off+t.size-from > aheadBase) && !r.charge(f, t) {
 			return
 		}
-		s.start(f, t)
-		if wide && s.next >= s.locateAt {
-			s.locateAhead(f, window)
+		r.start(f, t)
+		if wide && r.next >= r.locateAt {
+			r.locateAhead(f, window)
 		}
 	}
 }
 
 // charge takes a fetch's size from the budget, if it is available.
-func (s *readAhead) charge(f *file, t *fetch) bool {
+func (r *readAhead) charge(f *file, t *fetch) bool {
 	if !f.c.aheadMemory.take(t.size) {
 		return false
 	}
 	t.budget = &f.c.aheadMemory
-	if !s.watched {
-		s.watched = true
-		s.watch(f)
+	if !r.watched {
+		r.watched = true
+		r.watch(f)
 	}
 	return true
 }
 
 // watch schedules dropExpired.
-func (s *readAhead) watch(f *file) { time.AfterFunc(f.c.cfg.LocationTTL, func() { s.dropExpired(f) }) }
+func (r *readAhead) watch(f *file) { time.AfterFunc(f.c.cfg.LocationTTL, func() { r.dropExpired(f) }) }
 
 // dropExpired discards fetches that have become too old to use, so that an idle reader does not
 // keep its share of the budget.
-func (s *readAhead) dropExpired(f *file) {
-	if !s.mu.TryLock() {
-		s.watch(f)
+func (r *readAhead) dropExpired(f *file) {
+	if !r.mu.TryLock() {
+		r.watch(f)
 		return
 	}
-	defer s.mu.Unlock()
-	if len(s.queue) > 0 && s.queue[0].isDone() && !s.queue[0].fresh(f, f.c.boot.Now()) {
-		s.reset()
+	defer r.mu.Unlock()
+	if len(r.queue) > 0 && r.queue[0].isDone() && !r.queue[0].fresh(f, f.c.boot.Now()) {
+		r.reset()
 	}
-	if s.watched = len(s.queue) > 0; s.watched {
-		s.watch(f)
+	if r.watched = len(r.queue) > 0; r.watched {
+		r.watch(f)
 	}
 }
 
 // limitToRun returns the window and the end of read-ahead for a reader at from. A reader that has
 // sought is expected to read as much as it did before the seek. Beyond that, its window starts
 // small again.
-func (s *readAhead) limitToRun(window, from int64) (limited, end int64) {
-	switch expected := s.runStart + s.lastRun; {
-	case s.lastRun == 0:
-		return window, s.hint
+func (r *readAhead) limitToRun(window, from int64) (limited, end int64) {
+	switch expected := r.runStart + r.lastRun; {
+	case r.lastRun == 0:
+		return window, r.hint
 	case from <= expected:
-		return window, min(s.hint, expected)
+		return window, min(r.hint, expected)
 	default:
-		return min(window, max(aheadLeast, 2*(from-expected))), s.hint
+		return min(window, max(aheadLeast, 2*(from-expected))), r.hint
 	}
 }
 
 // locateAhead locates the chunks of the next two windows with one call. Otherwise every fetch that
 // enters a chunk during one round trip would ask the leader, and wait for it.
-func (s *readAhead) locateAhead(f *file, window int64) {
-	ctx, off := s.ctx, s.next
-	s.locateAt = off + window/2
+func (r *readAhead) locateAhead(f *file, window int64) {
+	ctx, off := r.ctx, r.next
+	r.locateAt = off + window/2
 	f.fetches.Go(func() { f.open.LocateAhead(ctx, off, 2*window) })
 }
 
 // front waits for the fetch that covers pos. It returns nil if there is none that a call which
 // began at begun may use.
-func (s *readAhead) front(ctx context.Context, f *file, pos int64, begun boottime.Instant) (*fetch, error) {
-	for len(s.queue) > 0 {
-		t := s.queue[0]
+func (r *readAhead) front(ctx context.Context, f *file, pos int64, begun boottime.Instant) (*fetch, error) {
+	for len(r.queue) > 0 {
+		t := r.queue[0]
 		if err := t.wait(ctx); err != nil {
 			return nil, err
 		}
 		switch {
 		case pos < t.off || !t.fresh(f, begun) || (t.err != nil && t.err != io.EOF):
-			s.reset()
+			r.reset()
 			return nil, nil
 		case pos < t.off+int64(t.n), t.err == io.EOF:
 			return t, nil
 		}
-		s.pop(f)
+		r.pop(f)
 	}
 	return nil, nil
 }
 
 // pop drops the first fetch, which is done.
-func (s *readAhead) pop(f *file) {
-	t := s.queue[0]
-	s.queue[0] = nil
-	s.queue = s.queue[1:]
-	s.consumed += t.size
+func (r *readAhead) pop(f *file) {
+	t := r.queue[0]
+	r.queue[0] = nil
+	r.queue = r.queue[1:]
+	r.consumed += t.size
 	t.release()
 	f.c.dataPool.Buffers().Put(t.buf)
 	t.buf = nil

@@ -126,8 +126,8 @@ func (s *scan) paysLocked(f *file, n int64) bool {
 }
 
 // isSpent reports whether a scan that has reached end has no further use for the fetch.
-func (t *fetch) isSpent(end int64) bool {
-	return t.copied >= t.size || t.off+t.size <= end-scanSlack
+func (f *fetch) isSpent(end int64) bool {
+	return f.copied >= f.size || f.off+f.size <= end-scanSlack
 }
 
 // copyFrom fills p from finished fetches. It returns false if they lack a byte or are out of date
