@@ -19,20 +19,6 @@ import (
 // may be.
 func (f *File) WriteAt(p []byte, off int64) (int, error) { return f.writeAt(p, off, f.open.WriteAt) }
 
-// WriteBehindAt is WriteAt with write-back, for a client with Config.CacheNames. It may return
-// while p is still in flight, with up to 8 MiB per file (24 MiB on a fast link with long round
-// trips) and 32 MiB in total not yet replicated. It does so only while no other session has the
-// file open. Another client that opens or asks about the file waits until the replicas have the
-// data, so write-back is invisible to it. This client's Sync, Record, Close, Truncate, locks and
-// reads also wait. Data in flight is lost if this process dies, or if it cannot reach the leader
-// for three seconds while another client wants the file.
-//
-// An error may be that of an earlier write. It is sticky on every File of this client that has the
-// file open for writing: later writes, Sync and Close return it.
-func (f *File) WriteBehindAt(p []byte, off int64) (int, error) {
-	return f.writeAt(p, off, f.open.WriteBack)
-}
-
 func (f *File) writeAt(p []byte, off int64, write func(context.Context, []byte, int64) (int, error)) (int, error) {
 	if err := f.mayWriteAt(off, len(p)); err != nil {
 		return 0, err
@@ -68,22 +54,6 @@ func (f *File) mayOverwrite() error {
 		err = dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-only")
 	}
 	return err
-}
-
-// WriteNow is a non-blocking WriteBehindAt. It accepts an inline write to a file that no other
-// session knows, or a write that can be sent as write-back at once. If the write might block or
-// fail, WriteNow writes nothing and returns false. A non-nil outcome means that the write was sent
-// but must be awaited after all: outcome waits for it, and returns the error that WriteBehindAt
-// would.
-func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
-	if len(p) == 0 || len(p) > dfs.FrameSize || f.appends || f.mayWriteAt(off, len(p)) != nil {
-		return false, nil
-	}
-	taken, made := f.open.WriteNow(p, off)
-	if made != nil {
-		outcome = func(ctx context.Context) error { return pathErr("write", f.name, made(ctx)) }
-	}
-	return taken, outcome
 }
 
 // Write writes p at the position, or, with O_APPEND, as Append does. See WriteAt.

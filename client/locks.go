@@ -209,17 +209,3 @@ type LockHolder interface {
 	// at the time of the call. An error means that this could not be confirmed.
 	SettleLocks(ctx context.Context, inode dfs.InodeID) error
 }
-
-// MayChange returns nil if the state of locks permits changing the file, and ErrLocksLost if this
-// client has lost locks on it.
-func (f *File) MayChange(ctx context.Context) error {
-	return f.UnderLocks(ctx, func(context.Context) error { return nil })
-}
-
-// UnderLocks runs a change of the file that does not go through the File, such as Inodes.Truncate.
-// Like a write, the change waits while the masters are down, and has no effect once this client's
-// locks on the file have passed to another client. If the locks are lost, its context ends and the
-// error is ErrLocksLost.
-func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
-	return pathErr("write", f.name, f.open.Locks.Change(ctx, change))
-}

@@ -1,0 +1,162 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// ServerReport describes one chunkserver in a ClusterReport. Its disks are in ClusterReport.Disks,
+// so that a ServerReport can be compared with ==.
+type ServerReport struct {
+	Server               dfs.ServerID
+	Addr, Rack           string
+	State                string // "live", "away" (heartbeats are overdue) or "dead"
+	Capacity, Used, Free int64  // bytes
+	Chunks               int64
+	LastHeartbeat        time.Duration // time since the last heartbeat
+	Software             string
+	ReadOnly             bool
+	FailedDisks          int
+	Draining             bool
+	ChunksLeft           int64     // if draining: chunks that still have a replica there; -1 if not counted yet
+	BytesLeft            int64     // if draining: approximate size of those replicas
+	Load                 *Load     // nil if it is not live, or its release reports no metrics
+	CertificateEnds      time.Time // zero if it has no certificate, or does not report it
+}
+
+// SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
+type SlowDisk struct {
+	Server dfs.ServerID
+	Dir    string
+	Takes  time.Duration // latency of a small synced write
+}
+
+// ClusterReport is the state of the cluster as the leader sees it.
+type ClusterReport struct {
+	ClusterID                         dfs.ClusterID
+	Leader                            string // address
+	SafeMode                          bool
+	ManualSafeMode                    bool // an administrator has made the leader refuse changes
+	Totals                            FSStats
+	Servers                           []ServerReport
+	UnderReplicated, Missing, Corrupt int64 // chunks
+	OneRack                           int64 // chunks with enough replicas, but all in one of several racks
+	PendingDeletion                   int64 // chunks
+	RepairsRunning                    int64
+	RepairsScanned                    bool             // the counts are from a scan that finished after the last change
+	RepairsCounted                    bool             // the counts are from some scan; false just after the leader's start
+	Waiting                           int64            // chunks with no good replica while chunkservers are away that may return
+	MinReplicas                       int              // replicas that a write requires; 0 if the leader does not report it
+	Rebalance                         *RebalanceReport // nil if the leader has started none since its own start
+	Refuses                           string           // why the leader accepts only deletions; empty if it accepts all changes
+	Index                             dfs.Index
+	Backup                            *BackupReport // nil if the leader's release makes no backups
+	SlowDisks                         []SlowDisk
+	Apart                             [][2]dfs.ServerID // pairs of working chunkservers that cannot reach each other
+	AnyGroup                          []Member          // clients that are limited to some users, but may claim any group
+	Load                              *ClusterLoad      // nil if the leader's release reports no metrics
+	Moves                             Moves
+	UsedByDay                         []DayUsed                     // one per day of operation, up to 400, oldest first; see Growth
+	Disks                             map[dfs.ServerID][]DiskReport // each chunkserver's disks, as it last reported them
+	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
+	// space on its disk. Both are 0 if the leader's release does not report them.
+	MetadataBytes, MetadataFree int64
+	// QuotasNearlyFull is the number of directories that have used 90 % of a limit. FullestQuotas
+	// has the fullest of them, in that order, if the client is an administrator or a monitor.
+	QuotasNearlyFull int64
+	FullestQuotas    []Quota
+
+	Level int // the apply level
+
+	Snapshots *SnapshotReport // nil if the cluster has no snapshots and no schedules
+
+	// ExpiryRulesStopped is the number of expiry rules that are paused or have failed.
+	// StoppedExpiryRules has some of them, if the client is an administrator or a monitor.
+	ExpiryRulesStopped int64
+	StoppedExpiryRules []ExpiryRule
+}
+
+// BackupReport describes the state of the metadata backups.
+type BackupReport struct {
+	Made    time.Time `json:"made,omitzero"`     // time of the latest known backup; zero if there is none
+	Dir     string    `json:"dir"`               // destination of the hourly backups; empty if there is none
+	Failure string    `json:"failure,omitempty"` // why the last hourly backup failed; empty if it did not
+	// Beside warns that Dir is on the master's own disk, that no backup has been taken elsewhere
+	// for a day, and that other machines rely on this master.
+	Beside bool `json:"on_masters_disk,omitempty"`
+}
+
+// ClusterReport returns the state of the cluster.
+func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
+	r, err := ask(ctx, c, dfsv1.MasterClient.ClusterReport, &dfsv1.ClusterReportRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return ReportFrom(r)
+}
+
+// ReportFrom is ClusterReport for a process that embeds the leader, and so has its reply already.
+func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
+	out := &ClusterReport{
+		ClusterID: dfs.ClusterID(r.GetClusterId()), Leader: r.GetLeader(), SafeMode: r.GetSafeMode(), Totals: statsOf(r.GetTotals()),
+		ManualSafeMode: r.GetManualSafeMode(), Level: int(r.GetTotals().GetLevel()),
+		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(),
+		OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
+		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
+		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
+	}
+	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
+	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
+	out.Snapshots = snapshotReportOf(r.GetSnapshots())
+	out.ExpiryRulesStopped, out.StoppedExpiryRules = r.GetExpiry().GetStopped(), expiryRulesOf(r.GetExpiry().GetExamples())
+	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
+	for _, d := range r.GetUsedByDay() {
+		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})
+	}
+	if b := r.GetBackup(); b != nil {
+		out.Backup = &BackupReport{Dir: b.GetDir(), Failure: b.GetFailure(), Beside: b.GetBeside()}
+		if b.GetMadeAtNs() > 0 {
+			out.Backup.Made = time.Unix(0, b.GetMadeAtNs())
+		}
+	}
+	if b := r.GetRebalance(); b != nil {
+		out.Rebalance = &RebalanceReport{Running: b.GetRunning(), Moved: b.GetMoved(), Left: b.GetLeft()}
+	}
+	for _, p := range r.GetApart() {
+		out.Apart = append(out.Apart, [2]dfs.ServerID{dfs.ServerID(p.GetServer()), dfs.ServerID(p.GetOther())})
+	}
+	for _, m := range r.GetAnyGroup() {
+		users, err := usersOf(m.GetUsers())
+		if err != nil {
+			return nil, err
+		}
+		out.AnyGroup = append(out.AnyGroup, Member{Role: "client", Name: m.GetName(), Users: users})
+	}
+	out.Disks = map[dfs.ServerID][]DiskReport{}
+	for _, s := range r.GetServers() {
+		out.Disks[dfs.ServerID(s.GetServer())] = disksOf(s.GetDisks())
+		for _, d := range s.GetSlowDisks() {
+			out.SlowDisks = append(out.SlowDisks, SlowDisk{
+				Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond,
+			})
+		}
+		out.Servers = append(out.Servers, ServerReport{
+			Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), State: s.GetState(),
+			Capacity: s.GetCapacityBytes(), Used: s.GetUsedBytes(), Free: s.GetFreeBytes(), Chunks: s.GetChunks(),
+			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
+			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(),
+			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()),
+		})
+	}
+	return out, nil
+}
+
+// RebalanceReport describes the progress of the latest rebalancing.
+type RebalanceReport struct {
+	Running bool  `json:"running"`
+	Moved   int64 `json:"moved"` // replicas
+	Left    int64 `json:"left"`
+}
