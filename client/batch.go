@@ -176,9 +176,9 @@ func (b *Batch) Setxattr(path, name string, value []byte) {
 	})
 }
 
-// Publish links an open file, such as one from CreateUnnamed, at path, replacing any file there.
-// Commit syncs the file first, so it is complete under that name even after a crash. The file stays
-// open.
+// Publish links an open file, such as one from CreateUnnamedFile, at path, replacing any file
+// there. Commit syncs the file first, so it is complete under that name even after a crash. The
+// file stays open.
 func (b *Batch) Publish(f *File, path string) {
 	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
 		parent, name, err := parentRef(ctx, path)
@@ -229,15 +229,10 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	return mutate(ctx, c, dfsv1.MasterClient.Batch, r, &r.Header)
 }
 
-// CreateUnnamed creates and opens a file without a name, as O_TMPFILE does. The file gets the
+// CreateUnnamedFile creates and opens a file without a name, as O_TMPFILE does. The file gets the
 // owner, group and ACL that it would get in dir, and no other client can find it. Unless
 // Batch.Publish gives it a name, it is deleted when it is closed, or when this client ends or loses
 // its session.
-func (c *Client) CreateUnnamed(ctx context.Context, dir string, perm fs.FileMode) (*File, error) {
-	return c.CreateUnnamedFile(ctx, dir, perm, CreateOptions{})
-}
-
-// CreateUnnamedFile is CreateUnnamed with a layout for the file.
 func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.FileMode, o CreateOptions) (*File, error) {
 	parent, err := ref(ctx, dir, false)
 	if err = cmp.Or(err, o.check()); err != nil {

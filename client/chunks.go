@@ -58,29 +58,29 @@ const statsAtOnce = 32
 
 // Chunks returns a file's chunks in order, omitting holes. Each lists its replicas, primary first,
 // as their chunkservers describe them. An inline file has no chunks.
-func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
+func (a Admin) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
 		return nil, pathErr("chunks", path, err)
 	}
-	a, err := c.getAttr(ctx, r)
+	attr, err := a.c.getAttr(ctx, r)
 	if err != nil {
 		return nil, pathErr("chunks", path, err)
 	}
-	if a.GetMode()&namespace.TypeMask == namespace.TypeDir {
+	if attr.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		return nil, pathErr("chunks", path, dfserr.ErrIsDir)
 	}
-	all, err := c.locate(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
+	all, err := a.c.locate(ctx, path, dfs.InodeID(attr.GetInode()), 0, attr.GetChunks())
 	if err != nil {
 		return nil, err
 	}
-	c.inspect(ctx, all)
+	a.c.inspect(ctx, all)
 	return all, ctx.Err()
 }
 
-// Locate is Chunks without contacting chunkservers, for programs that schedule work near its data.
-// The replicas have no version or length, and their state is ReplicaValid or ReplicaUnreachable,
-// according to the leader.
+// Locate is File.Chunks without contacting chunkservers, for programs that schedule work near its
+// data. The replicas have no version or length, and their state is ReplicaValid or
+// ReplicaUnreachable, according to the leader.
 func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	if err := f.useFor("chunks", false); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, err
 	return f.c.locate(ctx, f.name, f.Inode(), first, first+int64(n))
 }
 
-// Chunks is Client.Chunks for the n chunk indexes that start at first.
+// Chunks is Admin.Chunks for the n chunk indexes that start at first.
 func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	all, err := f.Locate(ctx, first, n)
 	if err != nil {

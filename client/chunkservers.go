@@ -3,38 +3,20 @@ package client
 import (
 	"context"
 
-	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// ForgetServer removes a permanently lost chunkserver from the list of servers that the master
-// knows and waits for after a restart. The server must be dead, and no chunk may list it. Otherwise
-// refusal explains why it stays and what to do. Forgetting an unknown server succeeds.
-func (c *Client) ForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
-	return c.forgetServer(ctx, &dfsv1.ForgetServerRequest{Server: uint64(id)})
+// RemoveChunkserverOptions configures Admin.RemoveChunkserver.
+type RemoveChunkserverOptions struct {
+	DryRun bool // only check that the chunkserver can be removed
 }
 
-// MayForgetServer is a dry run of ForgetServer.
-func (c *Client) MayForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
-	return c.forgetServer(ctx, &dfsv1.ForgetServerRequest{Server: uint64(id), Plan: true})
+// RemoveChunkserver removes a permanently lost chunkserver from those that the masters know, and
+// wait for after a restart, as 'dfs admin forget' does. It returns ErrRefused unless the server is
+// dead and no chunk lists it. Removing an unknown server succeeds.
+func (a Admin) RemoveChunkserver(ctx context.Context, id ServerID, o RemoveChunkserverOptions) error {
+	return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.ForgetServer, &dfsv1.ForgetServerRequest{Server: uint64(id), Plan: o.DryRun}))
 }
-
-func (c *Client) forgetServer(ctx context.Context, req *dfsv1.ForgetServerRequest) (refusal string, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ForgetServer, req)
-	return r.GetRefusal(), err
-}
-
-// MoveAction selects what DrainServer and Rebalance do.
-type MoveAction uint8
-
-const (
-	// MoveBegin starts moving replicas.
-	MoveBegin MoveAction = iota
-	// MovePreview changes nothing, and only returns the plan.
-	MovePreview
-	// MoveCancel stops moving replicas.
-	MoveCancel
-)
 
 // MovePlan estimates the effect of moving replicas.
 type MovePlan struct {
@@ -50,23 +32,48 @@ func movePlanOf(p *dfsv1.MovePlan) MovePlan {
 	}
 }
 
-// DrainServer moves every replica off a chunkserver, and stops placing new ones there. It returns
-// once the drain has started; ClusterReport shows how much is left. No replica is deleted before
-// its replacement is complete. A non-empty refusal explains why nothing was done, and what to do.
-// An unknown server gives ErrNotExist.
-func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{
-		Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel,
-	})
-	return movePlanOf(r.GetPlan()), r.GetRefusal(), err
+// DrainOptions configures Admin.DrainChunkserver.
+type DrainOptions struct {
+	DryRun bool // only check that the chunkserver can be drained, and return the plan
+}
+
+// DrainChunkserver moves every replica off a chunkserver, and stops placing new ones there. It
+// returns once the drain has started; ClusterReport shows how much is left. No replica is deleted
+// before its replacement is complete. It returns ErrRefused if the server is not live or its
+// replicas do not fit on the others, and ErrNotExist for an unknown server.
+func (a Admin) DrainChunkserver(ctx context.Context, id ServerID, o DrainOptions) (MovePlan, error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{Server: uint64(id), Plan: o.DryRun})
+	return movePlanOf(r.GetPlan()), orRefusal(r, err)
+}
+
+// CancelDrain lets a chunkserver keep its remaining replicas, and accept new ones. It succeeds if
+// the server is not draining, and returns ErrNotExist for an unknown server.
+func (a Admin) CancelDrain(ctx context.Context, id ServerID) error {
+	return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{Server: uint64(id), Cancel: true}))
+}
+
+// RebalanceOptions configures Admin.Rebalance.
+type RebalanceOptions struct {
+	DryRun bool // only return the plan
+}
+
+// RebalancePlan estimates the effect of Admin.Rebalance. If it has no replicas, there is nothing to
+// do.
+type RebalancePlan struct {
+	MovePlan
+	FullestNow, EmptiestNow int // the chunkservers' usage before the moves, in percent
 }
 
 // Rebalance moves replicas until the chunkservers are about equally full. It returns once that has
-// started; ClusterReport shows the progress. fullest and emptiest are the chunkservers' current
-// extremes of usage, in percent. A plan with no replicas means that there is nothing to do.
-// Rebalancing ends by itself. It does not resume after a restart of the master, so call Rebalance
-// again then.
-func (c *Client) Rebalance(ctx context.Context, action MoveAction) (plan MovePlan, fullest, emptiest int, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.Rebalance, &dfsv1.RebalanceRequest{Plan: action == MovePreview, Cancel: action == MoveCancel})
-	return movePlanOf(r.GetPlan()), int(r.GetFullestPercent()), int(r.GetEmptiestPercent()), err
+// started; ClusterReport shows the progress. Rebalancing ends by itself. It does not resume after a
+// restart of the master, so call Rebalance again then.
+func (a Admin) Rebalance(ctx context.Context, o RebalanceOptions) (RebalancePlan, error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.Rebalance, &dfsv1.RebalanceRequest{Plan: o.DryRun})
+	return RebalancePlan{movePlanOf(r.GetPlan()), int(r.GetFullestPercent()), int(r.GetEmptiestPercent())}, err
+}
+
+// CancelRebalance stops rebalancing. It succeeds if none is running.
+func (a Admin) CancelRebalance(ctx context.Context) error {
+	_, err := ask(ctx, a.c, dfsv1.MasterClient.Rebalance, &dfsv1.RebalanceRequest{Cancel: true})
+	return err
 }

@@ -11,6 +11,6 @@ type Contact struct {
 }
 
 // Contact returns the present state. It never waits, and is safe for concurrent use.
-func (c *Client) Contact() Contact {
-	return Contact{Silence: c.masters.Silence(), LostSessions: c.lostSessions.Load()}
+func (t Inodes) Contact() Contact {
+	return Contact{Silence: t.c.masters.Silence(), LostSessions: t.c.lostSessions.Load()}
 }

@@ -57,3 +57,8 @@ var (
 	ErrBehindLost     = dfserr.ErrBehindLost     // write-back was lost: unsynced work that had returned did not take effect
 	ErrWrongCluster   = dfserr.ErrWrongCluster   // the cluster does not match Config.ClusterID
 )
+
+// The errors of [Admin] that no file operation returns. They have no errno.
+var (
+	ErrRefused = errors.New("refused by the leader") // see RefusedError
+)

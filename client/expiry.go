@@ -69,30 +69,42 @@ func (c *Client) aboutExpiry(ctx context.Context, op, dir string, call func(*dfs
 	return explainedErr(op, dir, err)
 }
 
+// ExpiryOptions configures Admin.SetExpiry.
+type ExpiryOptions struct {
+	// TrashUser names the caller's trash, /user/TrashUser/.Trash, into which the files go while the
+	// trash is on.
+	TrashUser string
+	// DryRun changes nothing, and only reports to Due the files that would be due now.
+	DryRun bool
+	// Due, if not nil, gets each of those files in a dry run, until it returns false.
+	Due func(ExpiringFile) bool
+}
+
 // SetExpiry replaces the rule by which the leader deletes old files below dir. Files that are due
-// already go within seconds, so call PlanExpiry first. Only the directory's owner and root may set
+// already go within seconds, so make a dry run first. Only the directory's owner and root may set
 // a rule. It acts with this client's ids and limits, and pauses if the directory's owner changes,
 // or the client's login or key ends. A call that only drops some of the clauses leaves the rule's
 // user, login and pause as they are.
-//
-// user names the caller's trash, /user/USER/.Trash, into which the files go while the trash is on.
-func (c *Client) SetExpiry(ctx context.Context, dir, user string, clauses ...ExpiryClause) error {
+func (a Admin) SetExpiry(ctx context.Context, dir string, clauses []ExpiryClause, o ExpiryOptions) error {
+	if o.DryRun {
+		return a.c.planExpiry(ctx, dir, clauses, o.Due)
+	}
 	if len(clauses) == 0 {
 		return explainedErr("set expiry", dir, dfserr.Errorf(dfserr.ErrInvalid, "an expiry rule needs a clause"))
 	}
-	return c.changeExpiry(ctx, "set expiry", dir, &dfsv1.SetExpiryRequest{Clauses: clauseMessages(clauses), Home: []byte(user)})
+	return a.c.changeExpiry(ctx, "set expiry", dir, &dfsv1.SetExpiryRequest{Clauses: clauseMessages(clauses), Home: []byte(o.TrashUser)})
 }
 
 // RemoveExpiry removes the rule of dir, if it has one. The rule deletes nothing after the call has
 // returned.
-func (c *Client) RemoveExpiry(ctx context.Context, dir string) error {
-	return c.changeExpiry(ctx, "remove expiry", dir, &dfsv1.SetExpiryRequest{})
+func (a Admin) RemoveExpiry(ctx context.Context, dir string) error {
+	return a.c.changeExpiry(ctx, "remove expiry", dir, &dfsv1.SetExpiryRequest{})
 }
 
 // ResumeExpiry ends the pause that follows a jump of the leader's clock or the restore of a backup.
 // The rule keeps its user. Other pauses need SetExpiry with the same clauses.
-func (c *Client) ResumeExpiry(ctx context.Context, dir string) error {
-	return c.changeExpiry(ctx, "resume expiry", dir, &dfsv1.SetExpiryRequest{Resume: true})
+func (a Admin) ResumeExpiry(ctx context.Context, dir string) error {
+	return a.c.changeExpiry(ctx, "resume expiry", dir, &dfsv1.SetExpiryRequest{Resume: true})
 }
 
 func (c *Client) changeExpiry(ctx context.Context, op, dir string, req *dfsv1.SetExpiryRequest) error {
@@ -102,11 +114,11 @@ func (c *Client) changeExpiry(ctx context.Context, op, dir string, req *dfsv1.Se
 	})
 }
 
-// Expiry returns the rule of dir itself, which has no clauses if there is none. The caller must be
-// able to list dir.
-func (c *Client) Expiry(ctx context.Context, dir string) (rule ExpiryRule, _ error) {
-	err := c.aboutExpiry(ctx, "get expiry", dir, func(r *dfsv1.Ref) error {
-		reply, err := ask(ctx, c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: c.caller, Ref: r})
+// ExpiryRule returns the rule of dir itself, which has no clauses if there is none. The caller must
+// be able to list dir.
+func (a Admin) ExpiryRule(ctx context.Context, dir string) (rule ExpiryRule, _ error) {
+	err := a.c.aboutExpiry(ctx, "get expiry", dir, func(r *dfsv1.Ref) error {
+		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: a.c.caller, Ref: r})
 		if rules := expiryRulesOf(reply.GetRules()); len(rules) > 0 {
 			rule = rules[0]
 		}
@@ -117,10 +129,10 @@ func (c *Client) Expiry(ctx context.Context, dir string) (rule ExpiryRule, _ err
 
 // ExpiryRules returns the rules of the caller's directories, or all rules for root, in no
 // particular order.
-func (c *Client) ExpiryRules(ctx context.Context) (all []ExpiryRule, _ error) {
-	err := c.aboutExpiry(ctx, "list expiry", "/", func(*dfsv1.Ref) error {
+func (a Admin) ExpiryRules(ctx context.Context) (all []ExpiryRule, _ error) {
+	err := a.c.aboutExpiry(ctx, "list expiry", "/", func(*dfsv1.Ref) error {
 		for after := uint64(0); ; {
-			reply, err := ask(ctx, c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: c.caller, After: after})
+			reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: a.c.caller, After: after})
 			all = append(all, expiryRulesOf(reply.GetRules())...)
 			if after = reply.GetNext(); err != nil || after == 0 {
 				return err
@@ -130,15 +142,14 @@ func (c *Client) ExpiryRules(ctx context.Context) (all []ExpiryRule, _ error) {
 	return all, err
 }
 
-// PlanExpiry is a dry run of SetExpiry. It calls fn with each file that would be due now, until fn
-// returns false.
-func (c *Client) PlanExpiry(ctx context.Context, dir string, clauses []ExpiryClause, fn func(ExpiringFile) bool) error {
+// planExpiry is the dry run of Admin.SetExpiry.
+func (c *Client) planExpiry(ctx context.Context, dir string, clauses []ExpiryClause, fn func(ExpiringFile) bool) error {
 	return c.aboutExpiry(ctx, "plan expiry", dir, func(r *dfsv1.Ref) error {
 		for after := []byte(nil); ; {
 			req := &dfsv1.PlanExpiryRequest{Caller: c.caller, Ref: r, Clauses: clauseMessages(clauses), After: after}
 			reply, err := ask(ctx, c, dfsv1.MasterClient.PlanExpiry, req)
 			for _, f := range reply.GetFiles() {
-				if !fn(ExpiringFile{string(f.GetPath()), f.GetLength(), time.Unix(0, f.GetSinceNs()), f.GetSpared()}) {
+				if fn == nil || !fn(ExpiringFile{string(f.GetPath()), f.GetLength(), time.Unix(0, f.GetSinceNs()), f.GetSpared()}) {
 					return nil
 				}
 			}

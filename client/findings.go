@@ -26,8 +26,8 @@ type Finding struct {
 // Remains describes what is left of a chunk that has no good replica.
 type Remains struct {
 	Replicas []Remnant // best first; includes those that the leader is waiting for
-	// Revertible says that no better replica will return, so Revert can continue with the best of
-	// these.
+	// Revertible says that no better replica will return, so Admin.RevertFile can continue with the
+	// best of these.
 	Revertible bool
 }
 

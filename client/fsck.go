@@ -18,7 +18,7 @@ const OpenForWrite = "open"
 // GivenUp is the problem of the findings that FsckOptions.ListGivenUp adds.
 const GivenUp = "given-up"
 
-// FsckOptions configures FsckWith. The zero value checks the whole tree.
+// FsckOptions configures Admin.Fsck. The zero value checks the whole tree.
 type FsckOptions struct {
 	// Resume is a cursor that Progress has received during an earlier check of the same path. The
 	// check continues there, and its totals include those of the earlier check.
@@ -33,7 +33,7 @@ type FsckOptions struct {
 	// a Finding has a path through .snapshot.
 	IncludeSnapshots bool
 	// ListGivenUp adds a Finding with the problem GivenUp for the chunks of snapshots that
-	// Client.GiveUp has deleted. The totals leave those out.
+	// Admin.GiveUpChunk has deleted. The totals leave those out.
 	ListGivenUp bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.
@@ -42,21 +42,16 @@ type FsckOptions struct {
 
 // Fsck walks the tree at path, calls each for every problem, and returns the totals. An error from
 // each stops the walk. Fsck checks the tree page by page, and continues after a change of leader or
-// a broken connection, unless the leader runs an earlier release. Each page sees the tree as it is
-// then, so a file that is renamed meanwhile may be skipped or counted twice.
-func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error) (*FsckTotals, error) {
-	return c.FsckWith(ctx, path, FsckOptions{}, each)
-}
-
-// FsckWith is Fsck with options. It returns ErrInvalid for a cursor of another path, and
+// a broken connection. Each page sees the tree as it is then, so a file that is renamed meanwhile
+// may be skipped or counted twice. It returns ErrInvalid for a cursor of another path, and
 // ErrUnsupported if it has to continue with a leader of an earlier release.
-func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each func(Finding) error) (*FsckTotals, error) {
+func (a Admin) Fsck(ctx context.Context, path string, o FsckOptions, each func(Finding) error) (*FsckTotals, error) {
 	r, err := ref(ctx, path, true)
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
 	req := &dfsv1.FsckRequest{
-		Caller: c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen, IncludeSnapshots: o.IncludeSnapshots, ListGivenUp: o.ListGivenUp,
+		Caller: a.c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen, IncludeSnapshots: o.IncludeSnapshots, ListGivenUp: o.ListGivenUp,
 	}
 	if o.PageSize > 0 {
 		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))
@@ -65,7 +60,7 @@ func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each 
 		return nil, pathErr("fsck", path, dfserr.Errorf(dfserr.ErrInvalid, "the cursor is not one that fsck has returned"))
 	}
 	for {
-		end, err := c.fsckPage(ctx, req, each)
+		end, err := a.c.fsckPage(ctx, req, each)
 		if err != nil {
 			return nil, pathErr("fsck", path, err)
 		}

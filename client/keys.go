@@ -30,9 +30,11 @@ type Key struct {
 	// FirstUID and LastUID are the range of users of a proxy key, and 0 for other keys. A proxy key
 	// acts for the user that each request names, not for UID, its creator.
 	FirstUID, LastUID uint32
-	// Gateways are the addresses of the running gateways that accept the key. Only MakeKey sets it.
+	// Gateways are the addresses of the running gateways that accept the key. Only
+	// AccessKeys.Create sets it.
 	Gateways []string
-	// S3Endpoints are those of the same gateways, if the key can sign. Only MakeKey sets it.
+	// S3Endpoints are those of the same gateways, if the key can sign. Only AccessKeys.Create sets
+	// it.
 	S3Endpoints []string
 
 	users string // limits the groups that count, in the format of package auth
@@ -104,50 +106,64 @@ func noKeys(err error) error {
 	return err
 }
 
-// MakeKey creates a key for the client's user. The secret cannot be retrieved later.
-func (c *Client) MakeKey(ctx context.Context, o KeyOptions) (_ Key, secret string, _ error) {
-	return c.makeKey(ctx, &dfsv1.MakeKeyRequest{
-		Caller: c.caller, Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds(), FirstUid: o.FirstUID, LastUid: o.LastUID,
+// AccessKeys manages the keys and tokens with which the client's user authenticates at gateways, as
+// 'dfs key' does. Its methods are safe for concurrent use.
+type AccessKeys struct{ c *Client }
+
+// AccessKeys returns the API for the keys of the client's user.
+func (c *Client) AccessKeys() AccessKeys { return AccessKeys{c} }
+
+// Create creates a key for the client's user. The secret cannot be retrieved later.
+func (k AccessKeys) Create(ctx context.Context, o KeyOptions) (_ Key, secret string, _ error) {
+	return k.c.makeKey(ctx, &dfsv1.MakeKeyRequest{
+		Caller: k.c.caller, Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds(), FirstUid: o.FirstUID, LastUid: o.LastUID,
 	})
 }
 
-// MakeKeyToken creates a token for a key that the client's user has created on this machine. The
+// CreateToken creates a token for a key that the client's user has created on this machine. The
 // token expires after life, or with the key. If the user has no such key, the error is ErrNotExist.
-func (c *Client) MakeKeyToken(ctx context.Context, id string, life time.Duration) (_ Key, token string, _ error) {
-	k, secret, err := c.makeKey(ctx, &dfsv1.MakeKeyRequest{
-		Caller: c.caller, Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: dfs.KeyText(id), LifeMs: life.Milliseconds(),
+func (k AccessKeys) CreateToken(ctx context.Context, id string, life time.Duration) (_ Key, token string, _ error) {
+	key, secret, err := k.c.makeKey(ctx, &dfsv1.MakeKeyRequest{
+		Caller: k.c.caller, Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Of: dfs.KeyText(id), LifeMs: life.Milliseconds(),
 	})
-	return k, k.ID + secret, err
+	return key, key.ID + secret, err
 }
 
-// MakeCode returns a one-time code that signs a browser in as the client's user within a minute.
-func (c *Client) MakeCode(ctx context.Context) (code string, _ error) {
-	k, secret, err := c.makeKey(ctx, &dfsv1.MakeKeyRequest{Caller: c.caller, Kind: dfsv1.KeyKind_KEY_KIND_CODE, LifeMs: time.Minute.Milliseconds()})
-	return k.ID + secret, err
+// CreateSignInCode returns a one-time code that signs a browser in as the client's user within a
+// minute.
+func (k AccessKeys) CreateSignInCode(ctx context.Context) (code string, _ error) {
+	key, secret, err := k.c.makeKey(ctx, &dfsv1.MakeKeyRequest{Caller: k.c.caller, Kind: dfsv1.KeyKind_KEY_KIND_CODE, LifeMs: time.Minute.Milliseconds()})
+	return key.ID + secret, err
 }
 
-// Keys returns the valid keys and tokens of the client's user, oldest first. With all, an
-// administrator gets the keys and sign-ins of all users, but not the tokens of keys.
-func (c *Client) Keys(ctx context.Context, all bool) (keys []Key, _ error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: c.caller, All: all})
-	for _, k := range r.GetKeys() {
-		keys = append(keys, keyOf(k))
+// ListKeysOptions configures AccessKeys.List.
+type ListKeysOptions struct {
+	// AllUsers lists the keys and sign-ins of all users, but not the tokens of keys. Only an
+	// administrator may set it.
+	AllUsers bool
+}
+
+// List returns the valid keys and tokens of the client's user, oldest first.
+func (k AccessKeys) List(ctx context.Context, o ListKeysOptions) (keys []Key, _ error) {
+	r, err := ask(ctx, k.c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: k.c.caller, All: o.AllUsers})
+	for _, key := range r.GetKeys() {
+		keys = append(keys, keyOf(key))
 	}
 	return keys, noKeys(err)
 }
 
-// RemoveKey revokes a key with its tokens and child keys, or a single token, and returns it.
+// Revoke revokes a key with its tokens and child keys, or a single token, and returns it.
 // Gateways abort its requests within seconds. ErrNotExist means that the user has no such key,
 // possibly because an earlier attempt succeeded but its reply was lost.
-func (c *Client) RemoveKey(ctx context.Context, id string) (Key, error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Caller: c.caller, Id: dfs.KeyText(id)})
+func (k AccessKeys) Revoke(ctx context.Context, id string) (Key, error) {
+	r, err := ask(ctx, k.c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Caller: k.c.caller, Id: dfs.KeyText(id)})
 	return keyOf(r.GetKey()), noKeys(err)
 }
 
 // Gateways returns the addresses of the running gateways that serve the client's user, the least
 // restricted first.
-func (c *Client) Gateways(ctx context.Context) ([]string, error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: c.caller})
+func (k AccessKeys) Gateways(ctx context.Context) ([]string, error) {
+	r, err := ask(ctx, k.c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: k.c.caller})
 	return r.GetGateways(), noKeys(err)
 }
 

@@ -39,13 +39,13 @@ type MasterInfo struct {
 	Last bool
 }
 
-// ListMasters returns the masters of the cluster.
-func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListMasters, &dfsv1.ListMastersRequest{})
+// Masters returns the masters of the cluster.
+func (a Admin) Masters(ctx context.Context) (all []MasterInfo, err error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListMasters, &dfsv1.ListMastersRequest{})
 	return MastersFrom(r), err
 }
 
-// MastersFrom is ListMasters for a process that embeds the leader, and so has its reply already.
+// MastersFrom is Admin.Masters for a process that embeds the leader, and so has its reply already.
 func MastersFrom(r *dfsv1.ListMastersReply) (all []MasterInfo) {
 	for _, m := range r.GetMasters() {
 		all = append(all, MasterInfo{
@@ -62,33 +62,28 @@ func MastersFrom(r *dfsv1.ListMastersReply) (all []MasterInfo) {
 // ProbeMaster asks the master at an address whether it is the leader. It works without a quorum,
 // and does not retry: an error means that no master of this cluster answered there before ctx
 // ended.
-func (c *Client) ProbeMaster(ctx context.Context, addr string) (leads bool, err error) {
-	if err = c.masters.Probe(ctx, addr); errors.Is(err, dfserr.ErrNotLeader) {
+func (a Admin) ProbeMaster(ctx context.Context, addr string) (leads bool, err error) {
+	if err = a.c.masters.Probe(ctx, addr); errors.Is(err, dfserr.ErrNotLeader) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// RemoveMaster permanently removes a master, given by name, id or address. A non-empty refusal
-// explains why it stays, and what to do. Only administrators may call it.
-func (c *Client) RemoveMaster(ctx context.Context, name string) (refusal string, err error) {
-	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name})
+// RemoveMasterOptions configures Admin.RemoveMaster.
+type RemoveMasterOptions struct {
+	// Replace passes the vote of one of three masters to a fourth. The removal is refused until the
+	// fourth has joined and caught up.
+	Replace bool
 }
 
-// ReplaceMaster is RemoveMaster for one of three masters whose vote passes to a fourth. It is
-// refused until the fourth has joined and caught up.
-func (c *Client) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
-	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name, Replace: true})
+// RemoveMaster permanently removes a master, given by name, id or address. It returns ErrRefused if
+// there is no such master, or it has to stay.
+func (a Admin) RemoveMaster(ctx context.Context, name string, o RemoveMasterOptions) error {
+	return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.RemoveMaster, &dfsv1.RemoveMasterRequest{Master: name, Replace: o.Replace}))
 }
 
-func (c *Client) removeMaster(ctx context.Context, req *dfsv1.RemoveMasterRequest) (refusal string, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.RemoveMaster, req)
-	return r.GetRefusal(), err
-}
-
-// HandOver transfers leadership to the named master, or to any other if name is "". Names, refusals
-// and permissions are as in RemoveMaster.
-func (c *Client) HandOver(ctx context.Context, name string) (refusal string, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.HandOver, &dfsv1.HandOverRequest{Master: name})
-	return r.GetRefusal(), err
+// TransferLeadership makes another master the leader: the one with the given name, id or address,
+// or any if name is "". It returns ErrRefused if there is no such master, or it cannot lead.
+func (a Admin) TransferLeadership(ctx context.Context, name string) error {
+	return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.HandOver, &dfsv1.HandOverRequest{Master: name}))
 }

@@ -122,34 +122,21 @@ func usersOf(text string) (Users, error) {
 	return u, err
 }
 
-// MakeToken returns a join token for 'dfs login' or 'dfs join'. It admits up to joins new members
-// within life. They get the given name, which is "" for chunkservers. A client admitted by it may
-// act for all users but root; see MakeClientToken for other limits. If the cluster has no
-// certificates, the error is ErrUnsupported.
-func (c *Client) MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (token string, err error) {
-	return c.MakeTokenWith(ctx, TokenOptions{Role: role, Name: name, Life: life, Joins: joins})
-}
-
-// MakeClientToken returns a join token that admits one client, which may act for users. It fails as
-// MakeToken does.
-func (c *Client) MakeClientToken(ctx context.Context, name string, users Users, life time.Duration) (token string, err error) {
-	return c.MakeTokenWith(ctx, TokenOptions{Role: string(auth.Client), Name: name, Life: life, Joins: 1, Users: &users})
-}
-
-// TokenOptions describe a join token. The first four fields are the arguments of MakeToken.
+// TokenOptions describe a join token.
 type TokenOptions struct {
-	Role, Name string
-	Life       time.Duration
-	Joins      int
-	Users      *Users // the limits of a client; nil means all users but root
+	Role, Name string        // as in Member; Name is "" for chunkservers
+	Life       time.Duration // how long the token is valid, from a second to 30 days
+	Joins      int           // how many members it admits, at least 1
+	Users      *Users        // the limits of a client; nil means all users but root
 	// KeepKeys keeps the keys that were created under Name, as far as the new limits allow them.
 	// Otherwise a login with the token revokes them.
 	KeepKeys bool
 }
 
-// MakeTokenWith is MakeToken with all options. The error is also ErrUnsupported if the masters are
-// too old for one of them.
-func (c *Client) MakeTokenWith(ctx context.Context, o TokenOptions) (token string, err error) {
+// CreateJoinToken returns a token with which 'dfs login' or 'dfs join' admits new members. The
+// error is ErrUnsupported if the cluster has no certificates, or its masters are too old for one of
+// the options.
+func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token string, err error) {
 	req := &dfsv1.MakeTokenRequest{Role: o.Role, Name: o.Name, LifeMs: o.Life.Milliseconds(), Joins: uint32(max(o.Joins, 0)), KeepKeys: o.KeepKeys}
 	if o.Users != nil {
 		in, err := o.Users.internal()
@@ -158,16 +145,16 @@ func (c *Client) MakeTokenWith(ctx context.Context, o TokenOptions) (token strin
 		}
 		req.Users = cmp.Or(in.String(), "0-0") // be explicit, so that the leader does not apply its default
 	}
-	r, err := ask(ctx, c, dfsv1.MasterClient.MakeToken, req)
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.MakeToken, req)
 	if err == nil && o.KeepKeys && !r.GetKeepsKeys() {
 		return "", dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot keep keys across a login: upgrade them, and then run 'dfs admin masters lead'")
 	}
 	return r.GetToken(), err
 }
 
-// Tokens returns the join tokens that are still usable, in order of expiry.
-func (c *Client) Tokens(ctx context.Context) (tokens []Token, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListTokens, &dfsv1.ListTokensRequest{})
+// JoinTokens returns the join tokens that are still usable, in order of expiry.
+func (a Admin) JoinTokens(ctx context.Context) (tokens []Token, err error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListTokens, &dfsv1.ListTokensRequest{})
 	for _, x := range r.GetTokens() {
 		t, terr := tokenOf(x)
 		err = errors.Join(err, terr)
@@ -176,10 +163,10 @@ func (c *Client) Tokens(ctx context.Context) (tokens []Token, err error) {
 	return tokens, err
 }
 
-// RevokeToken revokes a join token and returns it. Members that have joined with it stay. An
+// RevokeJoinToken revokes a join token and returns it. Members that have joined with it stay. An
 // unknown id gives ErrNotExist.
-func (c *Client) RevokeToken(ctx context.Context, id string) (token Token, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.RevokeToken, &dfsv1.RevokeTokenRequest{Id: id})
+func (a Admin) RevokeJoinToken(ctx context.Context, id string) (token Token, err error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.RevokeToken, &dfsv1.RevokeTokenRequest{Id: id})
 	if err != nil {
 		return Token{}, err
 	}
@@ -198,8 +185,8 @@ func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
 func displayName(member string) string { return strings.Replace(member, "/", " ", 1) }
 
 // Members returns all members, by role and name.
-func (c *Client) Members(ctx context.Context) (members []Member, err error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListMembers, &dfsv1.ListMembersRequest{})
+func (a Admin) Members(ctx context.Context) (members []Member, err error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListMembers, &dfsv1.ListMembersRequest{})
 	for _, x := range r.GetMembers() {
 		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master reports less
 		err = errors.Join(err, uerr)
@@ -211,11 +198,11 @@ func (c *Client) Members(ctx context.Context) (members []Member, err error) {
 	return members, err
 }
 
-// Expel immediately revokes the certificates of a member and of its users, the tokens that it has
-// created, and the tokens for its name. It works even for a name that the leader does not know,
-// because a restored master has forgotten the members that joined after the backup. Expelling the
-// last administrator gives ErrInvalid.
-func (c *Client) Expel(ctx context.Context, role, name string) error {
-	_, err := ask(ctx, c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})
+// RevokeMember immediately revokes the certificates of a member and of its users, the tokens that
+// it has created, and the tokens for its name. It works even for a name that the leader does not
+// know, because a restored master has forgotten the members that joined after the backup. Revoking
+// the last administrator gives ErrInvalid. The command for it is 'dfs admin expel'.
+func (a Admin) RevokeMember(ctx context.Context, role, name string) error {
+	_, err := ask(ctx, a.c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})
 	return err
 }

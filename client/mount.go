@@ -102,7 +102,7 @@ func (t Inodes) AccessedAt(inode dfs.InodeID) time.Time { return t.c.masters.Acc
 // Forget drops a file's cached chunk locations, so that the next read asks the leader.
 func (t Inodes) Forget(inode dfs.InodeID) { t.c.files.Forget(inode) }
 
-// LiveNumbers returns Client.LiveInode if dir is in a snapshot, so that no two inodes below it have
+// LiveNumbers returns LiveInode if dir is in a snapshot, so that no two inodes below it have
 // the same live number. It returns nil for a live directory and for a .snapshot directory.
 func (t Inodes) LiveNumbers(dir dfs.InodeID) func(dfs.InodeID) dfs.InodeID {
 	if !InSnapshot(dir) || t.c.masters.Snapshots.IsList(dir) {

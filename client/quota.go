@@ -73,11 +73,11 @@ type QuotaChange struct {
 
 // SetQuota changes a directory's limits. Only an administrator may. A limit below the present use
 // is accepted, and stops further growth.
-func (c *Client) SetQuota(ctx context.Context, path string, change QuotaChange) error {
+func (a Admin) SetQuota(ctx context.Context, path string, change QuotaChange) error {
 	r, err := ref(ctx, path, false)
 	if err == nil {
 		limits := &dfsv1.QuotaLimits{Names: change.Names, Space: change.Space}
-		_, err = ask(ctx, c, dfsv1.MasterClient.SetQuota, &dfsv1.SetQuotaRequest{Caller: c.caller, Ref: r, Limits: limits})
+		_, err = ask(ctx, a.c, dfsv1.MasterClient.SetQuota, &dfsv1.SetQuotaRequest{Caller: a.c.caller, Ref: r, Limits: limits})
 	}
 	if errors.Is(err, dfserr.ErrUnsupported) {
 		err = dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")
@@ -86,9 +86,9 @@ func (c *Client) SetQuota(ctx context.Context, path string, change QuotaChange) 
 }
 
 // Quotas returns the quotas of all directories, in no particular order. Only an administrator may.
-func (c *Client) Quotas(ctx context.Context) (all []Quota, err error) {
+func (a Admin) Quotas(ctx context.Context) (all []Quota, err error) {
 	for after := uint64(0); ; {
-		reply, err := ask(ctx, c, dfsv1.MasterClient.ListQuotas, &dfsv1.ListQuotasRequest{After: after})
+		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListQuotas, &dfsv1.ListQuotasRequest{After: after})
 		if err != nil {
 			return nil, err
 		}
@@ -110,15 +110,16 @@ func (c *Client) QuotaAt(ctx context.Context, path string) (Quota, error) {
 	return quotaOf(reply.GetQuota()), pathErr("quota", path, err)
 }
 
-// QuotasAbove returns all quotas at and above a file or directory, the nearest first. A quota above
-// the directory to which the client is confined has that directory's path, and what is left as its
-// limits. It returns ErrUnsupported if there are some, but the leader's release cannot list them.
-func (c *Client) QuotasAbove(ctx context.Context, path string) ([]Quota, error) {
+// QuotasAbove returns all quotas at and above a file or directory, the nearest first. Any user may
+// ask. A quota above the directory to which the client is confined has that directory's path, and
+// what is left as its limits. It returns ErrUnsupported if there are some, but the leader's release
+// cannot list them.
+func (a Admin) QuotasAbove(ctx context.Context, path string) ([]Quota, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
 		return nil, pathErr("quota", path, err)
 	}
-	reply, err := ask(ctx, c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{Caller: c.caller, Ref: r, ListsQuotas: true})
+	reply, err := ask(ctx, a.c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{Caller: a.c.caller, Ref: r, ListsQuotas: true})
 	if reply.GetQuota() != nil && len(reply.GetQuotas()) == 0 {
 		err = dfserr.Errorf(dfserr.ErrUnsupported, "the leader cannot list the quotas above a directory: upgrade it")
 	}

@@ -90,8 +90,8 @@ type BackupReport struct {
 }
 
 // ClusterReport returns the state of the cluster.
-func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ClusterReport, &dfsv1.ClusterReportRequest{})
+func (a Admin) ClusterReport(ctx context.Context) (*ClusterReport, error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.ClusterReport, &dfsv1.ClusterReportRequest{})
 	if err != nil {
 		return nil, err
 	}

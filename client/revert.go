@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"dfs/internal/dfs"
@@ -8,7 +9,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reverted describes a chunk that could not recover by itself, and what Revert did about it.
+// Reverted describes a chunk that could not recover by itself, and what Admin.RevertFile did about
+// it.
 type Reverted struct {
 	Index   int64 // in the file
 	Chunk   dfs.ChunkID
@@ -16,43 +18,57 @@ type Reverted struct {
 	Refusal string  // why the chunk was not reverted, and what to do; empty if it was
 }
 
-// Revert accepts data loss in a file. Each chunk that waits for better replicas that will never
+// RevertOptions configures Admin.RevertFile.
+type RevertOptions struct {
+	DryRun bool // only return what would happen to each chunk
+}
+
+// RevertFile accepts data loss in a file. Each chunk that waits for better replicas that will never
 // return continues with its best surviving replica. Writes that only the lost replicas had are
-// gone, so the file may contain older bytes. Other chunks are not affected. Revert refuses a chunk
-// while a better replica exists, or while that replica's chunkserver is not yet dead. With plan, it
-// is a dry run. After a failure, calling it again continues where it stopped.
-func (c *Client) Revert(ctx context.Context, path string, plan bool) (all []Reverted, err error) {
+// gone, so the file may contain older bytes. Other chunks are not affected.
+//
+// The leader refuses a chunk while a better replica exists, or while that replica's chunkserver is
+// not yet dead. RevertFile still reverts the others. It then returns the outcome of every chunk,
+// and ErrRefused with the reason for the first that was refused. After a failure, calling it again
+// continues where it stopped.
+func (a Admin) RevertFile(ctx context.Context, path string, o RevertOptions) (all []Reverted, err error) {
 	r, err := ref(ctx, path, false)
+	var refused error
 	for first, more := int64(0), true; more && err == nil; more = first > 0 {
 		var reply *dfsv1.RevertReply
-		reply, err = ask(ctx, c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: c.caller, Ref: r, Plan: plan, First: first})
+		reply, err = ask(ctx, a.c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: a.c.caller, Ref: r, Plan: o.DryRun, First: first})
 		for _, k := range reply.GetChunks() {
 			all = append(all, Reverted{Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Taken: remnantOf(k.GetTaken()), Refusal: k.GetRefusal()})
+			refused = cmp.Or(refused, orRefusal(k, nil))
 		}
 		first = reply.GetNext()
 	}
-	return all, pathErr("revert", path, err)
+	return all, cmp.Or(pathErr("revert", path, err), explainedErr("revert", path, refused))
 }
 
-// GiveUp accepts the loss of a chunk that only snapshots need, and of which no replica can be read.
-// The cluster stops waiting for it, and deletes any replica that returns. Reading that part of the
-// snapshots fails with ErrSnapshotLost, and the rest of them stays readable. awaited are the dead
-// chunkservers that may still have a replica. If the leader does not give the chunk up, refusal
-// says why and what to do. With plan, it is a dry run. The error is ErrNotExist for an unknown
-// chunk; repeating the call is harmless.
-func (c *Client) GiveUp(ctx context.Context, chunk ChunkID, plan bool) (awaited []Remnant, refusal string, err error) {
+// GiveUpOptions configures Admin.GiveUpChunk.
+type GiveUpOptions struct {
+	DryRun bool // only check that the chunk can be given up, and return the awaited chunkservers
+}
+
+// GiveUpChunk accepts the loss of a chunk that only snapshots need, and of which no replica can be
+// read. The cluster stops waiting for it, and deletes any replica that returns. Reading that part
+// of the snapshots fails with ErrSnapshotLost, and the rest of them stays readable. awaited are the
+// dead chunkservers that may still have a replica. The error is ErrRefused if the chunk may yet
+// recover or a file has it, and ErrNotExist for an unknown chunk. Repeating the call is harmless.
+func (a Admin) GiveUpChunk(ctx context.Context, chunk ChunkID, o GiveUpOptions) (awaited []Remnant, err error) {
 	if chunk == 0 {
-		return nil, "", dfserr.Errorf(dfserr.ErrInvalid, "no chunk has the id 0")
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "no chunk has the id 0")
 	}
-	if err := c.requireLevelOf(ctx, dfs.LevelGiveUp, "orders to give up a chunk"); err != nil {
-		return nil, "", err
+	if err := a.c.requireLevelOf(ctx, dfs.LevelGiveUp, "orders to give up a chunk"); err != nil {
+		return nil, err
 	}
-	reply, err := ask(ctx, c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: c.caller, GiveUp: uint64(chunk), Plan: plan})
+	reply, err := ask(ctx, a.c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: a.c.caller, GiveUp: uint64(chunk), Plan: o.DryRun})
 	for _, k := range reply.GetChunks() {
-		refusal = k.GetRefusal()
+		err = orRefusal(k, err)
 		for _, r := range k.GetAwaited() {
 			awaited = append(awaited, remnantOf(r))
 		}
 	}
-	return awaited, refusal, err
+	return awaited, err
 }

@@ -25,9 +25,9 @@ type Setting struct {
 	Configured, ConfiguredIn string
 }
 
-// Settings returns the cluster's settings. Only administrators may call it.
-func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
-	r, err := ask(ctx, c, dfsv1.MasterClient.ListSettings, &dfsv1.ListSettingsRequest{})
+// Settings returns the cluster's settings.
+func (a Admin) Settings(ctx context.Context) ([]Setting, error) {
+	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListSettings, &dfsv1.ListSettingsRequest{})
 	var all []Setting
 	for _, s := range r.GetSettings() {
 		one := Setting{
@@ -43,13 +43,12 @@ func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 }
 
 // SetSettings changes the cluster's settings by name, with immediate effect. An empty value
-// restores the default. If a value is invalid, nothing changes, and refusal explains what is
-// expected. Only administrators may call it.
-func (c *Client) SetSettings(ctx context.Context, values map[string]string) (refusal string, err error) {
+// restores the default. If a value is invalid, nothing changes, and the error is ErrRefused, whose
+// reason says what is expected.
+func (a Admin) SetSettings(ctx context.Context, values map[string]string) error {
 	req := &dfsv1.SetSettingsRequest{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		req.Values = append(req.Values, &dfsv1.SetSettingsRequest_Value{Name: name, Value: values[name]})
 	}
-	r, err := ask(ctx, c, dfsv1.MasterClient.SetSettings, req)
-	return r.GetRefusal(), err
+	return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.SetSettings, req))
 }

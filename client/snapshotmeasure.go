@@ -35,11 +35,11 @@ type SnapshotUsage struct {
 // That reads the log of one replica of each retained chunk. The figures are not of one moment if
 // files or snapshots change meanwhile. Only dir's owner and administrators may call it. The error
 // is ErrUnsupported if the leader is too old.
-func (c *Client) MeasureSnapshots(ctx context.Context, dir string) (SnapshotUsage, error) {
+func (a Admin) MeasureSnapshots(ctx context.Context, dir string) (SnapshotUsage, error) {
 	usage := SnapshotUsage{Frees: map[Index]MeasuredBytes{}}
-	err := c.aboutSnapshots(ctx, "measure snapshots", dir, func(r *dfsv1.Ref) error {
+	err := a.c.aboutSnapshots(ctx, "measure snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := []byte(nil); ; {
-			reply, err := ask(ctx, c, dfsv1.MasterClient.MeasureSnapshots, &dfsv1.MeasureSnapshotsRequest{Caller: c.caller, Ref: r, After: after})
+			reply, err := ask(ctx, a.c, dfsv1.MasterClient.MeasureSnapshots, &dfsv1.MeasureSnapshotsRequest{Caller: a.c.caller, Ref: r, After: after})
 			if errors.Is(err, dfserr.ErrUnsupported) {
 				return dfserr.Errorf(dfserr.ErrUnsupported, "the leader cannot measure snapshots: upgrade the masters")
 			} else if err != nil {

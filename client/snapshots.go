@@ -24,7 +24,7 @@ func InSnapshot(inode InodeID) bool { return masters.InSnapshot(inode) }
 
 // LiveInode returns the number that an inode of a snapshot has, or had, in the live tree. It
 // returns any other number unchanged.
-func (c *Client) LiveInode(inode InodeID) InodeID { return c.masters.Snapshots.Live(inode) }
+func (t Inodes) LiveInode(inode InodeID) InodeID { return t.c.masters.Snapshots.Live(inode) }
 
 // Snapshot describes one entry of a directory's .snapshot.
 type Snapshot struct {
@@ -138,8 +138,8 @@ func (c *Client) explainUnsupported(ctx context.Context, err error) error {
 // could have left. It contains every change that had returned on this client, and everything that
 // other clients had synced or closed.
 //
-// An administrator may take snapshots anywhere, and a directory's owner after AllowSnapshots. The
-// error is ErrExist if the name is taken.
+// An administrator may take snapshots anywhere, and a directory's owner after Admin.AllowSnapshots.
+// The error is ErrExist if the name is taken.
 func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
 	var reply *dfsv1.CreateSnapshotReply
 	err := c.aboutSnapshots(ctx, "create snapshot", dir, func(r *dfsv1.Ref) error {
@@ -157,24 +157,28 @@ func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot
 
 // DeleteSnapshot deletes a snapshot that was taken of dir. No later call on any client finds it.
 // Its space returns in the background, and its open files fail with ErrStaleInode within a few
-// seconds.
+// seconds. Admin.DeleteSnapshot has a dry run.
 func (c *Client) DeleteSnapshot(ctx context.Context, dir, name string) error {
-	defer c.masters.Snapshots.Doubt()
-	_, err := c.deleteSnapshot(ctx, dir, name, false)
+	_, err := c.Admin().DeleteSnapshot(ctx, dir, name, DeleteSnapshotOptions{})
 	return err
 }
 
-// PlanDeleteSnapshot is a dry run of DeleteSnapshot. It estimates, like Retained, the bytes that
-// the deletion would free. MeasureSnapshots has the real figure.
-func (c *Client) PlanDeleteSnapshot(ctx context.Context, dir, name string) (freed int64, err error) {
-	return c.deleteSnapshot(ctx, dir, name, true)
+// DeleteSnapshotOptions configures Admin.DeleteSnapshot.
+type DeleteSnapshotOptions struct {
+	DryRun bool // only check that the snapshot can be deleted, and estimate what that would free
 }
 
-func (c *Client) deleteSnapshot(ctx context.Context, dir, name string, plan bool) (freed int64, err error) {
+// DeleteSnapshot is Client.DeleteSnapshot with options. A dry run estimates, like
+// Snapshot.Retained, the bytes that the deletion would free; MeasureSnapshots has the real figure.
+// Otherwise freed is 0.
+func (a Admin) DeleteSnapshot(ctx context.Context, dir, name string, o DeleteSnapshotOptions) (freed int64, err error) {
+	if !o.DryRun {
+		defer a.c.masters.Snapshots.Doubt()
+	}
 	var reply *dfsv1.DeleteSnapshotReply
-	err = c.aboutSnapshots(ctx, "delete snapshot", dir, func(r *dfsv1.Ref) error {
-		return c.pending.ByPath(ctx, c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
-			reply, err = m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, Name: []byte(name), Plan: plan})
+	err = a.c.aboutSnapshots(ctx, "delete snapshot", dir, func(r *dfsv1.Ref) error {
+		return a.c.pending.ByPath(ctx, a.c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+			reply, err = m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, Name: []byte(name), Plan: o.DryRun})
 			return err
 		})
 	})
@@ -213,19 +217,20 @@ func (c *Client) Snapshots(ctx context.Context, dir string) (all []Snapshot, abo
 	return all, about, nil
 }
 
-// RestoredSince reports whether the cluster's metadata has been restored from a backup since a
-// snapshot was taken, as of the client's latest call. It needs only the snapshot's ID and Time.
-func (c *Client) RestoredSince(s Snapshot) bool {
-	return dfs.RestoredBetween(s.ID, s.Time, Index(c.masters.Seen()))
+// MetadataRestoredSince reports whether the cluster's metadata has been restored from a backup
+// since a snapshot was taken, as of the client's latest call. It needs only the snapshot's ID and
+// Time.
+func (a Admin) MetadataRestoredSince(s Snapshot) bool {
+	return dfs.RestoredBetween(s.ID, s.Time, Index(a.c.masters.Seen()))
 }
 
 // SnapshotDirs returns the directories that have snapshots or schedules, or whose owners may take
 // snapshots, in no particular order. A user who is not an administrator gets only their own.
-func (c *Client) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error) {
+func (a Admin) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error) {
 	for after := uint64(0); ; {
-		reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshotDirs, &dfsv1.ListSnapshotDirsRequest{Caller: c.caller, After: after})
+		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListSnapshotDirs, &dfsv1.ListSnapshotDirsRequest{Caller: a.c.caller, After: after})
 		if err != nil {
-			return nil, c.explainUnsupported(ctx, err)
+			return nil, a.c.explainUnsupported(ctx, err)
 		}
 		for _, m := range reply.GetDirs() {
 			all = append(all, snapshotDirOf(m))
@@ -238,9 +243,9 @@ func (c *Client) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error
 
 // AllowSnapshots lets a directory's owner take snapshots of it, or withdraws that permission. Only
 // an administrator may call it.
-func (c *Client) AllowSnapshots(ctx context.Context, dir string, allow bool) error {
-	return c.aboutSnapshots(ctx, "allow snapshots", dir, func(r *dfsv1.Ref) error {
-		_, err := ask(ctx, c, dfsv1.MasterClient.AllowSnapshots, &dfsv1.AllowSnapshotsRequest{Caller: c.caller, Ref: r, Allow: allow})
+func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error {
+	return a.c.aboutSnapshots(ctx, "allow snapshots", dir, func(r *dfsv1.Ref) error {
+		_, err := ask(ctx, a.c, dfsv1.MasterClient.AllowSnapshots, &dfsv1.AllowSnapshotsRequest{Caller: a.c.caller, Ref: r, Allow: allow})
 		return err
 	})
 }
@@ -248,13 +253,13 @@ func (c *Client) AllowSnapshots(ctx context.Context, dir string, allow bool) err
 // ScheduleSnapshots makes the leader take a snapshot of dir at an interval of whole seconds, and
 // keep the latest keep of them. It replaces the rule with the same interval. If keep is 0, it
 // removes that rule and leaves its snapshots. Only an administrator may call it.
-func (c *Client) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
-	return c.aboutSnapshots(ctx, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
+func (a Admin) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
+	return a.c.aboutSnapshots(ctx, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
 		if keep < 0 || int(uint32(keep)) != keep {
 			return dfserr.Errorf(dfserr.ErrInvalid, "cannot keep %d snapshots", keep)
 		}
-		req := &dfsv1.ScheduleSnapshotsRequest{Caller: c.caller, Ref: r, EveryNs: int64(every), Keep: uint32(keep)}
-		_, err := ask(ctx, c, dfsv1.MasterClient.ScheduleSnapshots, req)
+		req := &dfsv1.ScheduleSnapshotsRequest{Caller: a.c.caller, Ref: r, EveryNs: int64(every), Keep: uint32(keep)}
+		_, err := ask(ctx, a.c, dfsv1.MasterClient.ScheduleSnapshots, req)
 		return err
 	})
 }

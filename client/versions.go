@@ -48,7 +48,7 @@ type FileVersion struct {
 // directories need not exist any more. A final symbolic link is not followed. If at is not zero,
 // Versions skips the snapshots that were taken after it. It also skips those in which the caller
 // may not reach the path, and reports that only if it finds no version. It cannot search those that
-// HidingEntries reports. An error ends the sequence.
+// Admin.ShadowingEntries reports. An error ends the sequence.
 func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.Seq2[FileVersion, error] {
 	return func(yield func(FileVersion, error) bool) {
 		candidates, _, err := c.candidates(ctx, name)
@@ -83,17 +83,18 @@ func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.S
 	}
 }
 
-// HidingEntries returns the paths of the real entries called .snapshot that keep Versions and
-// Undelete from searching a snapshot for a path. Renaming such an entry uncovers the snapshots.
-func (c *Client) HidingEntries(ctx context.Context, name string) ([]string, error) {
-	_, hiding, err := c.candidates(ctx, name)
+// ShadowingEntries returns the paths of the real entries called .snapshot that keep Client.Versions
+// and Client.Undelete from searching a snapshot for a path. Renaming such an entry uncovers the
+// snapshots. Any user may ask.
+func (a Admin) ShadowingEntries(ctx context.Context, name string) ([]string, error) {
+	_, hiding, err := a.c.candidates(ctx, name)
 	return hiding, pathErr("versions", name, stripPath(err))
 }
 
 // candidates returns the places in which snapshots may have a path, newest first, and without Info.
 // It asks every directory above the path, because the nearer ones may be newer than a snapshot. One
 // snapshot can therefore appear several times, the nearest directory first. hiding is the result of
-// HidingEntries.
+// Admin.ShadowingEntries.
 func (c *Client) candidates(ctx context.Context, name string) (all []FileVersion, hiding []string, err error) {
 	if err := checkPath(name); err != nil {
 		return nil, nil, err
