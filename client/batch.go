@@ -186,7 +186,7 @@ func (b *Batch) Publish(f *File, path string) {
 			return nil, pathErr("publish", path, err)
 		}
 		if err = f.Sync(ctx); err == nil {
-			err = f.Record(ctx, func() time.Time { return time.Time{} })
+			err = f.LowLevel().Record(ctx, func() time.Time { return time.Time{} })
 		}
 		return &dfsv1.BatchChange{Replace: true, Change: &dfsv1.BatchChange_Link{Link: &dfsv1.LinkRequest{Target: f.ref(), Parent: parent, Name: name}}}, err
 	})
@@ -277,7 +277,7 @@ func (c *Client) PutFile(ctx context.Context, name string, r io.Reader, perm fs.
 		b.PutFile(name, head.Bytes(), perm)
 		return pathErr("put", name, stripPath(c.Commit(ctx, &b)))
 	}
-	f, err := c.CreateUnnamed(ctx, dir, perm)
+	f, err := c.CreateUnnamedFile(ctx, dir, perm, CreateOptions{})
 	if err != nil {
 		return pathErr("put", name, stripPath(err))
 	}

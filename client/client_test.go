@@ -381,13 +381,13 @@ func TestSparseFile(t *testing.T) {
 			t.Errorf("beyond the end: %v", err)
 		}
 		check(t, f.Close())
-		infos := must[[]client.ChunkInfo](t)(c.Chunks(t.Context(), "/sparse"))
+		infos := must[[]client.ChunkInfo](t)(c.Admin().Chunks(t.Context(), "/sparse"))
 		if len(infos) != 2 || infos[1].Index != 10 || infos[1].Length != 3 || len(infos[1].Replicas) != 3 || infos[1].Replicas[2].State != client.ReplicaValid {
 			t.Errorf("chunks: %+v", infos)
 		}
 		b.Net.Kill(b.Servers[0].Host)
 		states := map[string]int{}
-		for _, r := range must[[]client.ChunkInfo](t)(c.Chunks(t.Context(), "/sparse"))[1].Replicas {
+		for _, r := range must[[]client.ChunkInfo](t)(c.Admin().Chunks(t.Context(), "/sparse"))[1].Replicas {
 			states[r.State]++
 		}
 		if states[client.ReplicaUnreachable] != 1 || states[client.ReplicaValid] != 2 {
@@ -947,7 +947,7 @@ func TestSync(t *testing.T) {
 // A Sync covers earlier writes even during and after the close of another descriptor, which
 // finalizes the file's tail and makes the Writers unusable.
 func TestSyncWhileFinalizing(t *testing.T) {
-	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
+	for name, sync := range syncCalls {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 				b.Before = func(method string, _ any) error {
@@ -970,7 +970,7 @@ func TestSyncWhileFinalizing(t *testing.T) {
 				f := create(t, c, "/f")
 				must[int](t)(f.Write(make([]byte, 5000)))
 				done := make(chan error)
-				go func() { done <- f.Record(t.Context(), time.Now) }()
+				go func() { done <- f.LowLevel().Record(t.Context(), time.Now) }()
 				time.Sleep(time.Second / 2)
 				if n := synced(f); n != 1 {
 					t.Errorf("%d chunks were synced while the tail was being settled", n)
@@ -980,7 +980,7 @@ func TestSyncWhileFinalizing(t *testing.T) {
 
 				f = create(t, c, "/g")
 				must[int](t)(f.Write(make([]byte, 5000)))
-				check(t, f.Record(t.Context(), time.Now))
+				check(t, f.LowLevel().Record(t.Context(), time.Now))
 				if n := synced(f); n != 1 {
 					t.Errorf("%d chunks were synced after that", n)
 				}
@@ -1003,12 +1003,12 @@ func TestRecordWaitsForRecord(t *testing.T) {
 			return nil
 		}
 		done := make(chan error)
-		go func() { done <- f.Record(t.Context(), time.Now) }()
+		go func() { done <- f.LowLevel().Record(t.Context(), time.Now) }()
 		time.Sleep(time.Second / 2)
-		if !f.Unrecorded() {
+		if !f.LowLevel().Unrecorded() {
 			t.Error("the master is taken to know already")
 		}
-		check(t, f.Record(t.Context(), time.Now))
+		check(t, f.LowLevel().Record(t.Context(), time.Now))
 		want := time.Unix(1000, 0)
 		check(t, c.Chtimes(t.Context(), "/f", time.Time{}, want))
 		check(t, <-done)
@@ -1041,14 +1041,14 @@ func TestSyncPrediction(t *testing.T) {
 		write := func() { must[int64](t)(f.Append(t.Context(), p)) }
 		for range 2 {
 			write()
-			check(t, f.SyncOwn(t.Context()))
+			check(t, f.LowLevel().SyncOwnWrites(t.Context()))
 		}
 		step("no habit yet", 2, 0)
 		write()
-		if n := len(f.Unsynced()); n != 0 {
+		if n := f.UnsyncedChunks(); n != 0 {
 			t.Errorf("%d chunks are unsynced", n)
 		}
-		check(t, f.SyncOwn(t.Context()))
+		check(t, f.LowLevel().SyncOwnWrites(t.Context()))
 		step("the write was enough", 0, 1)
 		must[int](t)(f.WriteAt(p, 0))
 		check(t, f.Sync(t.Context()))
@@ -1079,17 +1079,17 @@ func TestSyncPrediction(t *testing.T) {
 		asked("the write was not synced", true)
 		step("after that", 1, 1)
 		write()
-		if n := len(f.Unsynced()); n != 1 {
+		if n := f.UnsyncedChunks(); n != 1 {
 			t.Errorf("%d chunks are unsynced", n)
 		}
-		check(t, f.SyncOwn(t.Context()))
+		check(t, f.LowLevel().SyncOwnWrites(t.Context()))
 		step("acknowledged without it", 1, 1)
 		write()
 		write()
 		step("only the first was expected to be followed by one", 0, 1)
-		check(t, f.SyncOwn(t.Context()))
+		check(t, f.LowLevel().SyncOwnWrites(t.Context()))
 		write()
-		check(t, f.SyncOwn(t.Context()))
+		check(t, f.LowLevel().SyncOwnWrites(t.Context()))
 		step("no habit any more", 2, 0)
 	})
 }

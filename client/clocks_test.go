@@ -74,7 +74,7 @@ func TestClockSkew(t *testing.T) {
 		old, _, err := clients[0].Inodes().OpenFile(ctx, client.Caller{}, shared.Inode, true, true)
 		check(t, err)
 		must[int](t)(old.WriteAt(make([]byte, 2*dfs.InlineMax), 0))
-		check(t, old.Record(ctx, func() time.Time { return time.Now().Add(2 * time.Second) }))
+		check(t, old.LowLevel().Record(ctx, func() time.Time { return time.Now().Add(2 * time.Second) }))
 		check(t, old.Close())
 		before, err := mounts[1].GetAttr(ctx, shared.Inode)
 		check(t, err)

@@ -128,11 +128,11 @@ func (c *Client) reportAccesses() {
 func (c *Client) awaitAll(ctx context.Context) error {
 	log := c.cfg.Logger
 	notice := time.AfterFunc(closeNotice, func() {
-		log.Warn("waiting for pending write-back before closing", "pending", c.Pending().String())
+		log.Warn("waiting for pending write-back before closing", "pending", c.Inodes().Pending().String())
 	})
 	defer notice.Stop()
 	if err := c.pending.Await(ctx, masters.Flushed); err != nil {
-		p := c.Pending()
+		p := c.Inodes().Pending()
 		for _, inode := range c.pending.Written() {
 			log.Error("written data is lost: the client closed before the chunkservers acknowledged it", "inode", inode)
 		}

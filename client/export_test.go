@@ -12,3 +12,6 @@ func (c *Client) AheadMemory(n int64) int64 { return c.aheadMemory.used.Add(n) }
 
 // AheadBudget is the size of that budget.
 const AheadBudget = aheadBudget
+
+// UnsyncedChunks returns how many chunks this client has written and not synced since.
+func (f *File) UnsyncedChunks() int { return len(f.open.Unsynced()) }

@@ -17,7 +17,7 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 	if err := checkSpan(off, end-off); err != nil {
 		return pathErr("seek", f.name, err)
 	}
-	if err := f.Land(ctx); err != nil {
+	if err := f.LowLevel().Flush(ctx); err != nil {
 		return err
 	}
 	var own error // from each
@@ -59,7 +59,7 @@ func (f *File) Digest(ctx context.Context) ([32]byte, error) {
 	if err := f.useFor("digest", false); err != nil {
 		return [32]byte{}, err
 	}
-	if err := f.Land(ctx); err != nil {
+	if err := f.LowLevel().Flush(ctx); err != nil {
 		return [32]byte{}, err
 	}
 	sum, err := f.open.Digest(ctx)

@@ -112,7 +112,7 @@ func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, e
 			return 0, pathErr("write", f.name, err)
 		}
 	}
-	if err := f.Land(ctx); err != nil {
+	if err := f.LowLevel().Flush(ctx); err != nil {
 		return 0, err
 	}
 	token, err := f.setLock(ctx, s.message(), wait)
@@ -145,7 +145,7 @@ func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil || InSnapshot(f.Inode()) {
 		return err
 	}
-	writeErr := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
+	writeErr := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.LowLevel().Flush(ctx))
 	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // even after an error: the next holder waits for writes in flight
 	return cmp.Or(writeErr, err)
 }

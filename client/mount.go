@@ -108,5 +108,5 @@ func (t Inodes) LiveNumbers(dir dfs.InodeID) func(dfs.InodeID) dfs.InodeID {
 	if !InSnapshot(dir) || t.c.masters.Snapshots.IsList(dir) {
 		return nil
 	}
-	return t.c.LiveInode
+	return t.LiveInode
 }

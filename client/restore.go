@@ -83,7 +83,7 @@ func (c *Client) Undelete(ctx context.Context, name string, at time.Time, o Rest
 		return v, totals, err
 	}
 	why := "no snapshot has it"
-	if hiding, err := c.HidingEntries(ctx, name); err != nil {
+	if hiding, err := c.Admin().ShadowingEntries(ctx, name); err != nil {
 		return FileVersion{}, RestoreTotals{}, err
 	} else if len(hiding) > 0 {
 		why = "the real entry " + hiding[0] + " hides snapshots that may have it; rename that entry to reach them"
@@ -183,7 +183,7 @@ func (r *restore) awaitFreed(ctx context.Context, from *Attr) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, freeingTime)
 	defer cancel()
-	live, pause := inodeRef(r.c.LiveInode(from.Inode)), rpc.Backoff{First: 50 * time.Millisecond, Last: 200 * time.Millisecond}
+	live, pause := inodeRef(r.c.Inodes().LiveInode(from.Inode)), rpc.Backoff{First: 50 * time.Millisecond, Last: 200 * time.Millisecond}
 	for from.Chunks > 0 || from.Mode.IsDir() {
 		if a, err := r.c.getAttr(ctx, live); err != nil || a.GetNlink() > 0 || pause.Wait(ctx) != nil {
 			return

@@ -30,7 +30,7 @@ import (
 // earlier restore has made. A write to a file that is still open changes no attribute, so unchanged
 // compares the digests too.
 func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
-	untouched := r.c.LiveInode(from.Inode) == live.Inode && from.Version == live.Version
+	untouched := r.c.Inodes().LiveInode(from.Inode) == live.Inode && from.Version == live.Version
 	alike := sameAttributes(from, live) && from.Nlink == live.Nlink && from.Flags == live.Flags &&
 		from.Target == live.Target && from.Rdev == live.Rdev && from.Replication == live.Replication
 	if !untouched && !alike || from.Size != live.Size {
@@ -75,7 +75,7 @@ func (r *restore) changedAttributes(ctx context.Context, from, live *Attr) (*Att
 		return nil, err
 	}
 	now := attrOf(metacache.AttrOf(a))
-	if sameAttributes(from, &now) || r.c.LiveInode(from.Inode) == now.Inode && from.Version == now.Version {
+	if sameAttributes(from, &now) || r.c.Inodes().LiveInode(from.Inode) == now.Inode && from.Version == now.Version {
 		return live, nil
 	}
 	return r.attributes(ctx, from, live)
@@ -167,7 +167,7 @@ func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) er
 	if err := dst.Sync(ctx); err != nil {
 		return err
 	}
-	if err := dst.Record(ctx, func() time.Time { return time.Time{} }); err != nil {
+	if err := dst.LowLevel().Record(ctx, func() time.Time { return time.Time{} }); err != nil {
 		return err
 	}
 	if now, err := dst.Info(ctx); err != nil || now.Size() == a.GetLength() {

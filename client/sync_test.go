@@ -13,10 +13,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// syncCalls are the two ways to sync a file.
+var syncCalls = map[string]func(*client.File, context.Context) error{
+	"all": (*client.File).Sync,
+	"own": func(f *client.File, ctx context.Context) error { return f.LowLevel().SyncOwnWrites(ctx) },
+}
+
 // A Sync returns only when everything acknowledged before it is synced, even while another Sync is
 // in progress through any File.
 func TestSyncDuringSync(t *testing.T) {
-	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
+	for name, sync := range syncCalls {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 				const takes = time.Second
@@ -57,7 +63,7 @@ func TestSyncAfterAClose(t *testing.T) {
 		f, other := create(t, c, "/f"), must[*client.File](t)(c.OpenFile(t.Context(), "/f", os.O_RDWR, 0))
 		must[int](t)(f.Write(make([]byte, 5000)))
 		check(t, f.Close())
-		check(t, other.SyncOwn(t.Context()))
+		check(t, other.LowLevel().SyncOwnWrites(t.Context()))
 		n := int64(0)
 		for _, s := range b.Servers {
 			n += s.Syncs.Load()

@@ -148,7 +148,7 @@ func (d *differential) run(next source, nameLimit int64) (made []call, differenc
 	local, mounted := newSide(d.t, name, d.local, d.local), newSide(d.t, name, d.mounts[0], d.mounts[1])
 	defer local.remove(d.t)
 	defer mounted.closeAll()
-	must(d.t, d.admin.SetQuota(d.t.Context(), "/"+name, client.QuotaChange{Names: &nameLimit}))
+	must(d.t, d.admin.Admin().SetQuota(d.t.Context(), "/"+name, client.QuotaChange{Names: &nameLimit}))
 	for c := next(local); c != nil; c = next(local) {
 		made = append(made, *c)
 		difference = d.step(local, mounted, c)

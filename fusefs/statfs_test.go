@@ -48,7 +48,7 @@ func TestStatfsShowsQuota(t *testing.T) {
 	defer c.Close()
 	must(t, os.Mkdir(dir+"/sub", 0o700))
 	must(t, os.WriteFile(dir+"/sub/f", make([]byte, 4096), 0o600))
-	must(t, c.SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Names: new(int64(10)), Space: new(int64(3 * 100 * 4096))}))
+	must(t, c.Admin().SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Names: new(int64(10)), Space: new(int64(3 * 100 * 4096))}))
 	var fs unix.Statfs_t
 	for _, path := range []string{dir, dir + "/sub", dir + "/sub/f"} {
 		if must(t, unix.Statfs(path, &fs)); fs.Blocks != 100 || fs.Bavail != 99 || fs.Files != 10 || fs.Ffree != 7 {
@@ -58,7 +58,7 @@ func TestStatfsShowsQuota(t *testing.T) {
 	if must(t, unix.Statfs(mount, &fs)); fs.Blocks <= 100 || fs.Files <= 10 {
 		t.Errorf("the root has %+v", fs)
 	}
-	must(t, c.SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Space: new(int64(1 << 62))}))
+	must(t, c.Admin().SetQuota(t.Context(), "/"+filepath.Base(dir), client.QuotaChange{Space: new(int64(1 << 62))}))
 	if must(t, unix.Statfs(dir, &fs)); fs.Bavail >= 1<<40 || fs.Blocks != fs.Bavail+1 {
 		t.Errorf("a quota that is larger than the cluster gives %+v", fs)
 	}

@@ -52,7 +52,7 @@ func testLimits(r *rig) {
 		key := r.key(machine, c.key)
 		ways := map[string]with{"key": password(key), "sign-in by the key": header("Authorization", "Bearer "+r.signIn(keyForm(key)).Value)}
 		if c.key == (client.KeyOptions{}) {
-			code, err := machine.MakeCode(ctx)
+			code, err := machine.AccessKeys().CreateSignInCode(ctx)
 			r.must(err)
 			ways["sign-in by a link"] = header("Authorization", "Bearer "+r.signIn(url.Values{"code": {code}}).Value)
 		}
@@ -79,11 +79,11 @@ func testLimits(r *rig) {
 	if info, err := r.admin.Stat(ctx, "/limits/in/0key"); err != nil || info.Attr.UID != ann || info.Attr.GID != ann {
 		r.Errorf("what a key has made: %+v, %v", info, err)
 	}
-	if _, _, err := r.on("beside", auth.Users{Path: "/limits/in"}, ann).MakeKey(ctx,
+	if _, _, err := r.on("beside", auth.Users{Path: "/limits/in"}, ann).AccessKeys().Create(ctx,
 		client.KeyOptions{Path: "/limits/out", Life: time.Hour}); !errors.Is(err, fs.ErrPermission) {
 		r.Errorf("a key beside its machine's directory: %v", err)
 	}
-	if _, _, err := r.on("squashed", auth.Users{First: ann, Last: bob}, 0).MakeKey(ctx,
+	if _, _, err := r.on("squashed", auth.Users{First: ann, Last: bob}, 0).AccessKeys().Create(ctx,
 		client.KeyOptions{Life: time.Hour}); !errors.Is(err, client.ErrNoAccess) {
 		r.Errorf("a key for root, who counts as nobody: %v", err)
 	}
@@ -103,7 +103,7 @@ func testProxyKeys(r *rig) {
 	r.must(r.admin.WriteFile(ctx, "/many/all", []byte("x"), 0o644))
 	options := client.KeyOptions{Path: "/many", FirstUID: 500, LastUID: ann, Life: time.Hour} // the gateway's users begin with ann
 	key, wide := r.key(r.admin, options), r.key(r.admin, client.KeyOptions{FirstUID: 1, LastUID: 59999, ReadOnly: true})
-	_, token, err := r.admin.MakeKeyToken(ctx, key.ID, time.Hour)
+	_, token, err := r.admin.AccessKeys().CreateToken(ctx, key.ID, time.Hour)
 	r.must(err)
 	for _, c := range []struct {
 		proof   with
@@ -165,19 +165,19 @@ func testProxyKeys(r *rig) {
 		"a user beside root":    r.on("hue-too", auth.Users{}, ann),
 		"root of a limited one": r.on("hue-below", auth.Users{Path: "/many"}, 0),
 	} {
-		if _, _, err := machine.MakeKey(ctx, options); !errors.Is(err, client.ErrNoAccess) {
+		if _, _, err := machine.AccessKeys().Create(ctx, options); !errors.Is(err, client.ErrNoAccess) {
 			r.Errorf("%s makes one: %v", name, err)
 		}
 	}
-	made, _, err := r.admin.As(client.Caller{UID: bob, GID: bob}).MakeKey(ctx, options)
+	made, _, err := r.admin.As(client.Caller{UID: bob, GID: bob}).AccessKeys().Create(ctx, options)
 	if r.must(err); !slices.Contains(made.Gateways, r.g.URL()) {
 		r.Errorf("gateways that take it: %q", made.Gateways)
 	}
-	if _, err := r.on("bobs", auth.AllButRoot(), bob).RemoveKey(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := r.on("bobs", auth.AllButRoot(), bob).AccessKeys().Revoke(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) {
 		r.Errorf("its maker's number removes it, on an ordinary machine: %v", err)
 	}
 	for _, uids := range [][2]uint32{{0, ann}, {bob, ann}, {ann, 0}} {
-		if _, _, err := r.admin.MakeKey(ctx, client.KeyOptions{FirstUID: uids[0], LastUID: uids[1], Life: time.Hour}); !errors.Is(err, fs.ErrInvalid) {
+		if _, _, err := r.admin.AccessKeys().Create(ctx, client.KeyOptions{FirstUID: uids[0], LastUID: uids[1], Life: time.Hour}); !errors.Is(err, fs.ErrInvalid) {
 			r.Errorf("a key for %v: %v", uids, err)
 		}
 	}
@@ -202,29 +202,29 @@ func testKeyOwnership(r *rig) {
 		"root of a limited one":    {r.on("rooted", auth.Users{Path: "/a"}, 0), false, false},
 		"one that is not for hers": {r.on("others", auth.Users{First: dave, Last: dave}, carol), false, false},
 	} {
-		keys, err := c.Keys(ctx, false)
+		keys, err := c.AccessKeys().List(ctx, client.ListKeysOptions{})
 		r.must(err)
 		if sees := len(keys) > 0 && keys[0].Name == "nightly"; sees != c.sees {
 			r.Errorf("%s lists %+v", name, keys)
 		}
-		if _, err := c.Keys(ctx, true); !errors.Is(err, client.ErrNoAccess) {
+		if _, err := c.AccessKeys().List(ctx, client.ListKeysOptions{AllUsers: true}); !errors.Is(err, client.ErrNoAccess) {
 			r.Errorf("%s lists all: %v", name, err)
 		}
-		if _, _, err := c.MakeKeyToken(ctx, key.ID, time.Hour); (err == nil) != c.token {
+		if _, _, err := c.AccessKeys().CreateToken(ctx, key.ID, time.Hour); (err == nil) != c.token {
 			r.Errorf("%s makes a token: %v", name, err)
 		}
 		if !c.sees {
-			if _, err := c.RemoveKey(ctx, key.ID); !errors.Is(err, fs.ErrNotExist) {
+			if _, err := c.AccessKeys().Revoke(ctx, key.ID); !errors.Is(err, fs.ErrNotExist) {
 				r.Errorf("%s removes it: %v", name, err)
 			}
 		}
 	}
-	if all, err := r.admin.Keys(ctx, true); err != nil || !strings.Contains(fmt.Sprint(all), key.ID) {
+	if all, err := r.admin.AccessKeys().List(ctx, client.ListKeysOptions{AllUsers: true}); err != nil || !strings.Contains(fmt.Sprint(all), key.ID) {
 		r.Errorf("an administrator lists %+v, %v", all, err)
 	}
-	_, err := r.admin.RemoveKey(ctx, key.ID)
+	_, err := r.admin.AccessKeys().Revoke(ctx, key.ID)
 	r.must(err)
-	if keys, err := home.Keys(ctx, false); err != nil || len(keys) > 0 {
+	if keys, err := home.AccessKeys().List(ctx, client.ListKeysOptions{}); err != nil || len(keys) > 0 {
 		r.Errorf("left: %+v, %v", keys, err)
 	}
 }
@@ -253,7 +253,7 @@ func testOnlyGateways(r *rig) {
 		r.Errorf("stat: %v", err)
 	}
 	byKey, _ = r.g.cfg.Cluster.Gateway().As(key, nil)
-	_, _, err = byKey.MakeKey(ctx, client.KeyOptions{Life: time.Hour})
+	_, _, err = byKey.AccessKeys().Create(ctx, client.KeyOptions{Life: time.Hour})
 	refused("a key by a key", err)
 	refused("removing a key by its secret", r.g.cfg.Cluster.Gateway().RemoveToken(ctx, proof))
 	g, err := New(Config{Cluster: machine, Listen: "127.0.0.1:0", URL: "https://elsewhere.example"})
@@ -288,7 +288,7 @@ func testTokens(r *rig) {
 	}
 	r.want(http.StatusUnauthorized, "POST", "/token", grant(client.TokenProof(first)))
 	r.want(http.StatusUnauthorized, "POST", "/in", form(url.Values{"code": {first}})) // it would outlive itself
-	_, err := machine.RemoveKey(r.Context(), client.TokenProof(first).ID)
+	_, err := machine.AccessKeys().Revoke(r.Context(), client.TokenProof(first).ID)
 	r.must(err)
 	if bearer() == first {
 		r.Error("a token that was removed is handed out")
@@ -315,10 +315,10 @@ func testRevocation(r *rig) {
 	r.must(errors.Join(r.admin.WriteFile(ctx, "/large", nil, 0o644), r.admin.Truncate(ctx, "/large", 1<<30))) // larger than the socket buffers
 	for name, end := range map[string]func(key client.Proof) error{
 		"removed": func(key client.Proof) error {
-			_, err := r.admin.RemoveKey(ctx, key.ID)
+			_, err := r.admin.AccessKeys().Revoke(ctx, key.ID)
 			return err
 		},
-		"expelled": func(client.Proof) error { return r.admin.Expel(ctx, "client", "expelled") },
+		"expelled": func(client.Proof) error { return r.admin.Admin().RevokeMember(ctx, "client", "expelled") },
 	} {
 		key := r.key(r.on(name, auth.AllButRoot(), ann), client.KeyOptions{})
 		signed := r.signIn(keyForm(key))

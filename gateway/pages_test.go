@@ -47,7 +47,7 @@ func testFormsWithKeys(r *rig) {
 	r.must(machine.WriteFile(ctx, home+"/a", make([]byte, 100_000), 0o644))
 	_, err := r.admin.CreateSnapshot(ctx, home, "s")
 	r.must(err)
-	_, err = r.admin.SetSettings(ctx, map[string]string{"trash_interval": "24h"})
+	err = r.admin.Admin().SetSettings(ctx, map[string]string{"trash_interval": "24h"})
 	r.must(err)
 	key := r.key(machine, client.KeyOptions{Path: home})
 	confined := cookie(r.signIn(keyForm(key)))
@@ -67,8 +67,8 @@ func testFormsWithKeys(r *rig) {
 	}
 
 	// The leader names no directory to this gateway, and hides the use of a quota above the key's.
-	r.must(r.admin.SetQuota(ctx, home, client.QuotaChange{Space: new(int64(310_000))}))
-	r.must(r.admin.SetQuota(ctx, "/user", client.QuotaChange{Names: new(int64(1000))}))
+	r.must(r.admin.Admin().SetQuota(ctx, home, client.QuotaChange{Space: new(int64(310_000))}))
+	r.must(r.admin.Admin().SetQuota(ctx, "/user", client.QuotaChange{Names: new(int64(1000))}))
 	if a := r.want(http.StatusOK, "GET", "/files"+home, confined); !strings.Contains(a.text, "(96 %)") || !strings.Contains(a.text, " names left") {
 		r.Errorf("the directory's page has: %s", a.text)
 	}
@@ -86,10 +86,10 @@ func testFormsWithKeys(r *rig) {
 
 	// The gateway still has the sign-in of a revoked key in its cache.
 	spared := r.key(machine, client.KeyOptions{})
-	_, err = machine.RemoveKey(ctx, whole.ID)
+	_, err = machine.AccessKeys().Revoke(ctx, whole.ID)
 	r.must(err)
 	r.ask("POST", "/revoke/"+spared.ID, signIn)
-	if keys, err := machine.Keys(ctx, false); len(keys) != 1 || keys[0].ID != spared.ID {
+	if keys, err := machine.AccessKeys().List(ctx, client.ListKeysOptions{}); len(keys) != 1 || keys[0].ID != spared.ID {
 		r.Errorf("the remaining keys are %+v: %v", keys, err)
 	}
 }

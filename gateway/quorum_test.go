@@ -62,7 +62,7 @@ func TestSignInWithoutQuorum(t *testing.T) {
 		want(http.StatusOK, "GET", "/webhdfs/v1/f?op=GETFILESTATUS", password(key))
 
 		time.Sleep(2 * credentialTTL) // all tabs are closed
-		_, err = root.RemoveKey(ctx, removedKey.ID)
+		_, err = root.AccessKeys().Revoke(ctx, removedKey.ID)
 		r.must(errors.Join(err, cluster.KillLeader(ctx)))
 		time.Sleep(3 * confirmEvery)
 		r.must(cluster.KillLeader(ctx))

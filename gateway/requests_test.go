@@ -84,7 +84,7 @@ func testRevokedKeyError(r *rig) {
 		r.must(err)
 	}
 	r.awaitTransfers(2)
-	_, err := r.admin.RemoveKey(r.Context(), key.ID)
+	_, err := r.admin.AccessKeys().Revoke(r.Context(), key.ID)
 	r.must(err)
 	r.confirm()
 	for range 2 {

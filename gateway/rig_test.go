@@ -122,7 +122,7 @@ func (r *rig) on(machine string, users auth.Users, uid uint32) *client.Client {
 func (r *rig) key(by *client.Client, o client.KeyOptions) client.Proof {
 	r.Helper()
 	o.Life = cmp.Or(o.Life, time.Hour)
-	k, secret, err := by.MakeKey(r.Context(), o)
+	k, secret, err := by.AccessKeys().Create(r.Context(), o)
 	r.must(err)
 	return client.Proof{ID: k.ID, Secret: secret}
 }

@@ -86,9 +86,9 @@ func tryEveryRoute(r *rig, visitors []requester) {
 func testRouteAccess(r *rig) {
 	machine := r.on("who", auth.AllButRoot(), ann)
 	key := r.key(machine, client.KeyOptions{})
-	_, token, err := machine.MakeKeyToken(r.Context(), key.ID, time.Hour)
+	_, token, err := machine.AccessKeys().CreateToken(r.Context(), key.ID, time.Hour)
 	r.must(err)
-	code, err := machine.MakeCode(r.Context())
+	code, err := machine.AccessKeys().CreateSignInCode(r.Context())
 	r.must(err)
 	signed := r.signIn(keyForm(key))
 	wrong := client.Proof{ID: key.ID, Secret: strings.Repeat("A", len(key.Secret))}
@@ -185,7 +185,7 @@ func TestWithoutCertificates(t *testing.T) {
 
 func testSignIn(r *rig) {
 	machine := r.on("browsers", auth.AllButRoot(), ann)
-	code, err := machine.MakeCode(r.Context())
+	code, err := machine.AccessKeys().CreateSignInCode(r.Context())
 	r.must(err)
 	link := url.Values{"code": {r.g.URL() + "/in#" + code}}
 	c := r.signIn(link)
@@ -197,7 +197,7 @@ func testSignIn(r *rig) {
 	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was already used") {
 		r.Errorf("a link a second time: %s", a.text)
 	}
-	bobs, err := machine.As(client.Caller{UID: bob, GID: bob}).MakeCode(r.Context())
+	bobs, err := machine.As(client.Caller{UID: bob, GID: bob}).AccessKeys().CreateSignInCode(r.Context())
 	r.must(err)
 	r.want(http.StatusConflict, "POST", "/in", form(url.Values{"code": {bobs}}), cookie(c))
 	r.want(http.StatusSeeOther, "POST", "/out", cookie(c))
@@ -234,7 +234,7 @@ func testProxy(r *rig) {
 		r.want(http.StatusOK, "GET", prefix+"/", cookie(a.Cookies()[0]))
 	}
 	for uid, served := range map[uint32]bool{ann: true, 0: false} {
-		if all, err := r.admin.As(client.Caller{UID: uid}).Gateways(r.Context()); err != nil ||
+		if all, err := r.admin.As(client.Caller{UID: uid}).AccessKeys().Gateways(r.Context()); err != nil ||
 			slices.Contains(all, "https://proxy.example:8443/dfs") != served {
 			r.Errorf("user %d is told of gateways at %q, %v", uid, all, err)
 		}

@@ -104,7 +104,7 @@ func TestS3Keys(t *testing.T) {
 				t.Error("after a signed request, the id alone is a password")
 			}
 
-			_, token, err := user.MakeKeyToken(ctx, key.ID, time.Hour)
+			_, token, err := user.AccessKeys().CreateToken(ctx, key.ID, time.Hour)
 			r.must(err)
 			for _, p := range []client.Proof{client.TokenProof(token), r.key(r.admin, client.KeyOptions{FirstUID: ann, LastUID: bob}), {ID: key.Secret}} {
 				r.wantS3("InvalidAccessKeyId", "GET /data/f", signed(p))
@@ -138,7 +138,7 @@ func TestS3Keys(t *testing.T) {
 			if !r.reads("/s3/data/f", password(key)) {
 				t.Error("the key does not work for WebHDFS")
 			}
-			_, err = user.RemoveKey(ctx, key.ID)
+			_, err = user.AccessKeys().Revoke(ctx, key.ID)
 			r.must(err)
 			r.confirm()
 			r.wantS3("InvalidAccessKeyId", "GET /data/f", presigned(key, time.Now()))

@@ -39,11 +39,11 @@ func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	first, second := pattern(dfs.InlineMax, 1), pattern(dfs.InlineMax, 2)
 	write := func(w *homeCluster, within time.Duration) *client.File {
 		f := w.file(w.home, "x")
-		_, err := f.WriteBehindAt(first, 0)
+		_, err := f.LowLevel().WriteBackAt(first, 0)
 		w.must(err)
 		ctx, cancel := context.WithTimeout(w.ctx, within)
 		defer cancel()
-		if _, err := f.WithContext(ctx).WriteBehindAt(second, dfs.InlineMax); err == nil {
+		if _, err := f.WithContext(ctx).LowLevel().WriteBackAt(second, dfs.InlineMax); err == nil {
 			w.t.Error("the second write has succeeded")
 		}
 		return f
@@ -198,7 +198,7 @@ func TestSyncOfANewFile(t *testing.T) {
 				f, attr, err := a.Inodes().CreateFile(ctx, nobody, home.Inode, []byte("f"), 0o644, true, false)
 				check(t, err)
 				want := pattern(100_000, 1)
-				_, err = f.WriteBehindAt(want, 0)
+				_, err = f.LowLevel().WriteBackAt(want, 0)
 				check(t, err)
 				if reopened {
 					check(t, f.Close())
@@ -230,16 +230,16 @@ func TestFailedWriteBackIsNotSeen(t *testing.T) {
 		reader, _, err := w.a.OpenFile(w.ctx, nobody, f.Inode(), true, false)
 		w.must(err)
 		want := pattern(50_000, 1)
-		_, err = f.WriteBehindAt(want, 0)
+		_, err = f.LowLevel().WriteBackAt(want, 0)
 		w.must(err)
-		w.must(f.Land(w.ctx))
+		w.must(f.LowLevel().Flush(w.ctx))
 		lease := w.a.Lease(f.Inode())
 		for i := range w.cl.Chunkservers() {
 			w.cl.Disk(i).(*vfstest.Mem).SetCapacity(1)
 		}
 		n := 0
 		for err = nil; err == nil && n < 100; n++ {
-			_, err = f.WriteBehindAt(pattern(20_000, 2), int64(len(want)))
+			_, err = f.LowLevel().WriteBackAt(pattern(20_000, 2), int64(len(want)))
 			time.Sleep(time.Second)
 		}
 		if !errors.Is(err, dfserr.ErrNoSpace) || n < 2 {

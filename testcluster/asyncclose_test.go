@@ -37,11 +37,11 @@ var closedAt = time.Unix(1234, 0)
 func (w *homeCluster) closeNew(name string, size int) dfs.InodeID {
 	w.t.Helper()
 	f, at := w.file(w.home, name), func() time.Time { return closedAt }
-	_, err := f.WriteBehindAt(pattern(size, 3), 0)
+	_, err := f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 	w.must(err)
 	begun := time.Now()
-	w.must(f.RecordAsync(w.ctx, at))
-	w.must(f.CloseAsync(w.ctx, at, func() {}))
+	w.must(f.LowLevel().RecordAsync(w.ctx, at))
+	w.must(f.LowLevel().CloseAsync(w.ctx, at, func() {}))
 	if took := time.Since(begun); took > 0 {
 		w.t.Errorf("the close of %s takes %v", name, took)
 	}
@@ -91,7 +91,7 @@ func TestAsyncCloseSharesCommits(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(400 * time.Millisecond)
-		if p := w.clientA.Pending(); !p.None() {
+		if p := w.clientA.Inodes().Pending(); !p.None() {
 			t.Errorf("still pending: %v", p)
 		}
 		if n := index("/after") - before; n > files/10 {
@@ -112,7 +112,7 @@ func TestAsyncCloseThenDeath(t *testing.T) {
 			return errors.Join(w.syncAgain(small), w.syncAgain(large))
 		},
 		"fsync of the directory": func(w *homeCluster, _, _ dfs.InodeID) error { return w.a.SyncDir(w.ctx, w.home) },
-		"flush":                  func(w *homeCluster, _, _ dfs.InodeID) error { return w.clientA.Flush(w.ctx) },
+		"flush":                  func(w *homeCluster, _, _ dfs.InodeID) error { return w.clientA.Inodes().SyncFS(w.ctx) },
 		"unmount":                func(w *homeCluster, _, _ dfs.InodeID) error { return w.clientA.Close() },
 		"a rename that replaces a file": func(w *homeCluster, _, _ dfs.InodeID) error {
 			return w.a.Rename(w.ctx, nobody, w.home, []byte("first0"), w.home, []byte("first1"))
@@ -122,7 +122,7 @@ func TestAsyncCloseThenDeath(t *testing.T) {
 			withAsyncClose(t, 1, func(w *homeCluster) {
 				w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 20*time.Millisecond) })
 				w.must(then(w, w.closeNew("small", 100), w.closeNew("large", 20_000)))
-				if p := w.clientA.Pending(); p.Files > 0 {
+				if p := w.clientA.Inodes().Pending(); p.Files > 0 {
 					t.Errorf("still pending: %v", p)
 				}
 				w.cl.Net.Pause(w.hostA)
@@ -145,7 +145,7 @@ func TestAsyncCloseCutOff(t *testing.T) {
 		if err := w.a.SyncDir(w.ctx, w.home); !errors.Is(err, dfserr.ErrBehindLost) {
 			t.Errorf("the fsync of the directory returns %v", err)
 		}
-		if n := w.clientA.Pending().LostFiles; n != len(lost) {
+		if n := w.clientA.Inodes().Pending().LostFiles; n != len(lost) {
 			t.Errorf("the client reports %d lost files, want %d", n, len(lost))
 		}
 		for name, inode := range lost {
@@ -171,7 +171,7 @@ func TestAsyncCloseOnFullDisks(t *testing.T) {
 		if err := w.a.SyncDir(w.ctx, w.home); !errors.Is(err, dfserr.ErrNoSpace) {
 			t.Errorf("the fsync of the directory returns %v", err)
 		}
-		if n := w.clientA.Pending().LostFiles; n != 2 {
+		if n := w.clientA.Inodes().Pending().LostFiles; n != 2 {
 			t.Errorf("the client reports %d lost files, want 2", n)
 		}
 		setFull(false)
@@ -212,8 +212,8 @@ func TestAsyncCloseOfOldFileWaits(t *testing.T) {
 		f, _, err := w.a.OpenFile(w.ctx, nobody, inode, true, true)
 		w.must(err)
 		w.write(f, "new!")
-		w.must(f.CloseAsync(w.ctx, time.Now, func() {}))
-		if p := w.clientA.Pending(); !p.None() {
+		w.must(f.LowLevel().CloseAsync(w.ctx, time.Now, func() {}))
+		if p := w.clientA.Inodes().Pending(); !p.None() {
 			t.Errorf("still pending: %v", p)
 		}
 	})
@@ -227,14 +227,14 @@ func TestIntentsShareCommits(t *testing.T) {
 			f := w.file(w.home, fmt.Sprint(i))
 			w.write(f, "text")
 			w.must(f.Close())
-			most = max(most, w.clientA.Pending().Changes)
+			most = max(most, w.clientA.Inodes().Pending().Changes)
 			time.Sleep(2 * time.Millisecond)
 		}
 		if most < 30 {
 			t.Errorf("at most %d of 40 changes wait for one commit", most)
 		}
 		time.Sleep(200 * time.Millisecond)
-		if p := w.clientA.Pending(); !p.None() {
+		if p := w.clientA.Inodes().Pending(); !p.None() {
 			t.Errorf("still pending: %v", p)
 		}
 	})

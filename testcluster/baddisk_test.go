@@ -40,7 +40,7 @@ func TestUnreadableSectorIsRepaired(t *testing.T) {
 				spoilt := map[string]bool{} // until another file replaces it
 				for i := range 4 {
 					mustWriteFile(ctx, t, c, fmt.Sprint("/f", i), want)
-					k, err := c.Chunks(ctx, fmt.Sprint("/f", i))
+					k, err := c.Admin().Chunks(ctx, fmt.Sprint("/f", i))
 					check(t, err)
 					spoilt[fmt.Sprintf("chunks/%02x/%s", uint8(k[0].Chunk), k[0].Chunk)] = true
 				}
@@ -64,7 +64,7 @@ func TestUnreadableSectorIsRepaired(t *testing.T) {
 					t.Errorf("under-replicated %d, corrupt %d", r.UnderReplicated, r.Corrupt)
 				}
 				for i := range 4 {
-					k, err := c.Chunks(ctx, fmt.Sprint("/f", i))
+					k, err := c.Admin().Chunks(ctx, fmt.Sprint("/f", i))
 					check(t, err)
 					name := fmt.Sprintf("chunks/%02x/%s", uint8(k[0].Chunk), k[0].Chunk)
 					if spoilt[name] && slices.ContainsFunc(k[0].Replicas, func(r client.ReplicaInfo) bool { return r.Addr == ChunkserverHost(0)+":7410" }) {
@@ -90,7 +90,7 @@ func TestUnreadableRemainder(t *testing.T) {
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		log := func(path string) string {
-			k, err := c.Chunks(ctx, path)
+			k, err := c.Admin().Chunks(ctx, path)
 			check(t, err)
 			return fmt.Sprintf("chunks/%02x/%s", uint8(k[0].Chunk), k[0].Chunk)
 		}
@@ -170,7 +170,7 @@ func TestFailedDiskIsReplaced(t *testing.T) {
 				time.Sleep(6 * time.Minute)
 				for i := range 4 {
 					for _, path := range []string{fmt.Sprint("/f", i), fmt.Sprint("/one", i)} {
-						k, err := c.Chunks(ctx, path)
+						k, err := c.Admin().Chunks(ctx, path)
 						check(t, err)
 						if slices.ContainsFunc(k[0].Replicas, func(r client.ReplicaInfo) bool { return r.Addr == ChunkserverHost(0)+":7410" }) && (len(k[0].Replicas) > 1 || !strings.HasPrefix(kind, "all")) {
 							t.Errorf("%s counts on a replica on a condemned disk: %s", path, k[0].Replicas[0].State)
@@ -221,14 +221,14 @@ func TestRepairIsNotBlocked(t *testing.T) {
 			check(t, err)
 			_, err = f.Write(text)
 			check(t, errors.Join(err, f.Sync(ctx), f.Close()))
-			k, err := c.Chunks(ctx, path)
+			k, err := c.Admin().Chunks(ctx, path)
 			check(t, err)
 			corruptReplica(t, cl, cl.index(t, k[0].Replicas[0].Server), k[0].Chunk, text, dfs.BlockSize)
 		}
 		want := pattern(dfs.MiB, 1)
 		mustWriteFile(ctx, t, c, "/f", want)
 		time.Sleep(time.Minute)
-		k, err := c.Chunks(ctx, "/f")
+		k, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		for i := range 3 {
 			corruptReplica(t, cl, i, k[0].Chunk, want, (10+20*i)*dfs.BlockSize)

@@ -245,13 +245,13 @@ func TestReplicationOutsideTheCluster(t *testing.T) {
 			t.Fatalf("7 replicas on 4 servers: %v", err)
 		}
 		eventually(t, time.Minute, "on all four servers and reported as under-replicated", func() bool {
-			chunks, err := c.Chunks(ctx, "/f")
+			chunks, err := c.Admin().Chunks(ctx, "/f")
 			if err != nil || len(chunks) != 1 || len(chunks[0].Replicas) != 4 {
 				return false
 			}
 			found := 0
-			totals, err := c.Fsck(ctx, "/", func(f client.Finding) error { found++; return nil })
-			r, rerr := c.ClusterReport(ctx)
+			totals, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error { found++; return nil })
+			r, rerr := c.Admin().ClusterReport(ctx)
 			return err == nil && rerr == nil && totals.UnderReplicated == 1 && found == 1 && r.UnderReplicated == 1
 		})
 		if err := c.SetReplication(ctx, "/f", 0); err != nil {
@@ -321,7 +321,7 @@ func TestFewerThanMinReplicas(t *testing.T) {
 		c := cl.dial(ctx, t)
 		want := pattern(dfs.MiB, 1)
 		mustWriteFile(ctx, t, c, "/f", want)
-		chunks, err := c.Chunks(ctx, "/f")
+		chunks, err := c.Admin().Chunks(ctx, "/f")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -445,7 +445,7 @@ func TestTwoChunkserversWithOneID(t *testing.T) {
 		}
 		wantContent(ctx, t, c, "/f", want)
 		mustWriteFile(ctx, t, c, "/g", want)
-		if r, err := c.ClusterReport(ctx); err != nil || len(r.Servers) != 4 {
+		if r, err := c.Admin().ClusterReport(ctx); err != nil || len(r.Servers) != 4 {
 			t.Errorf("report: %+v, %v", r, err)
 		}
 	})
@@ -495,7 +495,7 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 		for range 20 {
 			c2 := cl.dial(ctx, t)
 			wantContent(ctx, t, c2, "/f", want)
-			chunks, err := c2.Chunks(ctx, "/f")
+			chunks, err := c2.Admin().Chunks(ctx, "/f")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -685,7 +685,7 @@ func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 				want := pattern(dfs.MiB, 1)
 				_, err = f.WriteAt(want, 0)
 				check(t, err)
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				check(t, err)
 				primary := cl.index(t, chunks[0].Replicas[0].Server)
 				for i := range x.servers {
@@ -703,7 +703,7 @@ func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 					t.Errorf("the write took %v", took)
 				}
 				check(t, f.Sync(ctx))
-				chunks, err = c.Chunks(ctx, "/f")
+				chunks, err = c.Admin().Chunks(ctx, "/f")
 				check(t, err)
 				for _, r := range chunks[0].Replicas {
 					if cl.index(t, r.Server) == primary {
@@ -728,7 +728,7 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 		c := cl.dial(ctx, t)
 		want := pattern(dfs.MiB, 1)
 		mustWriteFile(ctx, t, c, "/f", want)
-		before, err := c.Chunks(ctx, "/f")
+		before, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		pool := rpc.NewPool(cl.Net.Host("127.0.1.250"), rpc.PoolOptions{})
 		defer pool.Close()
@@ -743,12 +743,12 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		after, err := c.Chunks(ctx, "/f")
+		after, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		if after[0].Version != before[0].Version || len(after[0].Replicas) != 3 {
 			t.Errorf("before: %+v, after: %+v", before[0], after[0])
 		}
-		totals, err := c.Fsck(ctx, "/", func(f client.Finding) error { t.Errorf("%+v", f); return nil })
+		totals, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error { t.Errorf("%+v", f); return nil })
 		check(t, err)
 		if totals.CorruptChunks != 0 {
 			t.Errorf("%+v", totals)
@@ -764,7 +764,7 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 		})
 		check(t, err)
 		eventually(t, time.Minute, "repaired", func() bool {
-			now, err := c.Chunks(ctx, "/f")
+			now, err := c.Admin().Chunks(ctx, "/f")
 			return err == nil && now[0].Version > before[0].Version && len(now[0].Replicas) == 3
 		})
 		wantContent(ctx, t, c, "/f", want)
@@ -780,7 +780,7 @@ func TestCorruptReplica(t *testing.T) {
 		mustWriteFile(ctx, t, c, "/f", want)
 		time.Sleep(5 * time.Second)
 		for round := range 6 {
-			chunks, err := c.Chunks(ctx, "/f")
+			chunks, err := c.Admin().Chunks(ctx, "/f")
 			if err != nil || len(chunks) != 1 || len(chunks[0].Replicas) != 3 {
 				t.Fatalf("round %d: %+v, %v", round, chunks, err)
 			}
@@ -817,7 +817,7 @@ func TestCorruptReplica(t *testing.T) {
 			// would.
 			eventually(t, 5*time.Minute, fmt.Sprintf("repaired in round %d", round), func() bool {
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", want)
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				if err != nil || len(chunks[0].Replicas) != 3 {
 					return false
 				}
@@ -910,7 +910,7 @@ func TestPausedForAMinute(t *testing.T) {
 		want := pattern(dfs.MiB, 0)
 		mustWriteFile(ctx, t, c, "/f", want)
 		for victim := range 3 {
-			chunks, err := c.Chunks(ctx, "/f")
+			chunks, err := c.Admin().Chunks(ctx, "/f")
 			if err != nil || len(chunks[0].Replicas) < 2 {
 				t.Fatalf("%+v, %v", chunks, err)
 			}
@@ -946,7 +946,7 @@ func TestPausedForAMinute(t *testing.T) {
 				t.Errorf("replica %d paused: a write took %v", victim, slowest)
 			}
 			eventually(t, 3*time.Minute, "back at three replicas", func() bool {
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				return err == nil && len(chunks[0].Replicas) == 3
 			})
 		}
@@ -1031,7 +1031,7 @@ func TestPrimaryGoneBeforeItsCommitWasKnown(t *testing.T) {
 			path := fmt.Sprintf("/f%d", round)
 			want := pattern(dfs.MiB+round, uint64(round))
 			mustWriteFile(ctx, t, c, path, want)
-			chunks, err := c.Chunks(ctx, path)
+			chunks, err := c.Admin().Chunks(ctx, path)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -141,7 +141,7 @@ func TestBatchBesideAMount(t *testing.T) {
 		time.Sleep(time.Second)
 		f, made, err := tree.CreateFile(ctx, root, dir.Inode, []byte("f"), 0o666, true, false)
 		check(t, err)
-		if m.Pending().None() {
+		if m.Inodes().Pending().None() {
 			t.Fatal("the file was not made behind")
 		}
 		wantErr(t, "absent", commit(ctx, c, func(b *client.Batch) { b.If(client.Absent("/d/f")) }), client.ErrConflict)
@@ -203,7 +203,7 @@ func TestPutFile(t *testing.T) {
 		wantErr(t, "a source that fails", c.PutFile(ctx, "/f", io.MultiReader(bytes.NewReader(report(dfs.MiB)), iotest.ErrReader(broken)), 0o644), broken)
 		check(t, c.Mkdir(ctx, "/d", 0o755))
 		wantErr(t, "in place of a directory", c.PutFile(ctx, "/d", bytes.NewReader(report(5000)), 0o644), client.ErrIsDir)
-		f, err := doomed.CreateUnnamed(ctx, "/d", 0o644)
+		f, err := doomed.CreateUnnamedFile(ctx, "/d", 0o644, client.CreateOptions{})
 		check(t, err)
 		_, err = f.Write(report(dfs.MiB))
 		check(t, err)
@@ -284,7 +284,7 @@ func TestPublishAgain(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		defer c.Close()
-		f, err := c.CreateUnnamed(ctx, "/", 0o644)
+		f, err := c.CreateUnnamedFile(ctx, "/", 0o644, client.CreateOptions{})
 		check(t, err)
 		for range 2 {
 			check(t, commit(ctx, c, func(b *client.Batch) { b.Publish(f, "/f") }))

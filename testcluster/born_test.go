@@ -38,7 +38,7 @@ func TestLossOfRecentChunk(t *testing.T) {
 					time.Sleep(40 * time.Second)
 				}
 				time.Sleep(time.Second)
-				all, err := c.Chunks(ctx, "/d/f")
+				all, err := c.Admin().Chunks(ctx, "/d/f")
 				check(t, err)
 				cl.kills(ctx, t, 0)
 				check(t, cl.Disk(0).Remove(fmt.Sprintf("chunks/%02x/%s", uint8(all[0].Chunk), all[0].Chunk)))
@@ -47,7 +47,7 @@ func TestLossOfRecentChunk(t *testing.T) {
 
 				reader := cl.dial(ctx, t)
 				defer reader.Close()
-				totals, err := reader.FsckWith(ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
+				totals, err := reader.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
 				if err != nil || totals.MissingChunks != 1 {
 					t.Errorf("fsck finds %d missing chunks, want 1; error %v", totals.MissingChunks, err)
 				}

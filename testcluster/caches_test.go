@@ -567,7 +567,7 @@ func TestSmallFileCalls(t *testing.T) {
 			}
 			_, err = f.WriteAt(make([]byte, 4096), 0)
 			w.must(err)
-			w.must(f.Record(w.ctx, time.Now))
+			w.must(f.LowLevel().Record(w.ctx, time.Now))
 			w.must(f.Close())
 			after, err := w.a.GetAttr(w.ctx, a.Inode)
 			w.must(err)

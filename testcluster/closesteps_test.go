@@ -78,7 +78,7 @@ func withSteps(t *testing.T, async bool, f func(w *stepCluster)) {
 		for range 6 { // opens the streams, and tells the client that the chunkservers have free space
 			w.copyFile(12_000, 0)
 		}
-		w.must(w.client.Flush(ctx))
+		w.must(w.client.Inodes().SyncFS(ctx))
 		f(w)
 	})
 }
@@ -92,11 +92,11 @@ func (w *stepCluster) copyFile(size int, pause time.Duration) time.Duration {
 	w.must(err)
 	time.Sleep(pause)
 	begun := time.Now()
-	_, err = f.WriteBehindAt(pattern(size, 3), 0)
+	_, err = f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 	w.must(err)
-	w.must(f.RecordAsync(w.ctx, time.Now))
+	w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
 	took := time.Since(begun)
-	w.must(f.CloseAsync(w.ctx, time.Now, func() {}))
+	w.must(f.LowLevel().CloseAsync(w.ctx, time.Now, func() {}))
 	return took
 }
 

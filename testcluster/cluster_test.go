@@ -150,11 +150,11 @@ func TestChunkserverKilledDuringWrite(t *testing.T) {
 			}
 			// A server that has just come back may have missed the chain; repair then makes the
 			// third replica.
-			chunks, err := c.Chunks(ctx, path)
+			chunks, err := c.Admin().Chunks(ctx, path)
 			for err == nil && len(chunks[0].Replicas) < 3 {
 				if err = ctx.Err(); err == nil {
 					time.Sleep(10 * time.Millisecond)
-					chunks, err = c.Chunks(ctx, path)
+					chunks, err = c.Admin().Chunks(ctx, path)
 				}
 			}
 			if err != nil {

@@ -369,7 +369,7 @@ func flip(t *testing.T, cl *Cluster, server int, want []byte, off int) {
 // statesOf returns the states of the replicas of a file's only chunk.
 func statesOf(ctx context.Context, t *testing.T, c *client.Client, path string) (states []string) {
 	t.Helper()
-	chunks, err := c.Chunks(ctx, path)
+	chunks, err := c.Admin().Chunks(ctx, path)
 	check(t, err)
 	for _, r := range chunks[0].Replicas {
 		states = append(states, r.State)
@@ -408,7 +408,7 @@ func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 					}
 					return slices.Equal(statesOf(ctx, t, c, "/f"), []string{client.ReplicaValid, client.ReplicaValid, client.ReplicaValid})
 				})
-				totals, err := c.Fsck(ctx, "/", func(f client.Finding) error { t.Errorf("%+v", f); return nil })
+				totals, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error { t.Errorf("%+v", f); return nil })
 				check(t, err)
 				if totals.CorruptChunks != 0 || totals.MissingChunks != 0 {
 					t.Errorf("%+v", totals)
@@ -434,7 +434,7 @@ func TestLostBlock(t *testing.T) {
 				check(t, err)
 				check(t, f.Close())
 				time.Sleep(time.Minute)
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				check(t, err)
 				for i, r := range chunks[0].Replicas {
 					server := cl.index(t, r.Server)
@@ -467,7 +467,7 @@ func TestLostBlock(t *testing.T) {
 					if states := statesOf(ctx, t, c, "/f"); len(states) != replicas || slices.Contains(states, client.ReplicaValid) {
 						t.Errorf("round %d: replicas are said to be %v", round, states)
 					}
-					totals, err := c.Fsck(ctx, "/", func(client.Finding) error { return nil })
+					totals, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
 					check(t, err)
 					if totals.CorruptChunks != 1 {
 						t.Errorf("round %d: %+v", round, totals)

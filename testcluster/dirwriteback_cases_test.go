@@ -101,7 +101,7 @@ func (w *homeCluster) file(dir dfs.InodeID, name string) *client.File {
 
 func (w *homeCluster) write(f *client.File, text string) {
 	w.t.Helper()
-	_, err := f.WriteBehindAt([]byte(text), 0)
+	_, err := f.LowLevel().WriteBackAt([]byte(text), 0)
 	w.must(err)
 }
 
@@ -516,7 +516,7 @@ func TestWhileADirectoryIsRemoved(t *testing.T) {
 			once.Do(func() {
 				w.a.HeldBy(nil)
 				_, _, made = w.a.CreateFile(w.ctx, nobody, dir, []byte("x"), 0o644, true, false)
-				_, wrote = f.WriteBehindAt([]byte("text"), 0)
+				_, wrote = f.LowLevel().WriteBackAt([]byte("text"), 0)
 			})
 		}))
 		w.must(w.a.Remove(w.ctx, nobody, w.home, []byte("dir"), true))

@@ -26,7 +26,7 @@ func (w *cached) makeFile(dir dfs.InodeID, name string, size int) dfs.InodeID {
 	f, a, err := w.a.CreateFile(w.ctx, nobody, dir, []byte(name), 0o640, true, false)
 	w.must(err)
 	if size > 0 {
-		_, err = f.WriteBehindAt(pattern(size, 3), 0)
+		_, err = f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 		w.must(err)
 	}
 	w.must(f.Close())
@@ -122,7 +122,7 @@ func TestDirWriteBackLost(t *testing.T) {
 				w.must(w.a.Remove(w.ctx, nobody, dir, []byte("synced"), false))
 				f, _, err := w.a.CreateFile(w.ctx, nobody, dir, []byte("open"), 0o644, true, false)
 				w.must(err)
-				_, err = f.WriteBehindAt([]byte("x"), 0)
+				_, err = f.LowLevel().WriteBackAt([]byte("x"), 0)
 				w.must(err)
 				found := func(i client.Inodes, name string) bool {
 					_, err := i.Lookup(w.ctx, nobody, dir, []byte(name))

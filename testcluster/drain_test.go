@@ -30,14 +30,14 @@ func TestDrainUnderFaults(t *testing.T) {
 			mustWriteFile(ctx, t, c, path, files[path])
 		}
 		a := appendAll(ctx, t, c, "/log")
-		first, err := c.Chunks(ctx, "/log")
+		first, err := c.Admin().Chunks(ctx, "/log")
 		if err != nil {
 			t.Fatal(err)
 		}
 		id := first[0].Replicas[0].Server // the primary of the writer's chunk
 		victim := cl.index(t, id)
-		if plan, refusal, err := c.DrainServer(ctx, id, client.MoveBegin); err != nil || refusal != "" || plan.Replicas == 0 {
-			t.Fatalf("drain: %+v, %q, %v", plan, refusal, err)
+		if plan, err := c.Admin().DrainChunkserver(ctx, id, client.DrainOptions{}); err != nil || plan.Replicas == 0 {
+			t.Fatalf("drain: %+v, %v", plan, err)
 		}
 		if err := cl.KillMaster(ctx); err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func TestDrainUnderFaults(t *testing.T) {
 		}
 		cl.kills(ctx, t, (victim+1)%6)
 		eventually(t, 10*time.Minute, "empty", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			if err != nil {
 				return false
 			}
@@ -59,7 +59,7 @@ func TestDrainUnderFaults(t *testing.T) {
 		files["/log"] = a.written
 		for path, want := range files {
 			wantContent(ctx, t, c, path, want)
-			chunks, err := c.Chunks(ctx, path)
+			chunks, err := c.Admin().Chunks(ctx, path)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -53,7 +53,7 @@ func TestExpiryAndMounts(t *testing.T) {
 		must(err)
 		writer, err := open("written", true)
 		must(err)
-		must(root.SetExpiry(ctx, "/d", "root", client.ExpiryClause{Age: 5 * time.Second}))
+		must(root.Admin().SetExpiry(ctx, "/d", []client.ExpiryClause{{Age: 5 * time.Second}}, client.ExpiryOptions{TrashUser: "root"}))
 		time.Sleep(30 * time.Second)
 
 		if _, err := open("idle", false); !errors.Is(err, fs.ErrNotExist) {
@@ -67,7 +67,7 @@ func TestExpiryAndMounts(t *testing.T) {
 			}
 		}
 		time.Sleep(30 * time.Second)
-		report, err := root.ClusterReport(ctx)
+		report, err := root.Admin().ClusterReport(ctx)
 		must(err)
 		if report.Totals.Chunks != 0 || report.ExpiryRulesStopped != 0 {
 			t.Errorf("after the files were closed: %+v, %+v", report.Totals, report.StoppedExpiryRules)
@@ -89,7 +89,7 @@ func TestExpiryEndsWithItsLogin(t *testing.T) {
 	admin := dial(g.Login(auth.Admin, "admin", auth.Users{}))
 	logIn := func(readOnly bool) *client.Client {
 		users := client.Users{First: ann.UID, Last: bob.UID, ReadOnly: readOnly}
-		text, err := admin.MakeTokenWith(ctx, client.TokenOptions{Role: "client", Name: "ws", Life: time.Hour, Joins: 1, Users: &users, KeepKeys: true})
+		text, err := admin.Admin().CreateJoinToken(ctx, client.TokenOptions{Role: "client", Name: "ws", Life: time.Hour, Joins: 1, Users: &users, KeepKeys: true})
 		g.must(err)
 		token, err := auth.ParseToken(text)
 		g.must(err)
@@ -100,7 +100,7 @@ func TestExpiryEndsWithItsLogin(t *testing.T) {
 	}
 	want := func(dir, paused string) {
 		t.Helper()
-		if rule, err := admin.Expiry(ctx, dir); err != nil || len(rule.Clauses) != 1 || (rule.Paused == "") != (paused == "") || !strings.Contains(rule.Paused, paused) {
+		if rule, err := admin.Admin().ExpiryRule(ctx, dir); err != nil || len(rule.Clauses) != 1 || (rule.Paused == "") != (paused == "") || !strings.Contains(rule.Paused, paused) {
 			t.Errorf("%s: %+v, %v; want the pause %q", dir, rule, err, paused)
 		}
 	}
@@ -108,23 +108,24 @@ func TestExpiryEndsWithItsLogin(t *testing.T) {
 		g.must(errors.Join(admin.Mkdir(ctx, dir, 0o755), admin.Chown(ctx, dir, int(ann.UID), int(ann.GID))))
 	}
 	machine, clause := logIn(false), client.ExpiryClause{Age: time.Hour}
-	k, _, err := machine.As(ann).MakeKey(ctx, client.KeyOptions{Life: time.Hour, Path: "/key"})
+	k, _, err := machine.As(ann).AccessKeys().Create(ctx, client.KeyOptions{Life: time.Hour, Path: "/key"})
 	g.must(err)
 	byKey, _ := dial(g.Login(auth.Client, "gw", auth.Users{Gateway: true})).Gateway().As(k, nil)
 	for _, refused := range []*client.Client{machine.As(bob), machine.As(client.Caller{}), byKey} {
-		if err := refused.SetExpiry(ctx, "/machine", "ann", clause); !errors.Is(err, fs.ErrPermission) {
+		if err := refused.Admin().SetExpiry(ctx, "/machine", []client.ExpiryClause{clause}, client.ExpiryOptions{TrashUser: "ann"}); !errors.Is(err, fs.ErrPermission) {
 			t.Errorf("a caller without the right sets a rule: %v", err)
 		}
 	}
-	g.must(errors.Join(machine.As(ann).SetExpiry(ctx, "/machine", "ann", clause), byKey.SetExpiry(ctx, "/key", "ann", clause)))
+	g.must(machine.As(ann).Admin().SetExpiry(ctx, "/machine", []client.ExpiryClause{clause}, client.ExpiryOptions{TrashUser: "ann"}))
+	g.must(byKey.Admin().SetExpiry(ctx, "/key", []client.ExpiryClause{clause}, client.ExpiryOptions{TrashUser: "ann"}))
 	for c, visible := range map[*client.Client]int{admin: 2, machine.As(ann): 2, byKey: 1, machine.As(bob): 0} {
-		if rules, err := c.ExpiryRules(ctx); err != nil || len(rules) != visible {
+		if rules, err := c.Admin().ExpiryRules(ctx); err != nil || len(rules) != visible {
 			t.Errorf("a caller sees %+v, %v; want %d rules", rules, err, visible)
 		}
 	}
 	want("/machine", "")
 
-	if report, err := logIn(false).ClusterReport(ctx); err != nil || report.ExpiryRulesStopped != 1 || report.StoppedExpiryRules != nil {
+	if report, err := logIn(false).Admin().ClusterReport(ctx); err != nil || report.ExpiryRulesStopped != 1 || report.StoppedExpiryRules != nil {
 		t.Errorf("a client's report: %+v, %v", report, err)
 	}
 	want("/machine", "has logged in again")

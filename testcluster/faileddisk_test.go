@@ -174,7 +174,7 @@ func (w *failing) fail(server int, fault string) {
 func (w *failing) listing(server int) (listed, valid int) {
 	w.t.Helper()
 	for path := range w.files {
-		k, err := w.c.Chunks(w.ctx, path)
+		k, err := w.c.Admin().Chunks(w.ctx, path)
 		check(w.t, err)
 		for _, r := range k[0].Replicas {
 			if r.Addr == ChunkserverHost(server)+":7410" {
@@ -192,12 +192,12 @@ func (w *failing) listing(server int) (listed, valid int) {
 // none as missing or corrupt.
 func (w *failing) wantUnderReplicated(n int) {
 	w.t.Helper()
-	r, err := w.c.ClusterReport(w.ctx)
+	r, err := w.c.Admin().ClusterReport(w.ctx)
 	check(w.t, err)
 	if r.UnderReplicated != int64(n) || r.Missing+r.Waiting+r.Corrupt > 0 {
 		w.t.Errorf("the report has %d under-replicated, %d missing and %d corrupt chunks; want %d, 0 and 0", r.UnderReplicated, r.Missing+r.Waiting, r.Corrupt, n)
 	}
-	totals, err := w.c.Fsck(w.ctx, "/", func(client.Finding) error { return nil })
+	totals, err := w.c.Admin().Fsck(w.ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
 	check(w.t, err)
 	if totals.UnderReplicated != int64(n) || totals.MissingChunks+totals.CorruptChunks > 0 {
 		w.t.Errorf("fsck has %d under-replicated, %d missing and %d corrupt chunks; want %d, 0 and 0", totals.UnderReplicated, totals.MissingChunks, totals.CorruptChunks, n)
@@ -216,7 +216,7 @@ func (w *failing) wantReplaced(server int) {
 // wantDiagnosis checks that health and the master's log blame a disk, and nothing else.
 func (w *failing) wantDiagnosis() {
 	w.t.Helper()
-	r, err := w.c.ClusterReport(w.ctx)
+	r, err := w.c.Admin().ClusterReport(w.ctx)
 	check(w.t, err)
 	if line := health.Judge(r, nil, time.Now()).String(); !strings.Contains(line, "failed disk") || strings.Contains(line, "chunkserver full") {
 		w.t.Errorf("health says %q", line)
@@ -301,12 +301,12 @@ func (w *failing) wantThreeServersUnderReplicated() {
 	if _, valid := w.listing(0); valid > 0 {
 		w.t.Errorf("%d replicas on the failed disk are shown as valid", valid)
 	}
-	totals, err := w.c.Fsck(w.ctx, "/", func(client.Finding) error { return nil })
+	totals, err := w.c.Admin().Fsck(w.ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
 	check(w.t, err)
 	if totals.Replicas != int64(2*len(w.files)) {
 		w.t.Errorf("fsck counts %d good replicas of %d files", totals.Replicas, len(w.files))
 	}
-	r, err := w.c.ClusterReport(w.ctx)
+	r, err := w.c.Admin().ClusterReport(w.ctx)
 	check(w.t, err)
 	if r.UnderReplicated != totals.UnderReplicated || r.Missing > 0 {
 		w.t.Errorf("the report has %d under-replicated and %d missing chunks, fsck %d and 0", r.UnderReplicated, r.Missing, totals.UnderReplicated)
@@ -469,7 +469,7 @@ func (w *failing) tryWrite(path string) {
 // corrupt flips the same bit in a file's replicas on some chunkservers.
 func (w *failing) corrupt(path string, servers []int) {
 	w.t.Helper()
-	k, err := w.c.Chunks(w.ctx, path)
+	k, err := w.c.Admin().Chunks(w.ctx, path)
 	check(w.t, err)
 	for _, i := range servers {
 		f, err := w.disks[i].OpenFile(fmt.Sprintf("chunks/%02x/%s", uint8(k[0].Chunk), k[0].Chunk), os.O_RDWR, 0)

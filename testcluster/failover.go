@@ -156,7 +156,7 @@ func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
 // leader returns the leader, once both followers vote and are up to date.
 func (f *failover) leader(ctx context.Context) (Node, error) {
 	for {
-		all, err := f.c.ListMasters(ctx)
+		all, err := f.c.Admin().Masters(ctx)
 		if err = errors.Join(err, async.Sleep(ctx, failoverQuiet)); err != nil {
 			return Node{}, err
 		}
@@ -199,10 +199,7 @@ func (f *failover) inject(ctx context.Context, victim Node, programs ...*latency
 	case Vanished:
 		err = errors.Join(syscall.Kill(victim.PID, syscall.SIGSTOP), f.p.signal(f.server, syscall.SIGSTOP, true))
 	default:
-		var refusal string
-		if refusal, err = f.c.HandOver(ctx, ""); refusal != "" {
-			err = errors.New(refusal)
-		}
+		err = f.c.Admin().TransferLeadership(ctx, "")
 	}
 	if err == nil {
 		err = f.change("second")

@@ -173,7 +173,7 @@ type writeBackWriter struct {
 }
 
 func (w *writeBackWriter) Write(p []byte) (int, error) {
-	n, err := w.f.WriteBehindAt(p, w.off)
+	n, err := w.f.LowLevel().WriteBackAt(p, w.off)
 	w.off += int64(n)
 	return n, err
 }

@@ -24,7 +24,7 @@ func reportWhen(ctx context.Context, t *testing.T, c *client.Client, what string
 	}()
 	eventually(t, 3*time.Minute, what, func() bool {
 		var err error
-		r, err = c.ClusterReport(ctx)
+		r, err = c.Admin().ClusterReport(ctx)
 		return err == nil && holds(r)
 	})
 	return r
@@ -48,7 +48,7 @@ func TestFigures(t *testing.T) {
 		small := appendAll(ctx, t, c, "/log")
 		small.stop()
 		written := int64(size + len(small.written))
-		if _, _, _, err := c.Rebalance(ctx, client.MovePreview); !errors.Is(err, fs.ErrPermission) {
+		if _, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{DryRun: true}); !errors.Is(err, fs.ErrPermission) {
 			t.Fatalf("a client rebalances: %v", err)
 		}
 

@@ -147,7 +147,7 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 	suite.Long(t)
 	scrub := func(c *chunkserver.Config) { c.ScrubInterval = 10 * time.Minute }
 	withAddedDisks(t, scrub, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfstest.Mem, _ int) {
-		k, err := c.Chunks(ctx, "/f3")
+		k, err := c.Admin().Chunks(ctx, "/f3")
 		check(t, err)
 		id := k[0].Chunk
 		check(t, full[0].Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[len(b)/2] ^= 1 }))
@@ -184,7 +184,7 @@ func TestCopiesWithoutSpace(t *testing.T) {
 		}
 		before := sent()
 		time.Sleep(20 * time.Minute)
-		r, err := c.ClusterReport(ctx)
+		r, err := c.Admin().ClusterReport(ctx)
 		check(t, err)
 		if r.UnderReplicated == 0 {
 			t.Fatal("there was room for everything")

@@ -55,12 +55,12 @@ func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, wri
 		path, old := fmt.Sprintf("/written-%d", victim), fmt.Sprintf("/old-%d", victim)
 		want := pattern(dfs.MiB, uint64(victim))
 		mustWriteFile(ctx, t, c, path, want)
-		chunks, err := c.Chunks(ctx, path)
+		chunks, err := c.Admin().Chunks(ctx, path)
 		check(t, err)
 		i := cl.index(t, chunks[0].Replicas[victim].Server)
 		for n := range 100 { // one with a replica there, too
 			mustWriteFile(ctx, t, c, old, want)
-			chunks, err := c.Chunks(ctx, old)
+			chunks, err := c.Admin().Chunks(ctx, old)
 			check(t, err)
 			on := false
 			for _, r := range chunks[0].Replicas {
@@ -164,7 +164,7 @@ func TestBriefPause(t *testing.T) {
 	inMemory(t, Config{Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", pattern(dfs.MiB, 1))
-		before, err := c.Chunks(ctx, "/f")
+		before, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		f, err := c.OpenFile(ctx, "/f", os.O_RDWR, 0)
 		check(t, err)
@@ -174,7 +174,7 @@ func TestBriefPause(t *testing.T) {
 			time.AfterFunc(dfs.ServingLease-100*time.Millisecond, func() { check(t, cl.ResumeChunkserver(ctx, i)) })
 			_, err := f.WriteAt(pattern(dfs.KiB, uint64(victim)), 0)
 			check(t, err)
-			after, err := c.Chunks(ctx, "/f")
+			after, err := c.Admin().Chunks(ctx, "/f")
 			check(t, err)
 			if len(after[0].Replicas) != len(before[0].Replicas) || after[0].Version != before[0].Version {
 				t.Errorf("%s was away for a moment: version %d of %d replicas became version %d of %d", positions()[victim],
@@ -271,14 +271,14 @@ func TestExpelledChunkserver(t *testing.T) {
 				defer admin.Close()
 				want := pattern(dfs.MiB, 1)
 				mustWriteFile(ctx, t, c, "/f", want)
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				check(t, err)
 				f, err := c.OpenFile(ctx, "/f", os.O_RDWR, 0)
 				check(t, err)
 				writing := held{what: "a writer", limit: dfs.WriterStall + time.Second}
 				for n := range 30 {
 					if n == 5 {
-						check(t, admin.Expel(ctx, string(auth.Chunkserver), chunks[0].Replicas[victim].Server.String()))
+						check(t, admin.Admin().RevokeMember(ctx, string(auth.Chunkserver), chunks[0].Replicas[victim].Server.String()))
 					}
 					piece, at := pattern(size, uint64(100+n)), n*size%len(want)
 					writing.do(t, func() error { _, err := f.WriteAt(piece, int64(at)); return err })

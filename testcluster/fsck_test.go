@@ -43,7 +43,7 @@ func TestFsckInPages(t *testing.T) {
 		}
 		run := func(path string, o client.FsckOptions) (found []string, totals client.FsckTotals) {
 			t.Helper()
-			sum, err := c.FsckWith(ctx, path, o, func(f client.Finding) error {
+			sum, err := c.Admin().Fsck(ctx, path, o, func(f client.Finding) error {
 				found = append(found, fmt.Sprint(f.Path, " ", f.Index, " ", f.Problem))
 				return nil
 			})
@@ -77,7 +77,7 @@ func TestFsckInPages(t *testing.T) {
 				t.Errorf("resumed after %d chunks: %q, %+v", done, found, totals)
 			}
 			for path, bad := range map[string]string{"/a": cursor, "/": cursor[:len(cursor)-3], "/b": "not a cursor"} {
-				if _, err := c.FsckWith(ctx, path, client.FsckOptions{Resume: bad}, nil); !errors.Is(err, dfserr.ErrInvalid) {
+				if _, err := c.Admin().Fsck(ctx, path, client.FsckOptions{Resume: bad}, nil); !errors.Is(err, dfserr.ErrInvalid) {
 					t.Errorf("%s with cursor %q: %v", path, bad, err)
 				}
 			}

@@ -58,8 +58,8 @@ func TestCloseOnFullDisks(t *testing.T) {
 					w.must(w.whole("first", 5000).Close()) // the client learns that there is free space
 					setFull(true)
 					f, want := w.file(w.home, "f"), pattern(size, 3)
-					_, err := f.WriteBehindAt(want, 0)
-					err = cmp.Or(err, f.Record(w.ctx, time.Now))
+					_, err := f.LowLevel().WriteBackAt(want, 0)
+					err = cmp.Or(err, f.LowLevel().Record(w.ctx, time.Now))
 					_ = f.Close() // no program sees the error of a mount's RELEASE
 					switch {
 					case err == nil:
@@ -86,7 +86,7 @@ func TestCloseWhileAnotherHandleGrowsTheFile(t *testing.T) {
 				setFull(true)
 				closed := make(chan error, 2)
 				closeSoon := func(f *client.File) {
-					go func() { closed <- f.Record(w.ctx, time.Now) }()
+					go func() { closed <- f.LowLevel().Record(w.ctx, time.Now) }()
 					time.Sleep(100 * time.Microsecond)
 				}
 				ahead := w.file(w.home, "ahead") // its message keeps the next one waiting
@@ -95,7 +95,7 @@ func TestCloseWhileAnotherHandleGrowsTheFile(t *testing.T) {
 				f := w.file(w.home, "f")
 				w.write(f, "text")
 				closeSoon(f)
-				_, _ = f.WriteBehindAt(pattern(20_000, 3), 4) // it fails now or later
+				_, _ = f.LowLevel().WriteBackAt(pattern(20_000, 3), 4) // it fails now or later
 				err := errors.Join(<-closed, <-closed)
 				_, _ = f.Close(), ahead.Close()
 				setFull(false)
@@ -114,10 +114,10 @@ func TestSmallFileOutgrowsItsInodeOnFullDisks(t *testing.T) {
 	withFillingDisks(t, 1, func(w *homeCluster, setFull func(bool)) {
 		f := w.file(w.home, "f")
 		w.write(f, "text")
-		w.must(f.Record(w.ctx, time.Now))
+		w.must(f.LowLevel().Record(w.ctx, time.Now))
 		setFull(true)
-		_, err := f.WriteBehindAt(pattern(20_000, 3), 4)
-		if err = cmp.Or(err, f.Record(w.ctx, time.Now)); !errors.Is(err, dfserr.ErrNoSpace) {
+		_, err := f.LowLevel().WriteBackAt(pattern(20_000, 3), 4)
+		if err = cmp.Or(err, f.LowLevel().Record(w.ctx, time.Now)); !errors.Is(err, dfserr.ErrNoSpace) {
 			w.t.Errorf("write or close fails with %v, want ENOSPC", err)
 		}
 		_ = f.Close() // it repeats the error
@@ -144,8 +144,8 @@ func TestMasterDiskFillsAfterClose(t *testing.T) {
 					if err != nil {
 						return
 					}
-					_, err = f.WriteBehindAt([]byte(name), 0)
-					if cmp.Or(err, f.Record(w.ctx, time.Now)) == nil {
+					_, err = f.LowLevel().WriteBackAt([]byte(name), 0)
+					if cmp.Or(err, f.LowLevel().Record(w.ctx, time.Now)) == nil {
 						closed = append(closed, name)
 					}
 					_ = f.Close() // no program sees the error of a mount's RELEASE
@@ -176,7 +176,7 @@ func TestFileDataInIntentsOfEarlierReleases(t *testing.T) {
 	withHome(t, time.Minute, func(w *homeCluster) {
 		f, other, want := w.file(w.home, "f"), w.file(w.home, "other"), pattern(20_000, 3)
 		w.write(other, "text")
-		w.must(other.Record(w.ctx, time.Now)) // leaves the creation of both files as an intent
+		w.must(other.LowLevel().Record(w.ctx, time.Now)) // leaves the creation of both files as an intent
 		w.cl.Net.Pause(w.hostA)
 		defer w.cl.Net.Resume(w.hostA)
 		disk, err := vfs.OS(w.cl.masterDir(0))

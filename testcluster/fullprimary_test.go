@@ -92,7 +92,7 @@ func TestNothingWritten(t *testing.T) {
 		}
 		if r := awaitIdle(t, c, 5*time.Minute); r.Missing+r.Waiting+r.UnderReplicated > 0 {
 			text := ""
-			_, err := c.Fsck(ctx, "/", func(f client.Finding) error { text += fmt.Sprintf("\n%+v", f); return nil })
+			_, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error { text += fmt.Sprintf("\n%+v", f); return nil })
 			t.Errorf("missing %d, waiting %d, under-replicated %d; %v%s", r.Missing, r.Waiting, r.UnderReplicated, err, text)
 		}
 	})

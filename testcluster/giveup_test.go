@@ -3,9 +3,9 @@ package testcluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +28,7 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 		takeOfD(ctx, t, c, "open")
 		check(t, f.Close())
 		takeOfD(ctx, t, c, "closed")
-		all, err := c.Chunks(ctx, "/d/f")
+		all, err := c.Admin().Chunks(ctx, "/d/f")
 		check(t, err)
 		gone := all[count-1].Replicas[0]
 		lost := slices.DeleteFunc(slices.Clone(all), func(k client.ChunkInfo) bool { return k.Replicas[0].Server != gone.Server })
@@ -37,8 +37,8 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 		}
 		refused := func(want string) {
 			t.Helper()
-			if _, refusal, err := c.GiveUp(ctx, lost[0].Chunk, false); err != nil || !strings.Contains(refusal, want) {
-				t.Fatalf("got %q, %v, want a refusal with %q", refusal, err, want)
+			if _, err := c.Admin().GiveUpChunk(ctx, lost[0].Chunk, client.GiveUpOptions{}); !isRefusal(err, want) {
+				t.Fatalf("got %v, want a refusal with %q", err, want)
 			}
 		}
 		refused("has a replica that can be read")
@@ -50,17 +50,18 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 		refused("a file still has it")
 		check(t, c.Remove(ctx, "/d/f"))
 		time.Sleep(time.Minute)
-		if refusal, err := c.ForgetServer(ctx, gone.Server); err != nil || refusal == "" {
-			t.Fatalf("forget: %q, %v", refusal, err)
+		if err := c.Admin().RemoveChunkserver(ctx, gone.Server, client.RemoveChunkserverOptions{}); !errors.Is(err, client.ErrRefused) {
+			t.Fatalf("forget: %v", err)
 		}
-		if got, err := c.Revert(ctx, "/d/.snapshot/closed/f", false); err != nil || !strings.Contains(got[0].Refusal, "--give-up "+lost[0].Chunk.String()) {
+		got, err := c.Admin().RevertFile(ctx, "/d/.snapshot/closed/f", client.RevertOptions{})
+		if !isRefusal(err, "--give-up "+lost[0].Chunk.String()) || !isRefusal(err, got[0].Refusal) {
 			t.Errorf("revert: %+v, %v", got, err)
 		}
 		wantTotals := func(missingChunks, missingFiles, givenUp int) {
 			t.Helper()
 			time.Sleep(10 * time.Second)
 			options := client.FsckOptions{IncludeSnapshots: true, ListGivenUp: true, PageSize: 1}
-			totals, err := c.FsckWith(ctx, "/", options, func(f client.Finding) error {
+			totals, err := c.Admin().Fsck(ctx, "/", options, func(f client.Finding) error {
 				if f.Problem == client.GivenUp {
 					givenUp--
 				}
@@ -70,7 +71,7 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 				return nil
 			})
 			check(t, err)
-			report, err := c.ClusterReport(ctx)
+			report, err := c.Admin().ClusterReport(ctx)
 			check(t, err)
 			if n := int64(missingChunks); totals.MissingChunks != n || report.Missing != n || totals.MissingFiles != int64(missingFiles) || givenUp != 0 {
 				t.Errorf("fsck has %+v and the report %d missing chunks, want %d; %d given up are not listed", totals, report.Missing, n, givenUp)
@@ -78,9 +79,8 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 		}
 		giveUpAll := func(plan bool) (awaited []client.Remnant) {
 			for _, k := range lost {
-				var refusal string
-				if awaited, refusal, err = c.GiveUp(ctx, k.Chunk, plan); err != nil || refusal != "" {
-					t.Fatalf("give up %s: %q, %v", k.Chunk, refusal, err)
+				if awaited, err = c.Admin().GiveUpChunk(ctx, k.Chunk, client.GiveUpOptions{DryRun: plan}); err != nil {
+					t.Fatalf("give up %s: %v", k.Chunk, err)
 				}
 			}
 			return awaited
@@ -98,8 +98,8 @@ func TestGiveUpChunksOfSnapshots(t *testing.T) {
 		}
 		giveUpAll(false)
 		wantTotals(0, 0, len(lost))
-		if refusal, err := c.ForgetServer(ctx, gone.Server); err != nil || refusal != "" {
-			t.Errorf("forget: %q, %v", refusal, err)
+		if err := c.Admin().RemoveChunkserver(ctx, gone.Server, client.RemoveChunkserverOptions{}); err != nil {
+			t.Errorf("forget: %v", err)
 		}
 		check(t, cl.KillMaster(ctx)) // the next one remembers no lengths
 		check(t, cl.StartMaster(ctx))

@@ -14,14 +14,18 @@ import (
 
 // Leadership transfers. All waiting is in virtual time.
 
-// wantDone fails when a step that changes the masters is refused.
-func wantDone(t *testing.T) func(refusal string, err error) {
-	return func(refusal string, err error) {
-		t.Helper()
-		if refusal != "" || err != nil {
-			t.Fatalf("refusal %q, error %v", refusal, err)
-		}
+// isRefusal reports whether err is a refusal whose reason contains want.
+func isRefusal(err error, want string) bool {
+	refused, ok := errors.AsType[*client.RefusedError](err)
+	return ok && errors.Is(err, client.ErrRefused) && strings.Contains(refused.Reason, want)
+}
+
+// unlessRefused returns err, or nil if it is a refusal.
+func unlessRefused(err error) error {
+	if errors.Is(err, client.ErrRefused) {
+		return nil
 	}
+	return err
 }
 
 // handOverToDead kills a follower, leaves it an entry behind, and tries to make it the leader.
@@ -32,8 +36,8 @@ func handOverToDead(ctx context.Context, t *testing.T, cl *Cluster, c *client.Cl
 	check(t, c.Mkdir(ctx, dir, 0o755))
 	short, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if refusal, err := c.HandOver(short, cl.Masters()[dead]); err != nil || !strings.Contains(refusal, "is unreachable") {
-		t.Errorf("transfer to a dead master: refusal %q, error %v", refusal, err)
+	if err := c.Admin().TransferLeadership(short, cl.Masters()[dead]); !isRefusal(err, "is unreachable") {
+		t.Errorf("transfer to a dead master: %v", err)
 	}
 	return dead
 }
@@ -79,11 +83,11 @@ func TestShrinkToAFollower(t *testing.T) {
 		mustWriteFile(ctx, t, c, "/f", now)
 		leader := cl.leader()
 		keep, third := (leader+1)%3, (leader+2)%3
-		wantDone(t)(c.RemoveMaster(ctx, cl.Masters()[third]))
+		check(t, c.Admin().RemoveMaster(ctx, cl.Masters()[third], client.RemoveMasterOptions{}))
 		cl.killMaster(third)
 		time.Sleep(5 * time.Second)
-		wantDone(t)(c.HandOver(ctx, cl.Masters()[keep]))
-		wantDone(t)(c.RemoveMaster(ctx, cl.Masters()[leader]))
+		check(t, c.Admin().TransferLeadership(ctx, cl.Masters()[keep]))
+		check(t, c.Admin().RemoveMaster(ctx, cl.Masters()[leader], client.RemoveMasterOptions{}))
 		cl.killMaster(leader)
 		cl.killMaster(keep)
 		check(t, cl.startMaster(ctx, keep))

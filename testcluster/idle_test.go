@@ -26,7 +26,7 @@ func TestIdleClientKeepsNewNames(t *testing.T) {
 		w.fault.Store(&fault{"ChangeNames", rpc.Fault{Delay: 4 * time.Second}})
 		w.file(w.home, "new")
 		w.must(w.a.Rename(w.ctx, nobody, w.home, []byte("old"), w.home, []byte("renamed")))
-		if p := w.clientA.Pending(); p.Changes != 2 {
+		if p := w.clientA.Inodes().Pending(); p.Changes != 2 {
 			t.Errorf("pending: %v, want both changes", p)
 		}
 		if list := w.list(w.b, w.home); len(list) != 2 || list[0].Name() != "new" || list[1].Name() != "renamed" {
@@ -42,7 +42,7 @@ func TestIdleClientKeepsWrites(t *testing.T) {
 	suite.Long(t)
 	withHomeIn(t, Config{Chunkservers: 3}, time.Minute, func(w *homeCluster) {
 		f := w.file(w.home, "f")
-		_, err := f.WriteBehindAt(pattern(100_000, 3), 0)
+		_, err := f.LowLevel().WriteBackAt(pattern(100_000, 3), 0)
 		w.must(err)
 		w.must(f.Sync(w.ctx))
 		time.Sleep(nearlyIdle)
@@ -51,7 +51,7 @@ func TestIdleClientKeepsWrites(t *testing.T) {
 			w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 0) })
 		}).Stop()
 		w.write(f, "new!")
-		if p := w.clientA.Pending(); p.Files != 1 {
+		if p := w.clientA.Inodes().Pending(); p.Files != 1 {
 			t.Errorf("pending: %v, want the write", p)
 		}
 		if got := w.read(w.b, f.Inode()); got != "new!" {

@@ -29,7 +29,7 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 			withHome(t, 10*time.Second, func(w *homeCluster) {
 				old := w.file(w.home, "old")
 				w.write(old, "old!")
-				w.must(old.Record(w.ctx, time.Now))
+				w.must(old.LowLevel().Record(w.ctx, time.Now))
 				w.must(w.a.SyncDir(w.ctx, w.home))
 				var made []*client.File
 				var took time.Duration // by a close
@@ -37,24 +37,24 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 					f := w.file(w.home, fmt.Sprint(i))
 					w.write(f, "new!")
 					begun := time.Now()
-					w.must(f.Record(w.ctx, time.Now))
+					w.must(f.LowLevel().Record(w.ctx, time.Now))
 					took = time.Since(begun)
 					made = append(made, f)
 				}
 				w.must(w.a.Remove(w.ctx, nobody, w.home, []byte("0"), false))
 				w.must(w.a.Rename(w.ctx, nobody, w.home, []byte("1"), w.home, []byte("moved")))
 				w.write(old, "new!")
-				w.must(old.Record(w.ctx, time.Now))
+				w.must(old.LowLevel().Record(w.ctx, time.Now))
 				inner := w.mkdir(w.a, w.mkdir(w.a, w.home, "outer"), "inner")
 				deep := w.file(inner, "deep")
 				w.write(deep, "new!")
 				begun := time.Now()
-				w.must(deep.Record(w.ctx, time.Now))
+				w.must(deep.LowLevel().Record(w.ctx, time.Now))
 				if d := time.Since(begun); d > took {
 					t.Errorf("closing a file in new directories takes %v, in an old one %v", d, took)
 				}
 				whole := w.whole("whole", 20_000)
-				w.must(whole.Record(w.ctx, time.Now))
+				w.must(whole.LowLevel().Record(w.ctx, time.Now))
 				w.cl.Net.Pause(w.hostA)
 				then(w)
 				w.wantFile("whole1", pattern(20_000, 3))
@@ -95,9 +95,9 @@ func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 			withHomeAt(t, 3, time.Minute, func(w *homeCluster) {
 				w.mkdir(w.a, w.home, "directory")
 				f := w.file(w.home, "file")
-				_, err := f.WriteBehindAt(pattern(size, 3), 0)
+				_, err := f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 				w.must(err)
-				w.must(f.Record(w.ctx, time.Now))
+				w.must(f.LowLevel().Record(w.ctx, time.Now))
 				w.cl.killMaster(w.cl.leader())
 				w.cl.Net.Pause(w.hostA)
 				w.wantFile("file", pattern(size, 3))
@@ -121,11 +121,11 @@ func TestSlowClientSendsCommittedIntents(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "x")
 		w.write(f, "old!")
-		w.must(f.Record(w.ctx, time.Now))
+		w.must(f.LowLevel().Record(w.ctx, time.Now))
 		w.must(w.a.Remove(w.ctx, nobody, w.home, []byte("x"), false))
 		g := w.file(w.home, "x")
 		w.write(g, "new!")
-		w.must(g.Record(w.ctx, time.Now))
+		w.must(g.LowLevel().Record(w.ctx, time.Now))
 		w.cl.Net.Cut(MasterHost, w.hostA)
 		time.Sleep(time.Second)
 		w.cl.Net.Heal(MasterHost, w.hostA)
@@ -149,7 +149,7 @@ func (w *homeCluster) whole(name string, n int) *client.File {
 	for again := range 2 { // until the client knows that the chunkservers have free space
 		f := w.file(w.home, fmt.Sprint(name, again))
 		begun := time.Now()
-		_, err := f.WriteBehindAt(pattern(n, 3), 0)
+		_, err := f.LowLevel().WriteBackAt(pattern(n, 3), 0)
 		w.must(err)
 		if again > 0 {
 			if took := time.Since(begun); took > 0 {
@@ -173,7 +173,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 				withHome(t, 10*time.Second, func(w *homeCluster) {
 					w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 300*time.Microsecond) })
 					f := w.whole("x", 30_000)
-					w.must(f.Record(w.ctx, time.Now))
+					w.must(f.LowLevel().Record(w.ctx, time.Now))
 					time.Sleep(after)
 					w.cl.Net.Pause(w.hostA)
 					if restarts {
@@ -227,9 +227,9 @@ func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 		f := w.file(w.home, "f")
 		w.write(f, "old!")
 		closed := make(chan error)
-		go func() { closed <- g.Record(w.ctx, time.Now) }()
+		go func() { closed <- g.LowLevel().Record(w.ctx, time.Now) }()
 		time.Sleep(100 * time.Microsecond)
-		_, err := f.WriteBehindAt(pattern(5000, 3), 4)
+		_, err := f.LowLevel().WriteBackAt(pattern(5000, 3), 4)
 		w.must(err)
 		w.must(<-closed)
 		w.must(w.a.Rename(w.ctx, nobody, w.home, []byte("f"), shared, []byte("f")))
@@ -268,7 +268,7 @@ func TestLateIntents(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		w.fault.Store(nil)
 		closed := make(chan error)
-		go func() { closed <- f.Record(w.ctx, time.Now) }()
+		go func() { closed <- f.LowLevel().Record(w.ctx, time.Now) }()
 		time.Sleep(2 * time.Millisecond)
 		w.fault.Store(lose)
 		time.Sleep(2 * time.Second)

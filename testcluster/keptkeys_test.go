@@ -25,7 +25,7 @@ func TestKeysAcrossLogins(t *testing.T) {
 	admin := dial(g.Login(auth.Admin, "admin", auth.Users{}))
 	gateway := dial(g.Login(auth.Client, "gw", auth.Users{Gateway: true})).Gateway()
 	logIn := func(users client.Users, keep bool) *client.Client {
-		text, err := admin.MakeTokenWith(ctx, client.TokenOptions{Role: "client", Name: "ws", Life: time.Hour, Joins: 1, Users: &users, KeepKeys: keep})
+		text, err := admin.Admin().CreateJoinToken(ctx, client.TokenOptions{Role: "client", Name: "ws", Life: time.Hour, Joins: 1, Users: &users, KeepKeys: keep})
 		g.must(err)
 		token, err := auth.ParseToken(text)
 		g.must(err)
@@ -35,7 +35,7 @@ func TestKeysAcrossLogins(t *testing.T) {
 		return dial(dir, m.Save(join.FileIn(dir, m)))
 	}
 	newKey := func(machine *client.Client, who client.Caller) client.Proof {
-		k, secret, err := machine.As(who).MakeKey(ctx, client.KeyOptions{Life: time.Hour})
+		k, secret, err := machine.As(who).AccessKeys().Create(ctx, client.KeyOptions{Life: time.Hour})
 		g.must(err)
 		return client.Proof{ID: k.ID, Secret: secret}
 	}
@@ -74,7 +74,7 @@ func TestKeysAcrossLogins(t *testing.T) {
 
 	last := newKey(logIn(both, true), ann)
 	want("after the next login", later, "nothing")
-	g.must(admin.Expel(ctx, "client", "ws"))
+	g.must(admin.Admin().RevokeMember(ctx, "client", "ws"))
 	logIn(both, true)
 	want("after an expulsion", last, "nothing")
 }

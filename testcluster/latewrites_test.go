@@ -184,7 +184,7 @@ func TestLateWriteOfAFormerHolder(t *testing.T) {
 func TestLateWriteOfAFormerWriter(t *testing.T) {
 	ends := map[string]func(l *late) error{
 		"file closed":       func(l *late) error { return l.fa.Close() },
-		"descriptor closed": func(l *late) error { return l.fa.Record(l.ctx, time.Now) }, // as a mount does it
+		"descriptor closed": func(l *late) error { return l.fa.LowLevel().Record(l.ctx, time.Now) }, // as a mount does it
 	}
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
@@ -386,7 +386,7 @@ func TestLateTruncationOfAFormerHolder(t *testing.T) {
 		check(t, err)
 		cl.Net.Cut(MasterHost, ClientHost(0))
 		time.AfterFunc(time.Minute, func() { cl.Net.Heal(MasterHost, ClientHost(0)) })
-		wantErr(t, "the cut", f.UnderLocks(ctx, func(ctx context.Context) error {
+		wantErr(t, "the cut", f.LowLevel().UnderLocks(ctx, func(ctx context.Context) error {
 			_ = f.Sync(ctx) // a call that finds out about the session
 			_, err := a.Inodes().Truncate(ctx, client.Caller{}, f.Inode(), 0, true)
 			return err

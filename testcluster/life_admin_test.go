@@ -40,21 +40,25 @@ func (l *life) upgrade(ctx context.Context) {
 
 // drain starts to drain a chunkserver, or cancels the current drain.
 func (l *life) drain(ctx context.Context) {
-	r, err := l.admin.ClusterReport(ctx)
+	r, err := l.admin.Admin().ClusterReport(ctx)
 	l.must(err)
-	action, id := client.MoveBegin, r.Servers[l.rng.IntN(len(r.Servers))].Server
+	cancel, id := false, r.Servers[l.rng.IntN(len(r.Servers))].Server
 	for _, s := range r.Servers {
 		if s.Draining {
-			action, id = client.MoveCancel, s.Server
+			cancel, id = true, s.Server
 		}
 	}
-	_, refusal, err := l.admin.DrainServer(ctx, id, action)
-	l.must(err)
-	l.say("machine %d, cancelled: %v, %q", machineOf(id), action == client.MoveCancel, refusal)
+	if cancel {
+		err = l.admin.Admin().CancelDrain(ctx, id)
+	} else {
+		_, err = l.admin.Admin().DrainChunkserver(ctx, id, client.DrainOptions{})
+	}
+	l.must(unlessRefused(err))
+	l.say("machine %d, cancelled: %v, refusal: %v", machineOf(id), cancel, err)
 }
 
 func (l *life) rebalance(ctx context.Context) {
-	_, _, _, err := l.admin.Rebalance(ctx, client.MoveBegin)
+	_, err := l.admin.Admin().Rebalance(ctx, client.RebalanceOptions{})
 	l.must(err)
 }
 
@@ -106,13 +110,14 @@ func (l *life) gone(ctx context.Context) (i int, id dfs.ServerID) {
 // forget has the master forget a machine, which is found again later.
 func (l *life) forget(ctx context.Context) {
 	i, id := l.gone(ctx)
-	refusal, err := l.admin.ForgetServer(ctx, id)
-	for end := time.Now().Add(lifeHeals); err == nil && refusal != "" && time.Now().Before(end); refusal, err = l.admin.ForgetServer(ctx, id) {
+	remove := func() error { return l.admin.Admin().RemoveChunkserver(ctx, id, client.RemoveChunkserverOptions{}) }
+	err := remove()
+	for end := time.Now().Add(lifeHeals); errors.Is(err, client.ErrRefused) && time.Now().Before(end); err = remove() {
 		time.Sleep(10 * time.Second)
 	}
-	l.must(err)
-	if refusal != "" {
-		l.fail("%v later machine %d is not forgotten: %s", lifeHeals, i, refusal)
+	l.must(unlessRefused(err))
+	if err != nil {
+		l.fail("%v later machine %d is not forgotten: %v", lifeHeals, i, err)
 	}
 	l.machines[i].back = time.Now().Add(time.Duration(l.rng.IntN(40)) * time.Minute)
 }
@@ -120,7 +125,7 @@ func (l *life) forget(ctx context.Context) {
 // replace has a new machine take the place of one that is gone.
 func (l *life) replace(ctx context.Context) {
 	i, id := l.gone(ctx)
-	text, err := l.admin.MakeToken(ctx, string(auth.Chunkserver), "", time.Hour, 1)
+	text, err := l.admin.Admin().CreateJoinToken(ctx, client.TokenOptions{Role: string(auth.Chunkserver), Life: time.Hour, Joins: 1})
 	l.must(err)
 	token, err := auth.ParseToken(text)
 	l.must(err)
@@ -187,7 +192,7 @@ type lifeBackup struct {
 func (l *life) chunksOf(ctx context.Context) map[*lifeFile][]dfs.ChunkID {
 	all := map[*lifeFile][]dfs.ChunkID{}
 	for _, f := range l.files() {
-		chunks, err := l.admin.Chunks(ctx, f.path)
+		chunks, err := l.admin.Admin().Chunks(ctx, f.path)
 		l.must(err)
 		ids := []dfs.ChunkID{} // not nil: it is known
 		for _, k := range chunks {

@@ -30,7 +30,7 @@ func (l *life) waitClean(ctx context.Context) {
 	began := time.Now()
 	time.Sleep(5 * time.Second) // sessions that end, and what was heard last, are in the next scan
 	for {
-		r, err := l.admin.ClusterReport(ctx)
+		r, err := l.admin.Admin().ClusterReport(ctx)
 		l.must(err)
 		if r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.Corrupt == 0 && r.RepairsRunning == 0 {
 			break
@@ -85,7 +85,7 @@ func (l *life) files() (all []*lifeFile) {
 func (l *life) replicas(ctx context.Context, f *lifeFile) string {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	chunks, err := l.admin.Chunks(ctx, f.path)
+	chunks, err := l.admin.Admin().Chunks(ctx, f.path)
 	if err != nil {
 		return err.Error()
 	}
@@ -107,7 +107,7 @@ func describe(path string, k client.ChunkInfo) string {
 // findings is what 'dfs admin fsck' says, with the states of the replicas.
 func (l *life) findings(ctx context.Context) (list []string) {
 	list = l.underReplicated(ctx, l.files()...)
-	_, err := l.admin.Fsck(ctx, "/", func(f client.Finding) error {
+	_, err := l.admin.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error {
 		text := fmt.Sprintf("%s chunk %d (%s) is %s: %d of %d", f.Path, f.Index, f.Chunk, f.Problem, f.Live, f.Want)
 		list = append(list, text+"; "+l.replicas(ctx, &lifeFile{path: f.Path}))
 		return nil
@@ -122,7 +122,7 @@ func (l *life) findings(ctx context.Context) (list []string) {
 func (l *life) underReplicated(ctx context.Context, files ...*lifeFile) (list []string) {
 	for _, f := range files {
 		short, cancel := context.WithTimeout(ctx, 10*time.Second)
-		chunks, err := l.admin.Chunks(short, f.path)
+		chunks, err := l.admin.Admin().Chunks(short, f.path)
 		cancel()
 		if err != nil {
 			list = append(list, err.Error())
@@ -279,7 +279,7 @@ func (f *lifeFile) recordOutcome(l *losses, got []byte) {
 
 // places returns the machines that hold each chunk of a file. A hole has none.
 func (l *life) places(ctx context.Context, f *lifeFile) (where [][]int) {
-	chunks, err := l.admin.Chunks(ctx, f.path)
+	chunks, err := l.admin.Admin().Chunks(ctx, f.path)
 	l.must(err)
 	for _, k := range chunks {
 		for int64(len(where)) <= k.Index {

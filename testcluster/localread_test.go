@@ -147,7 +147,7 @@ func (l *local) handed() (logs int64) {
 // log returns the path of the log of the file's first chunk on chunkserver i.
 func (l *local) log(i int) string {
 	l.t.Helper()
-	chunks, err := l.c.Chunks(l.ctx, localPath)
+	chunks, err := l.c.Admin().Chunks(l.ctx, localPath)
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -322,7 +322,7 @@ func TestLocalCorruption(t *testing.T) {
 			if err := damage(f); err != nil {
 				t.Fatal(err)
 			}
-			chunks, err := l.c.Chunks(l.ctx, localPath)
+			chunks, err := l.c.Admin().Chunks(l.ctx, localPath)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -336,7 +336,7 @@ func TestLocalCorruption(t *testing.T) {
 			tick := time.NewTicker(20 * time.Millisecond)
 			defer tick.Stop()
 			for {
-				chunks, err := l.c.Chunks(l.ctx, localPath)
+				chunks, err := l.c.Admin().Chunks(l.ctx, localPath)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -43,7 +43,7 @@ func lockedChanges() map[string]lockedChange {
 	punch := func(ctx context.Context, _ *client.Client, f *client.File) error { return f.Zero(ctx, 0, 10) }
 	truncate := func(ctx context.Context, _ *client.Client, f *client.File) error { return f.Truncate(ctx, 10) }
 	truncateAsMount := func(ctx context.Context, c *client.Client, f *client.File) error {
-		return f.UnderLocks(ctx, func(ctx context.Context) error {
+		return f.LowLevel().UnderLocks(ctx, func(ctx context.Context) error {
 			_, err := c.Inodes().Truncate(ctx, client.Caller{}, f.Inode(), 10, true)
 			return err
 		})

@@ -450,7 +450,7 @@ func TestTruncationUnderALockOutlivesTheMaster(t *testing.T) {
 		check(t, errors.Join(err, cl.KillMaster(ctx)))
 		back := make(chan error)
 		time.AfterFunc(time.Minute, func() { back <- cl.StartMaster(ctx) })
-		err = f.UnderLocks(ctx, func(ctx context.Context) error {
+		err = f.LowLevel().UnderLocks(ctx, func(ctx context.Context) error {
 			_, err := c.Inodes().Truncate(ctx, client.Caller{}, f.Inode(), 1, true)
 			return err
 		})
@@ -591,7 +591,7 @@ func countOnce(ctx context.Context, t *testing.T, c *client.Client, rng *rand.Ra
 			return lost
 		}
 		done, err := f.step(ctx, file, rng, delay)
-		if errors.Is(err, dfserr.ErrLocksLost) && file.MayChange(ctx) == nil {
+		if errors.Is(err, dfserr.ErrLocksLost) && file.LowLevel().UnderLocks(ctx, func(context.Context) error { return nil }) == nil {
 			t.Errorf("%s: the lock is still held after: %v", f.path, err)
 		}
 		if cerr := file.Close(); err == nil && !done {

@@ -45,7 +45,7 @@ func TestOutageWhileAReplicaJoins(t *testing.T) {
 		write(ctx, t, c, "/f", before, true)
 		time.Sleep(2 * time.Minute)
 		on := func() (list []int) {
-			k, err := c.Chunks(ctx, "/f")
+			k, err := c.Admin().Chunks(ctx, "/f")
 			check(t, err)
 			for _, r := range k[0].Replicas {
 				list = append(list, cl.index(t, r.Server))
@@ -222,7 +222,7 @@ func TestFullClusterAfterRebalance(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		cl.starts(ctx, t, 3, 4)
 		time.Sleep(2 * time.Minute)
-		_, _, _, err := c.Rebalance(ctx, client.MoveBegin)
+		_, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{})
 		check(t, err)
 		time.Sleep(5 * time.Minute)
 		awaitIdle(t, c, time.Minute)
@@ -298,7 +298,7 @@ func TestFailedStepBacksOff(t *testing.T) {
 		}
 		failing.Store(false)
 		awaitIdle(t, c, time.Minute)
-		if k, err := c.Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != 2 {
+		if k, err := c.Admin().Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != 2 {
 			t.Errorf("afterwards: %+v, %v", k, err)
 		}
 	})

@@ -165,10 +165,10 @@ func TestClusterGrows(t *testing.T) {
 						if err != nil {
 							return
 						}
-						if _, err := f.WriteBehindAt(growing(int64(i)), 0); err != nil {
+						if _, err := f.LowLevel().WriteBackAt(growing(int64(i)), 0); err != nil {
 							return
 						}
-						if f.Record(ctx, time.Now) != nil {
+						if f.LowLevel().Record(ctx, time.Now) != nil {
 							return
 						}
 						made.Store(int64(i + 1))
@@ -245,8 +245,8 @@ func TestFollowerRedirects(t *testing.T) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", now)
 		for cl.leader() == 0 {
-			if refusal, err := c.HandOver(ctx, ""); err != nil || refusal != "" {
-				t.Fatal(refusal, err)
+			if err := c.Admin().TransferLeadership(ctx, ""); err != nil {
+				t.Fatal(err)
 			}
 			time.Sleep(5 * time.Second)
 		}
@@ -262,8 +262,8 @@ func TestRemovedMasterEnds(t *testing.T) {
 		addr := cl.masters[gone].addr
 		cl.killMaster(gone)
 		time.Sleep(5 * time.Second)
-		if refusal, err := c.RemoveMaster(ctx, addr); err != nil || refusal != "" {
-			t.Fatal(refusal, err)
+		if err := c.Admin().RemoveMaster(ctx, addr, client.RemoveMasterOptions{}); err != nil {
+			t.Fatal(err)
 		}
 		check(t, cl.startMaster(ctx, gone))
 		select {
@@ -297,7 +297,7 @@ func TestRestoredFromThree(t *testing.T) {
 		check(t, err)
 		check(t, cl.startMaster(ctx, 0))
 		wantContent(ctx, t, c, "/f", now)
-		if all, err := c.ListMasters(ctx); err != nil || len(all) != 1 {
+		if all, err := c.Admin().Masters(ctx); err != nil || len(all) != 1 {
 			t.Errorf("masters: %+v, %v", all, err)
 		}
 		check(t, errors.Join(cl.emptyMaster(1), cl.emptyMaster(2)))
@@ -340,7 +340,7 @@ func TestMastersRestarted(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		cl.killMaster(cl.leader())
 		check(t, c.Mkdir(ctx, "/d", 0o755))
-		all, err := c.ListMasters(ctx)
+		all, err := c.Admin().Masters(ctx)
 		check(t, err)
 		if !slices.ContainsFunc(all, func(m client.MasterInfo) bool { return m.Addr == cl.masters[moved].addr }) {
 			t.Errorf("nobody knows where master %d is now: %+v", moved, all)
@@ -410,8 +410,7 @@ func TestForeignMaster(t *testing.T) {
 				cl.Net.Pause(masterHost(leads))
 				time.AfterFunc(3*time.Second, func() { cl.Net.Resume(masterHost(leads)) })
 			} else {
-				_, err := c.HandOver(ctx, "")
-				check(t, err)
+				check(t, unlessRefused(c.Admin().TransferLeadership(ctx, "")))
 			}
 			for j, c := range []*client.Client{c, cl.dial(ctx, t)} {
 				wantContent(ctx, t, c, "/f", now)
@@ -446,8 +445,7 @@ func TestDeposedLeaderGrantsNoServingLease(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if cl.leader() != 0 {
-			_, err := cl.dial(ctx, t).HandOver(ctx, cl.Masters()[0])
-			check(t, err)
+			check(t, unlessRefused(cl.dial(ctx, t).Admin().TransferLeadership(ctx, cl.Masters()[0])))
 		}
 		time.Sleep(time.Minute)
 		serving := func() bool { return cl.servers[0].Figures().Serving }

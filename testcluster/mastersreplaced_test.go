@@ -42,7 +42,7 @@ func wantEnd(t *testing.T, m *master.Master, words string) {
 // wantVoters checks the addresses of all masters, each of which must have a vote.
 func wantVoters(ctx context.Context, t *testing.T, c *client.Client, want ...string) {
 	t.Helper()
-	all, err := c.ListMasters(ctx)
+	all, err := c.Admin().Masters(ctx)
 	check(t, err)
 	if len(all) != len(want) || slices.ContainsFunc(all, func(m client.MasterInfo) bool { return !m.Votes || !slices.Contains(want, m.Addr) }) {
 		t.Errorf("masters are %+v, want voters at %v", all, want)
@@ -75,8 +75,8 @@ func TestMasterReplaced(t *testing.T) {
 		wantVoters(ctx, t, c, addrs...)
 
 		cl.killMaster(1)
-		if refusal, err := c.ReplaceMaster(ctx, addrs[1]); err != nil || !strings.Contains(refusal, "token master") {
-			t.Errorf("replaced by nobody: %q, %v", refusal, err)
+		if err := c.Admin().RemoveMaster(ctx, addrs[1], client.RemoveMasterOptions{Replace: true}); !isRefusal(err, "token master") {
+			t.Errorf("replaced by nobody: %v", err)
 		}
 		var more []*master.Master
 		for host := 3; host < 5; host++ {
@@ -86,8 +86,8 @@ func TestMasterReplaced(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		wantEnd(t, more[1], "already has 4 masters")
-		if refusal, err := c.ReplaceMaster(ctx, addrs[1]); err != nil || refusal != "" {
-			t.Fatal(refusal, err)
+		if err := c.Admin().RemoveMaster(ctx, addrs[1], client.RemoveMasterOptions{Replace: true}); err != nil {
+			t.Fatal(err)
 		}
 		wantVoters(ctx, t, c, addrs[0], addrs[2], more[0].Addr())
 		cl.killMaster(2)
@@ -105,8 +105,8 @@ func TestGroupShrinks(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		stays := cl.leader()
 		for _, i := range []int{(stays + 1) % 3, (stays + 2) % 3} {
-			if refusal, err := c.RemoveMaster(ctx, cl.Masters()[i]); err != nil || refusal != "" {
-				t.Fatal(refusal, err)
+			if err := c.Admin().RemoveMaster(ctx, cl.Masters()[i], client.RemoveMasterOptions{}); err != nil {
+				t.Fatal(err)
 			}
 			wantEnd(t, cl.runningMaster(i), "was removed")
 			cl.killMaster(i)

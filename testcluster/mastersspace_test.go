@@ -60,7 +60,7 @@ func TestMastersDisksFill(t *testing.T) {
 		wantErr(t, "growth while two disks are nearly full", c.Mkdir(ctx, "/more", 0o755), dfserr.ErrNoSpace, "2 of 3 masters")
 		check(t, c.Remove(ctx, "/d1"))
 		full := 0
-		all, err := c.ListMasters(ctx)
+		all, err := c.Admin().Masters(ctx)
 		check(t, err)
 		for _, m := range all {
 			if m.Full {

@@ -34,8 +34,7 @@ func TestStateDiffers(t *testing.T) {
 		check(t, cl.startMaster(ctx, odd))
 		for cl.leader() != odd {
 			time.Sleep(time.Second)
-			_, err := c.HandOver(ctx, cl.Masters()[odd])
-			check(t, err)
+			check(t, unlessRefused(c.Admin().TransferLeadership(ctx, cl.Masters()[odd])))
 		}
 		for i := 0; cl.masters[odd].running.Err() == nil; i++ {
 			if i == 5000 {
@@ -50,15 +49,14 @@ func TestStateDiffers(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		wantVoters(ctx, t, c, cl.Masters()...)
-		_, err := c.HandOver(ctx, cl.Masters()[odd])
-		check(t, err)
+		check(t, unlessRefused(c.Admin().TransferLeadership(ctx, cl.Masters()[odd])))
 		time.Sleep(time.Minute) // until each has reported it
 		for _, name := range []string{"/lost", "/made"} {
 			if _, err := c.Stat(ctx, name); err != nil {
 				t.Error(err)
 			}
 		}
-		all, err := c.ListMasters(ctx)
+		all, err := c.Admin().Masters(ctx)
 		check(t, err)
 		for _, m := range all {
 			if m.Differs {

@@ -175,7 +175,7 @@ func TestNumbersOpenNothing(t *testing.T) {
 		return uint64(info.Sys().(*client.Attr).Inode)
 	}
 	dir, small, large := inode("/closed"), inode("/closed/small"), inode("/closed/big")
-	chunks, err := g.root.Chunks(t.Context(), "/closed/big")
+	chunks, err := g.root.Admin().Chunks(t.Context(), "/closed/big")
 	g.must(err)
 	chunk := chunks[0]
 
@@ -379,7 +379,7 @@ func TestStolenChunkserver(t *testing.T) {
 	g.must(asAnn.SetReplication(t.Context(), "/f", 2))
 	var chunk client.ChunkInfo
 	for chunk.Replicas = nil; len(chunk.Replicas) != 2; {
-		chunks, err := asAnn.Chunks(t.Context(), "/f")
+		chunks, err := asAnn.Admin().Chunks(t.Context(), "/f")
 		g.must(err)
 		chunk = chunks[0]
 		time.Sleep(10 * time.Millisecond)
@@ -450,7 +450,7 @@ func TestStolenChunkserverElse(t *testing.T) {
 	g.must(g.root.SetReplication(t.Context(), "/f", 2))
 	var chunk client.ChunkInfo
 	eventually(t, time.Minute, "two replicas", func() bool {
-		chunks, err := g.root.Chunks(t.Context(), "/f")
+		chunks, err := g.root.Admin().Chunks(t.Context(), "/f")
 		g.must(err)
 		chunk = chunks[0]
 		return len(chunk.Replicas) == 2
@@ -523,7 +523,7 @@ func TestExpelledAtOnce(t *testing.T) {
 			return err
 		}
 		ws1.must(read())
-		ws1.must(boss.Expel(ctx, "client", "ws1"))
+		ws1.must(boss.Admin().RevokeMember(ctx, "client", "ws1"))
 		eventually(t, 5*time.Second, "the client reads no more from a chunkserver", func() bool { return errors.Is(read(), dfserr.ErrNoAccess) })
 	})
 }
@@ -580,7 +580,7 @@ func TestLoginAgain(t *testing.T) {
 	t.Cleanup(func() { boss.Close() })
 	dir := t.TempDir()
 	login := func(users client.Users) {
-		text, err := boss.MakeClientToken(t.Context(), "ws1", users, time.Hour)
+		text, err := boss.Admin().CreateJoinToken(t.Context(), client.TokenOptions{Role: string(auth.Client), Name: "ws1", Life: time.Hour, Joins: 1, Users: &users})
 		g.must(err)
 		token, err := auth.ParseToken(text)
 		g.must(err)

@@ -54,7 +54,7 @@ func TestSnapshotsOfAnOpenFileDifferInTime(t *testing.T) {
 						writeSynced(ctx, t, f, offset(int64(i)))
 					}
 					if name == "recorded" { // as on a mount, when a child process closes its copy of the descriptor
-						check(t, f.Record(ctx, time.Now))
+						check(t, f.LowLevel().Record(ctx, time.Now))
 					}
 					takeOfD(ctx, t, c, fmt.Sprint("s", i))
 					if times = append(times, inSnapshot(i)); i > 0 && times[i].Unix() <= times[i-1].Unix() {
@@ -130,7 +130,7 @@ func (r *timeRig) setAtClose() {
 }
 
 // record is what a mount does when a program closes one of several descriptors.
-func (r *timeRig) record() { check(r.T, r.f.Record(r.ctx, time.Now)) }
+func (r *timeRig) record() { check(r.T, r.f.LowLevel().Record(r.ctx, time.Now)) }
 
 func (r *timeRig) restartMaster() {
 	check(r.T, r.cl.KillMaster(r.ctx))
@@ -227,11 +227,11 @@ func TestTimeSetByWriteBackAfterTheWriterHasDied(t *testing.T) {
 	for _, writesAgain := range []bool{false, true} {
 		withHome(t, time.Minute, func(w *homeCluster) {
 			f := w.whole("file", 10_000)
-			if _, ok := f.SetAttrNow(w.ctx, nobody, client.AttrChange{Mtime: &setTime}, func(time.Time) {}); !ok {
+			if _, ok := f.LowLevel().TrySetAttr(w.ctx, nobody, client.AttrChange{Mtime: &setTime}, func(time.Time) {}); !ok {
 				w.t.Error("the time was not set by write-back")
 			}
 			if writesAgain {
-				_, err := f.WriteBehindAt(pattern(10, 2), 0)
+				_, err := f.LowLevel().WriteBackAt(pattern(10, 2), 0)
 				w.must(err)
 			}
 			w.must(f.Sync(w.ctx))

@@ -58,7 +58,7 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 						t.Errorf("%d copies are made in 10 minutes in which nobody writes", more)
 					}
 				}
-				r, err := c.ClusterReport(ctx)
+				r, err := c.Admin().ClusterReport(ctx)
 				check(t, err)
 				if len(r.Apart) != 1 || cl.index(t, r.Apart[0][0])+cl.index(t, r.Apart[0][1]) != 1 {
 					t.Errorf("the report says that these do not reach each other: %v", r.Apart)
@@ -79,7 +79,7 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 func writeUntilPartitionIsKnown(ctx context.Context, t *testing.T, c *client.Client) {
 	t.Helper()
 	for i := range 200 {
-		r, err := c.ClusterReport(ctx)
+		r, err := c.Admin().ClusterReport(ctx)
 		check(t, err)
 		if len(r.Apart) > 0 {
 			return

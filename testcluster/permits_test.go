@@ -100,7 +100,7 @@ func TestReadersSync(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		chunks, err := writer.Chunks(ctx, "/f")
+		chunks, err := writer.Admin().Chunks(ctx, "/f")
 		if err != nil {
 			t.Fatal(err)
 		}

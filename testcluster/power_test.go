@@ -238,7 +238,7 @@ func TestFewerReplicasAfterPowerLoss(t *testing.T) {
 				cl.starts(ctx, t, victim)
 				check(t, c.SetReplication(ctx, "/f", want))
 				time.Sleep(5 * time.Minute)
-				if k, err := c.Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != want {
+				if k, err := c.Admin().Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != want {
 					t.Fatalf("%d replicas are wanted: %+v, %v", want, k, err)
 				}
 				keeps(ctx, t, cl, member(ctx, t, cl, "/f", want-1), "/f", now)

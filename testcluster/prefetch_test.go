@@ -169,7 +169,7 @@ func TestPrefetchMeetsOwnWrite(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 		w.change(w.a, 4, func(f *client.File) error {
 			copy(w.want[4], "new")
-			_, err := f.WriteBehindAt([]byte("new"), 0)
+			_, err := f.LowLevel().WriteBackAt([]byte("new"), 0)
 			time.Sleep(30 * time.Millisecond) // the prefetch returns before the write is committed
 			return err
 		})

@@ -20,7 +20,7 @@ import (
 
 func setQuota(ctx context.Context, t *testing.T, c *client.Client, path string, names, space int64) {
 	t.Helper()
-	check(t, c.SetQuota(ctx, path, client.QuotaChange{Names: &names, Space: &space}))
+	check(t, c.Admin().SetQuota(ctx, path, client.QuotaChange{Names: &names, Space: &space}))
 }
 
 func sumsOf(ctx context.Context, t *testing.T, c *client.Client, path string) client.Summary {
@@ -53,7 +53,7 @@ func TestWriterFillsAQuota(t *testing.T) {
 			t.Errorf("Close does not repeat the write's error: %v", err)
 		}
 		wantContent(ctx, t, c, "/team/f", data[:n])
-		r, err := c.ClusterReport(ctx)
+		r, err := c.Admin().ClusterReport(ctx)
 		if err != nil || r.QuotasNearlyFull != 1 || len(r.FullestQuotas) != 1 || r.FullestQuotas[0].Path != "/team" {
 			t.Errorf("the report has %+v, %v", r.FullestQuotas, err)
 		}
@@ -74,7 +74,7 @@ func TestPendingFilesForAFullDirectory(t *testing.T) {
 			f, _, err := w.a.CreateFile(w.ctx, nobody, dir, fmt.Append(nil, i), 0o640, true, false)
 			w.must(err)
 			time.Sleep(100 * time.Millisecond) // the creation is sent, without a request for a chunk
-			_, err = f.WriteBehindAt(pattern(size, 3), 0)
+			_, err = f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 			w.must(err)
 			files = append(files, f)
 		}
@@ -173,7 +173,7 @@ func TestRestoreCountsAgain(t *testing.T) {
 		check(t, cl.StartMaster(ctx))
 		c = cl.dial(ctx, t)
 		eventually(t, time.Minute, "counted", func() bool {
-			q, err := c.Quotas(ctx)
+			q, err := c.Admin().Quotas(ctx)
 			return err == nil && len(q) == 1 && q[0].Path == "/team" && !q[0].Counting
 		})
 		check(t, cl.runningMaster(0).CheckSums())

@@ -28,7 +28,7 @@ func TestRackOfAClient(t *testing.T) {
 			path := fmt.Sprintf("/f%d", i)
 			want := pattern(50_000, uint64(i))
 			mustWriteFile(ctx, t, c, path, want)
-			chunks, err := c.Chunks(ctx, path)
+			chunks, err := c.Admin().Chunks(ctx, path)
 			check(t, err)
 			first[cl.index(t, chunks[0].Replicas[0].Server)]++
 			for k, r := range chunks[0].Replicas { // reads continue without the other replicas

@@ -39,7 +39,7 @@ func TestRebalance(t *testing.T) {
 		whole := func() {
 			t.Helper()
 			for path := range files {
-				chunks, err := c.Chunks(ctx, path)
+				chunks, err := c.Admin().Chunks(ctx, path)
 				if err != nil {
 					return // the master is away
 				}
@@ -56,16 +56,16 @@ func TestRebalance(t *testing.T) {
 		}
 		begin := func() (replicas int64) {
 			t.Helper()
-			plan, fullest, emptiest, err := c.Rebalance(ctx, client.MoveBegin)
-			if err != nil || plan.Replicas == 0 || fullest-emptiest < 5 {
-				t.Fatalf("rebalance: %+v, %d to %d %%, %v", plan, emptiest, fullest, err)
+			plan, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{})
+			if err != nil || plan.Replicas == 0 || plan.FullestNow-plan.EmptiestNow < 5 {
+				t.Fatalf("rebalance: %+v, %v", plan, err)
 			}
 			return plan.Replicas
 		}
 		copiesSeen := 0
 		stands := func(is func(*client.RebalanceReport) bool) func() bool {
 			return func() bool {
-				r, err := c.ClusterReport(ctx)
+				r, err := c.Admin().ClusterReport(ctx)
 				if err == nil && r.RepairsRunning > 0 {
 					whole()
 				}
@@ -85,7 +85,7 @@ func TestRebalance(t *testing.T) {
 			}
 		}
 		told := func() bool { // what is on the disks
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			return err == nil && !r.SafeMode && r.RepairsScanned && r.Rebalance == nil && r.Totals.Capacity == 5*60*dfs.MiB && r.Totals.Used > 3*31*dfs.MiB
 		}
 		eventually(t, time.Minute, "told", told)
@@ -108,8 +108,8 @@ func TestRebalance(t *testing.T) {
 		if copiesSeen == 0 {
 			t.Error("no report has listed a copy")
 		}
-		if plan, fullest, emptiest, err := c.Rebalance(ctx, client.MovePreview); err != nil || plan.Replicas != 0 || fullest-emptiest > 6 {
-			t.Errorf("afterwards: %+v, %d to %d %%, %v", plan, emptiest, fullest, err)
+		if plan, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{DryRun: true}); err != nil || plan.Replicas != 0 || plan.FullestNow-plan.EmptiestNow > 6 {
+			t.Errorf("afterwards: %+v, %v", plan, err)
 		}
 		for path, want := range files {
 			wantContent(ctx, t, c, path, want)

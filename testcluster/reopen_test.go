@@ -22,10 +22,10 @@ func (w *homeCluster) closed(name string, size int) dfs.InodeID {
 	f := w.file(w.home, name)
 	_, err := w.a.SetAttr(w.ctx, nobody, f.Inode(), client.AttrChange{UID: new(fileOwner().UID)})
 	w.must(err)
-	_, err = f.WriteBehindAt(pattern(size, 3), 0)
+	_, err = f.LowLevel().WriteBackAt(pattern(size, 3), 0)
 	w.must(err)
-	w.must(f.RecordAsync(w.ctx, time.Now))
-	w.must(f.CloseAsync(w.ctx, time.Now, func() {}))
+	w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
+	w.must(f.LowLevel().CloseAsync(w.ctx, time.Now, func() {}))
 	return f.Inode()
 }
 
@@ -57,7 +57,7 @@ func TestReopenThenDeath(t *testing.T) {
 	more := pattern(6000, 7)
 	extend := map[string]func(w *homeCluster, f *client.File, size int) error{
 		"write": func(_ *homeCluster, f *client.File, size int) error {
-			_, err := f.WriteBehindAt(more, int64(size))
+			_, err := f.LowLevel().WriteBackAt(more, int64(size))
 			return err
 		},
 		"append": func(w *homeCluster, f *client.File, _ int) error {
@@ -100,10 +100,10 @@ func TestReopenCallsOnce(t *testing.T) {
 		for range 3 {
 			f := w.reopen(inode)
 			_, err := f.ReadAt(make([]byte, 100), 0)
-			w.must(errors.Join(err, f.Sync(w.ctx), f.CloseAsync(w.ctx, time.Now, func() {})))
+			w.must(errors.Join(err, f.Sync(w.ctx), f.LowLevel().CloseAsync(w.ctx, time.Now, func() {})))
 		}
 		f := w.reopen(inode)
-		if taken, _ := f.WriteNow([]byte("lost"), 0); taken {
+		if taken, _ := f.LowLevel().TryWriteBackAt([]byte("lost"), 0); taken {
 			t.Error("a write needs no open at the leader")
 		}
 		if f.Truncate(w.ctx, 1) == nil {

@@ -24,7 +24,7 @@ import (
 // leadFrom makes master i the leader.
 func leadFrom(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, i int) {
 	t.Helper()
-	wantDone(t)(c.HandOver(ctx, cl.Masters()[i]))
+	check(t, c.Admin().TransferLeadership(ctx, cl.Masters()[i]))
 	_, err := c.Stat(ctx, "/") // StatFS would wait for the chunkservers
 	check(t, err)
 }
@@ -145,7 +145,7 @@ func TestGatewaysAfterAHandOver(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		if found, err := c.Gateways(ctx); err != nil || len(found) != 1 {
+		if found, err := c.AccessKeys().Gateways(ctx); err != nil || len(found) != 1 {
 			t.Errorf("gateways %v, error %v", found, err)
 		}
 	})

@@ -32,11 +32,11 @@ func TestRestoreThenDrain(t *testing.T) {
 		}
 		drain := func(id client.ServerID) {
 			t.Helper()
-			if plan, refusal, err := c.DrainServer(ctx, id, client.MoveBegin); err != nil || refusal != "" || plan.Replicas == 0 {
-				t.Fatalf("drain: %+v, %q, %v", plan, refusal, err)
+			if plan, err := c.Admin().DrainChunkserver(ctx, id, client.DrainOptions{}); err != nil || plan.Replicas == 0 {
+				t.Fatalf("drain: %+v, %v", plan, err)
 			}
 			eventually(t, 10*time.Minute, "empty", func() bool {
-				r, err := c.ClusterReport(ctx)
+				r, err := c.Admin().ClusterReport(ctx)
 				return err == nil && r.UnderReplicated == 0 && slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool {
 					return s.Server == id && s.ChunksLeft == 0 && s.Chunks == 0
 				})
@@ -44,7 +44,7 @@ func TestRestoreThenDrain(t *testing.T) {
 		}
 		holders := func(path string) (ids []client.ServerID) {
 			t.Helper()
-			chunks, err := c.Chunks(ctx, path)
+			chunks, err := c.Admin().Chunks(ctx, path)
 			check(t, err)
 			for _, r := range chunks[0].Replicas {
 				if r.State == client.ReplicaValid {
@@ -77,7 +77,7 @@ func TestRestoreThenDrain(t *testing.T) {
 			files["/"+name] = pattern(20_000, 99)
 		}
 		eventually(t, time.Minute, "reported", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			return err == nil && !r.SafeMode && r.RepairsScanned
 		})
 

@@ -234,7 +234,7 @@ func TestRestoreWithAnOldDisk(t *testing.T) {
 	disks, on := disksOf(3, vfstest.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		victim, image := imageOfBefore(ctx, t, cl, disks)
-		k, err := cl.dial(ctx, t).Chunks(ctx, "/f")
+		k, err := cl.dial(ctx, t).Admin().Chunks(ctx, "/f")
 		check(t, err)
 		cfg := master.RestoreConfig{
 			Dir: filepath.Join(cl.cfg.Dir, "master"), File: filepath.Join(cl.cfg.Dir, "backup"),
@@ -297,7 +297,7 @@ func TestRestoreTwice(t *testing.T) {
 			if len(found) != round+1 {
 				t.Errorf("after %d restores the contents of %d files are there: %v", round, len(found), found)
 			}
-			if all, err := c.ListMasters(ctx); err != nil || len(all) != 1 {
+			if all, err := c.Admin().Masters(ctx); err != nil || len(all) != 1 {
 				t.Errorf("after %d restores the masters are %+v, %v", round, all, err)
 			}
 			check(t, c.Close())

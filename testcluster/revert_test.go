@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -48,7 +47,7 @@ func oldOnly(ctx context.Context, t *testing.T, cl *Cluster, disks []*vfstest.Me
 // broken returns what fsck says of the one file.
 func broken(ctx context.Context, t *testing.T, c *client.Client) (found []client.Finding) {
 	t.Helper()
-	_, err := c.Fsck(ctx, "/", func(f client.Finding) error { found = append(found, f); return nil })
+	_, err := c.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error { found = append(found, f); return nil })
 	check(t, err)
 	return found
 }
@@ -64,7 +63,8 @@ func TestRevert(t *testing.T) {
 				there, others := oldOnly(ctx, t, cl, disks, onRecord)
 				c := cl.dial(ctx, t)
 				time.Sleep(10 * time.Second)
-				if all, err := c.Revert(ctx, "/f", false); err != nil || len(all) != 1 || !strings.Contains(all[0].Refusal, "may have newer data, and its last heartbeat was") {
+				all, err := c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})
+				if !isRefusal(err, "may have newer data, and its last heartbeat was") || len(all) != 1 || all[0].Refusal == "" {
 					t.Errorf("others are only away: %+v, %v", all, err)
 				}
 				time.Sleep(20 * time.Minute)
@@ -82,13 +82,13 @@ func TestRevert(t *testing.T) {
 						t.Errorf("nobody has ordered it, and %.8q is served", got)
 					}
 					cancel()
-					all, err := c.Revert(ctx, "/f", plan)
+					all, err := c.Admin().RevertFile(ctx, "/f", client.RevertOptions{DryRun: plan})
 					if err != nil || len(all) != 1 || all[0].Refusal != "" || all[0].Taken.Server != left[0].Server || all[0].Taken.Worth != "old" {
 						t.Fatalf("plan %v: %+v, %v", plan, all, err)
 					}
 				}
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", before)
-				if all, err := c.Revert(ctx, "/f", false); err != nil || len(all) > 0 {
+				if all, err := c.Admin().RevertFile(ctx, "/f", client.RevertOptions{}); err != nil || len(all) > 0 {
 					t.Errorf("once more: %+v, %v", all, err)
 				}
 				for _, i := range others { // new machines
@@ -121,8 +121,8 @@ func TestRevertInterrupted(t *testing.T) {
 					c := cl.dial(ctx, t)
 					done := make(chan error, 1)
 					go func() {
-						_, err := c.Revert(ctx, "/f", false)
-						done <- err
+						_, err := c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})
+						done <- unlessRefused(err)
 					}()
 					time.Sleep(after)
 					if back {
@@ -132,8 +132,8 @@ func TestRevertInterrupted(t *testing.T) {
 					}
 					check(t, <-done)
 					time.Sleep(2 * time.Minute)
-					_, err := c.Revert(ctx, "/f", false)
-					check(t, err)
+					_, err := c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})
+					check(t, unlessRefused(err))
 					got, err := cl.dial(ctx, t).ReadFile(ctx, "/f")
 					check(t, err)
 					if !bytes.Equal(got, before) && (!back || !bytes.Equal(got, now)) {

@@ -31,8 +31,8 @@ func TestAs(t *testing.T) {
 		second := func(_ any, err error) error { return err }
 		for i, err := range []error{
 			second(ann.Stat(ctx, "/roots/f")), second(ann.Peek(ctx, "/roots/f", false)), second(ann.Open(ctx, "/roots/f")), second(ann.ReadFile(ctx, "/roots/f")),
-			second(ann.ReadDir(ctx, "/roots")), second(ann.Checksum(ctx, "/roots/f")), second(ann.Listxattr(ctx, "/roots/f")), second(ann.Chunks(ctx, "/roots/f")),
-			second(ann.CreateUnnamed(ctx, "/roots", 0o600)), ann.Truncate(ctx, "/roots/f", 1), ann.Mkdir(ctx, "/roots/d", 0), ann.Remove(ctx, "/roots/f"),
+			second(ann.ReadDir(ctx, "/roots")), second(ann.Checksum(ctx, "/roots/f")), second(ann.Listxattr(ctx, "/roots/f")), second(ann.Admin().Chunks(ctx, "/roots/f")),
+			second(ann.CreateUnnamedFile(ctx, "/roots", 0o600, client.CreateOptions{})), ann.Truncate(ctx, "/roots/f", 1), ann.Mkdir(ctx, "/roots/d", 0), ann.Remove(ctx, "/roots/f"),
 			ann.RemoveAll(ctx, "/roots"), ann.Rename(ctx, "/roots/f", "/g"), commit(ctx, ann, func(b *client.Batch) { b.If(client.Absent("/roots/f")) }),
 		} {
 			wantErr(t, fmt.Sprint("call ", i), err, client.ErrPermission)
@@ -186,7 +186,7 @@ func TestFlush(t *testing.T) {
 			check(t, errors.Join(c.WriteFile(ctx, "/removed", report(9000), 0o644), c.Remove(ctx, "/removed")))
 			check(t, c.WriteFile(ctx, fmt.Sprint("/", round), report(dfs.MiB), 0o644))
 			_, err = open.WriteAt(report(9000+round), 0)
-			check(t, errors.Join(err, c.Flush(ctx)))
+			check(t, errors.Join(err, c.Inodes().SyncFS(ctx)))
 		}
 		fail(ctx, t, cl)
 		for path, size := range map[string]int{"/0": dfs.MiB, "/1": dfs.MiB, "/open": 9001} {
@@ -225,7 +225,7 @@ func TestACLs(t *testing.T) {
 		check(t, err)
 		time.Sleep(100 * time.Millisecond)
 		f, behind, err := tree.Create(ctx, ann, sub.Inode, []byte("f"), client.NewNode{Mode: 0o600, Masked: 0o066}, true, false)
-		if check(t, err); c.Pending().None() {
+		if check(t, err); c.Inodes().Pending().None() {
 			t.Fatal("the file was not made behind")
 		}
 		if _, _, ok := tree.LookupKnown(bob.UID, sub.Inode, []byte("f")); ok {

@@ -171,7 +171,7 @@ func (h *home) change(ctx context.Context, s *sim, rng *rand.Rand, t client.Inod
 		err = writeAsMount(f, data[half:], int64(half))
 	}
 	if err == nil {
-		err = f.Record(ctx, time.Now)
+		err = f.LowLevel().Record(ctx, time.Now)
 	}
 	if cerr := f.Close(); err == nil {
 		err = cerr

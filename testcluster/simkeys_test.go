@@ -62,9 +62,9 @@ func (k *keys) live(ctx context.Context, s *sim, stop <-chan struct{}) {
 }
 
 func (k *keys) round(ctx context.Context, s *sim, user *client.Client, g client.Gateway, o client.KeyOptions) {
-	made, secret, err := user.MakeKey(ctx, o)
+	made, secret, err := user.AccessKeys().Create(ctx, o)
 	s.must(err)
-	all, err := user.Keys(ctx, false)
+	all, err := user.AccessKeys().List(ctx, client.ListKeysOptions{})
 	s.must(err)
 	if len(all) != 1 || all[0].ID != made.ID {
 		s.t.Errorf("seed %d: the user has made %s, and has %+v", s.seed, made.ID, all)
@@ -91,7 +91,7 @@ func (k *keys) round(ctx context.Context, s *sim, user *client.Client, g client.
 		allowed(path == keyDir, "stat "+path, err)
 	}
 
-	if _, err = user.RemoveKey(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) { // the call may be repeated
+	if _, err = user.AccessKeys().Revoke(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) { // the call may be repeated
 		s.must(err)
 	}
 	k.removed = append(k.removed, made.ID, key.ID)

@@ -319,8 +319,8 @@ func (m *simMasters) lyingDisk(ctx context.Context, i int) {
 func (m *simMasters) lead(ctx context.Context, i int) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	refusal, err := m.admin.HandOver(ctx, m.s.cl.Masters()[i])
-	m.s.trace.note("master %d is to lead: %q, failed: %v", i, refusal, err != nil)
+	err := m.admin.Admin().TransferLeadership(ctx, m.s.cl.Masters()[i])
+	m.s.trace.note("master %d is to lead: refused: %v, failed: %v", i, errors.Is(err, client.ErrRefused), unlessRefused(err) != nil)
 }
 
 func (m *simMasters) handOver(ctx context.Context, i int) { m.lead(ctx, (i+1)%len(m.machines)) }
@@ -362,8 +362,8 @@ func (m *simMasters) remove(ctx context.Context, i int) {
 		case all[at].Leads:
 			m.handOver(ctx, i)
 		default:
-			_, err := m.admin.RemoveMaster(ctx, all[at].ID) // a refusal shows in the list
-			m.s.must(err)
+			err := m.admin.Admin().RemoveMaster(ctx, all[at].ID, client.RemoveMasterOptions{})
+			m.s.must(unlessRefused(err)) // a refusal shows in the list
 		}
 		return false
 	})
@@ -393,7 +393,7 @@ func (m *simMasters) awaitWhole(ctx context.Context) {
 // await asks for the list of masters until it is as wanted.
 func (m *simMasters) await(ctx context.Context, what string, is func([]client.MasterInfo) bool) {
 	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
-		all, err := m.admin.ListMasters(ctx)
+		all, err := m.admin.Admin().Masters(ctx)
 		m.s.must(err)
 		if is(all) {
 			return

@@ -33,7 +33,7 @@ func (quotas) setup(ctx context.Context, s *sim, c *client.Client) {
 	admin := s.administrator(ctx, 98)
 	defer admin.Close()
 	for _, q := range simQuotas {
-		s.must(admin.SetQuota(ctx, q.Path, client.QuotaChange{Names: &q.NameLimit, Space: &q.SpaceLimit}))
+		s.must(admin.Admin().SetQuota(ctx, q.Path, client.QuotaChange{Names: &q.NameLimit, Space: &q.SpaceLimit}))
 	}
 }
 
@@ -113,7 +113,7 @@ func (quotas) expect(s *sim, err error) bool {
 // check verifies the limits on names. No client may exceed them, because none gets a delegation so
 // close to a limit.
 func (quotas) check(ctx context.Context, s *sim, c *client.Client) {
-	all, err := c.Quotas(ctx)
+	all, err := c.Admin().Quotas(ctx)
 	s.must(err)
 	if len(all) != len(simQuotas) || slices.ContainsFunc(all, func(q client.Quota) bool { return q.Names > q.NameLimit }) {
 		s.t.Errorf("seed %d: the quotas are %+v", s.seed, all)

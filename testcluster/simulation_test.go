@@ -798,7 +798,7 @@ func (s *sim) checkRecords(path string, b []byte, plain bool) {
 func (s *sim) waitHealed(ctx context.Context, c *client.Client) {
 	deadline := time.Now().Add(10 * time.Minute)
 	for {
-		r, err := c.ClusterReport(ctx)
+		r, err := c.Admin().ClusterReport(ctx)
 		s.must(err)
 		if r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.Corrupt == 0 && r.RepairsRunning == 0 {
 			break
@@ -826,7 +826,7 @@ func (s *sim) waitHealed(ctx context.Context, c *client.Client) {
 
 func (s *sim) badReplicas(ctx context.Context, c *client.Client) (bad []string) {
 	for _, path := range []string{"/shared", "/cut", "/behind", "/records", "/appended", "/extended"} {
-		chunks, err := c.Chunks(ctx, path)
+		chunks, err := c.Admin().Chunks(ctx, path)
 		s.must(err)
 		for _, k := range chunks {
 			for _, r := range k.Replicas {

@@ -155,12 +155,12 @@ func (b *writeBackSim) write(ctx context.Context, s *sim, id int, stop <-chan st
 
 // writeAsMount writes as a mount does.
 func writeAsMount(f *client.File, p []byte, off int64) error {
-	if taken, outcome := f.WriteNow(p, off); outcome != nil {
+	if taken, outcome := f.LowLevel().TryWriteBackAt(p, off); outcome != nil {
 		return outcome(context.Background())
 	} else if taken {
 		return nil
 	}
-	_, err := f.WriteBehindAt(p, off)
+	_, err := f.LowLevel().WriteBackAt(p, off)
 	return err
 }
 

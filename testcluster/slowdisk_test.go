@@ -92,7 +92,7 @@ func TestSlowDisk(t *testing.T) {
 				}
 				// report returns the slow disks, and how many replicas the server has.
 				report := func() ([]client.SlowDisk, int64) {
-					r, err := c.ClusterReport(ctx)
+					r, err := c.Admin().ClusterReport(ctx)
 					check(t, err)
 					at := slices.IndexFunc(r.Servers, func(s client.ServerReport) bool { return s.Addr == ChunkserverHost(0)+":7410" })
 					return r.SlowDisks, r.Servers[at].Chunks

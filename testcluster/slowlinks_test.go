@@ -169,7 +169,7 @@ func TestSlowCopy(t *testing.T) {
 		cl.transfer(t, "copies", host, files*size, func() {
 			eventually(t, 5*time.Minute, "all replicas are there again", func() bool {
 				for i := range files {
-					chunks, err := c.Chunks(ctx, fmt.Sprint("/f", i))
+					chunks, err := c.Admin().Chunks(ctx, fmt.Sprint("/f", i))
 					check(t, err)
 					copied := false
 					for _, r := range chunks[0].Replicas {
@@ -205,7 +205,7 @@ func TestSlowCopyOfALargeChunk(t *testing.T) {
 		check(t, cl.KillChunkserver(ctx, 0))
 		cl.transfer(t, "copy", ChunkserverHost(3), size, func() {
 			eventually(t, 5*time.Minute, "copied", func() bool {
-				chunks, err := c.Chunks(ctx, "/f")
+				chunks, err := c.Admin().Chunks(ctx, "/f")
 				check(t, err)
 				return slices.ContainsFunc(chunks[0].Replicas, func(r client.ReplicaInfo) bool { return cl.servers[3].ID() == r.Server })
 			})

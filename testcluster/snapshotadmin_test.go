@@ -41,7 +41,7 @@ func TestScheduleKeepsItsSnapshots(t *testing.T) {
 	withDirD(t, Config{Chunkservers: 1, Master: clock}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
 		const every, year = 2 * time.Second, 365 * 24 * time.Hour
 		takeOfD(ctx, t, c, "manual")
-		check(t, c.ScheduleSnapshots(ctx, "/d", every, 3))
+		check(t, c.Admin().ScheduleSnapshots(ctx, "/d", every, 3))
 		written := 0
 		// period lets a period pass, and checks the numbers that the rule's snapshots have in their
 		// file.
@@ -72,9 +72,9 @@ func TestScheduleKeepsItsSnapshots(t *testing.T) {
 		period(true, 1, 2, 3)
 		ahead.Store(0)
 		period(true, 2, 3, 4)
-		check(t, c.ScheduleSnapshots(ctx, "/d", every, 1))
+		check(t, c.Admin().ScheduleSnapshots(ctx, "/d", every, 1))
 		period(false, 4)
-		check(t, c.ScheduleSnapshots(ctx, "/d", every, 0))
+		check(t, c.Admin().ScheduleSnapshots(ctx, "/d", every, 0))
 		period(true, 4)
 	})
 }
@@ -91,7 +91,7 @@ func TestStuckScheduleDelaysNoOther(t *testing.T) {
 		writeAtStart(t, f, make([]byte, 100_000))
 		check(t, f.Sync(ctx))
 		check(t, errors.Join(cl.PauseChunkserver(ctx, 0), cl.PauseChunkserver(ctx, 1)))
-		check(t, errors.Join(c.ScheduleSnapshots(ctx, "/d", every, 10), c.ScheduleSnapshots(ctx, "/other", every, 10)))
+		check(t, errors.Join(c.Admin().ScheduleSnapshots(ctx, "/d", every, 10), c.Admin().ScheduleSnapshots(ctx, "/other", every, 10)))
 		time.Sleep(time.Until(time.Now().Truncate(every).Add(every * 3 / 2))) // the middle of a period
 		for i := range periods {
 			check(t, c.Mkdir(ctx, fmt.Sprint("/other/", i), 0o777))
@@ -176,11 +176,11 @@ func TestWhoMayUseSnapshots(t *testing.T) {
 		take := func(c *client.Client, name string) error { return second(c.CreateSnapshot(ctx, "/d", name)) }
 
 		wantErr(t, "not allowed yet", take(owner, "own"), os.ErrPermission)
-		wantErr(t, "a client allows", root.AllowSnapshots(ctx, "/d", true), os.ErrPermission)
-		wantErr(t, "a client schedules", root.ScheduleSnapshots(ctx, "/d", time.Hour, 0), os.ErrPermission)
-		check(t, admin.AllowSnapshots(ctx, "/d", true))
+		wantErr(t, "a client allows", root.Admin().AllowSnapshots(ctx, "/d", true), os.ErrPermission)
+		wantErr(t, "a client schedules", root.Admin().ScheduleSnapshots(ctx, "/d", time.Hour, 0), os.ErrPermission)
+		check(t, admin.Admin().AllowSnapshots(ctx, "/d", true))
 		wantErr(t, "another user takes", take(other, "other"), os.ErrPermission)
-		check(t, errors.Join(take(owner, "own"), take(admin, "admin"), admin.ScheduleSnapshots(ctx, "/d", time.Hour, 1)))
+		check(t, errors.Join(take(owner, "own"), take(admin, "admin"), admin.Admin().ScheduleSnapshots(ctx, "/d", time.Hour, 1)))
 		time.Sleep(time.Second)
 		names := snapshotNames(ctx, t, owner, "/d")
 		if len(names) != 3 {
@@ -243,7 +243,7 @@ func addSnapshotRows(g *guarded, rows map[string]func(), m dfsv1.MasterClient, h
 		admin, err := client.Dial(ctx, client.Config{Masters: g.Masters(), LoginDir: login})
 		g.must(err)
 		defer admin.Close()
-		g.must(errors.Join(admin.AllowSnapshots(ctx, "/home", true), admin.AllowSnapshots(ctx, "/home/own", true)))
+		g.must(errors.Join(admin.Admin().AllowSnapshots(ctx, "/home", true), admin.Admin().AllowSnapshots(ctx, "/home/own", true)))
 		r, err := m.ListSnapshotDirs(ctx, &dfsv1.ListSnapshotDirsRequest{Caller: root})
 		if d := r.GetDirs(); err != nil || len(d) != 1 || string(d[0].GetPath()) != "/home/own" {
 			t.Errorf("the directories are %v, %v", d, err)
@@ -254,7 +254,7 @@ func addSnapshotRows(g *guarded, rows map[string]func(), m dfsv1.MasterClient, h
 // problemsWithSnapshots returns the findings of fsck as "PROBLEM PATH", sorted.
 func problemsWithSnapshots(ctx context.Context, t *testing.T, c *client.Client, path string) (found []string) {
 	t.Helper()
-	_, err := c.FsckWith(ctx, path, client.FsckOptions{IncludeSnapshots: true, PageSize: 1}, func(f client.Finding) error {
+	_, err := c.Admin().Fsck(ctx, path, client.FsckOptions{IncludeSnapshots: true, PageSize: 1}, func(f client.Finding) error {
 		found = append(found, f.Problem+" "+f.Path)
 		return nil
 	})
@@ -309,7 +309,7 @@ func TestRevertLosesSnapshotStates(t *testing.T) {
 		cl.kills(ctx, t, 1, 2)
 		cl.starts(ctx, t, 0)
 		time.Sleep(11 * time.Minute)
-		if all, err := c.Revert(ctx, "/d/.snapshot/s/f", false); err != nil || len(all) != 1 || all[0].Refusal != "" {
+		if all, err := c.Admin().RevertFile(ctx, "/d/.snapshot/s/f", client.RevertOptions{}); err != nil || len(all) != 1 || all[0].Refusal != "" {
 			t.Fatalf("revert: %+v, %v", all, err)
 		}
 		wantContent(ctx, t, c, "/d/f", before)
@@ -365,13 +365,13 @@ func TestUndeleteAtOnce(t *testing.T) {
 	withDirD(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
 		check(t, c.Mkdir(ctx, "/d/sub", 0o755))
 		write(ctx, t, c, "/d/sub/f", before, true)
-		was, err := c.Chunks(ctx, "/d/sub/f")
+		was, err := c.Admin().Chunks(ctx, "/d/sub/f")
 		check(t, err)
 		takeOfD(ctx, t, c, "s")
 		check(t, c.RemoveAll(ctx, "/d/sub"))
 		_, _, err = c.Undelete(ctx, "/d/sub", time.Time{}, client.RestoreOptions{})
 		check(t, err)
-		if is, err := c.Chunks(ctx, "/d/sub/f"); err != nil || is[0].Chunk != was[0].Chunk {
+		if is, err := c.Admin().Chunks(ctx, "/d/sub/f"); err != nil || is[0].Chunk != was[0].Chunk {
 			t.Errorf("the file had the chunks %v, and has %v, %v", was, is, err)
 		}
 	})
@@ -393,7 +393,7 @@ func TestFsckCountsAChunkOnce(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		count := func(when string) {
 			for path, want := range map[string]int64{"/": 2, "/d/sub": 1} {
-				totals, err := c.FsckWith(ctx, path, client.FsckOptions{IncludeSnapshots: true, PageSize: 1}, nil)
+				totals, err := c.Admin().Fsck(ctx, path, client.FsckOptions{IncludeSnapshots: true, PageSize: 1}, nil)
 				if err != nil || totals.Chunks != want {
 					t.Errorf("%s, fsck of %s: %+v, %v, want %d chunks", when, path, totals, err, want)
 				}

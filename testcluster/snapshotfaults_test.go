@@ -74,7 +74,7 @@ func TestSnapshotsOnAFullMaster(t *testing.T) {
 		wantContent(ctx, t, c, "/d/.snapshot/s/f", before)
 		check(t, c.DeleteSnapshot(ctx, "/d", "s"))
 		eventually(t, time.Minute, "freed", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			return err == nil && r.Snapshots == nil && r.Totals.Chunks == 1
 		})
 		wantContent(ctx, t, c, "/d/f", now)

@@ -16,7 +16,7 @@ import (
 
 func wantUsage(ctx context.Context, t *testing.T, c *client.Client, when string, together int64, frees map[client.Index]int64) {
 	t.Helper()
-	got, err := c.MeasureSnapshots(ctx, "/d")
+	got, err := c.Admin().MeasureSnapshots(ctx, "/d")
 	if check(t, err); got.Together != (client.MeasuredBytes{Bytes: together}) || got.Unmeasured != 0 {
 		t.Errorf("%s: %+v, want %d bytes together", when, got, together)
 	}
@@ -52,7 +52,7 @@ func TestMeasureSnapshots(t *testing.T) {
 		wantUsage(ctx, t, c, "at first", 6*block+100, map[client.Index]int64{a: 4 * block, b: block})
 
 		refuses.Store(true)
-		got, err := c.MeasureSnapshots(ctx, "/d")
+		got, err := c.Admin().MeasureSnapshots(ctx, "/d")
 		if check(t, err); got.Unmeasured != 2 || !got.Together.IsBound || got.Together.Bytes < 2*size ||
 			!got.Frees[b].IsBound || got.Frees[b].Bytes < size {
 			t.Errorf("without answers: %+v", got)
@@ -72,7 +72,7 @@ func TestMeasureSnapshots(t *testing.T) {
 
 		other := cl.dialAs(ctx, t, auth.Client, "other", auth.Users{}, client.Caller{UID: 2000, GID: 2000})
 		defer other.Close()
-		_, err = other.MeasureSnapshots(ctx, "/d")
+		_, err = other.Admin().MeasureSnapshots(ctx, "/d")
 		wantErr(t, "another user", err, client.ErrNotPermitted)
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -55,21 +54,21 @@ func TestSnapshotsBlockNoDrain(t *testing.T) {
 		takeOfD(ctx, t, c, "s")
 		check(t, c.SetReplication(ctx, "/d/raised", 9))
 		time.Sleep(10 * time.Second)
-		chunks, err := c.Chunks(ctx, "/d/high")
+		chunks, err := c.Admin().Chunks(ctx, "/d/high")
 		check(t, err)
 		server := chunks[0].Replicas[0].Server
-		if _, refusal, err := c.DrainServer(ctx, server, client.MovePreview); err != nil || !strings.Contains(refusal, `"/d/high"`) {
-			t.Errorf("the refusal does not name the file: %q, %v", refusal, err)
+		if _, err := c.Admin().DrainChunkserver(ctx, server, client.DrainOptions{DryRun: true}); !isRefusal(err, `"/d/high"`) {
+			t.Errorf("the refusal does not name the file: %v", err)
 		}
 		check(t, errors.Join(c.Remove(ctx, "/d/raised"), c.Remove(ctx, "/d/high")))
 		wantReplicas(ctx, t, c, "after the removal", "/d/.snapshot/s/raised", 3)
 		wantReplicas(ctx, t, c, "after the removal", "/d/.snapshot/s/high", 4)
 		wantProblems(ctx, t, c, "/")
-		if _, refusal, err := c.DrainServer(ctx, server, client.MoveBegin); err != nil || refusal != "" {
-			t.Fatalf("drain: %q, %v", refusal, err)
+		if _, err := c.Admin().DrainChunkserver(ctx, server, client.DrainOptions{}); err != nil {
+			t.Fatalf("drain: %v", err)
 		}
 		wantReplicas(ctx, t, c, "after the drain", "/d/.snapshot/s/high", 3)
-		_, _, err = c.DrainServer(ctx, server, client.MoveCancel)
+		err = c.Admin().CancelDrain(ctx, server)
 		check(t, err)
 		wantReplicas(ctx, t, c, "with the server back", "/d/.snapshot/s/high", 4)
 	})

@@ -150,7 +150,7 @@ func TestSnapshotsByInode(t *testing.T) {
 		snapshotOfD(ctx, t, admin, "s")
 		time.Sleep(time.Millisecond)
 		live, outer, inner := find("d/sub/f"), find("d/.snapshot/s/sub/f"), find("d/sub/.snapshot/s/f")
-		if outer.Size != 200_000 || outer.Inode == live.Inode || outer.Inode == inner.Inode || c.LiveInode(inner.Inode) != live.Inode {
+		if outer.Size != 200_000 || outer.Inode == live.Inode || outer.Inode == inner.Inode || c.Inodes().LiveInode(inner.Inode) != live.Inode {
 			t.Errorf("inode %d is inode %d of %d bytes, and inode %d", live.Inode, outer.Inode, outer.Size, inner.Inode)
 		}
 		find("d/.snapshot/s/sub/f")

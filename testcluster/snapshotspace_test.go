@@ -142,7 +142,7 @@ func TestDroppedReplicaFreesItsLayers(t *testing.T) {
 		}
 		cl.kills(ctx, t, 0, 1)
 		time.Sleep(11 * time.Minute)
-		if all, err := f.c.Revert(ctx, "/d/f", false); err != nil || len(all) != 1 || all[0].Refusal != "" {
+		if all, err := f.c.Admin().RevertFile(ctx, "/d/f", client.RevertOptions{}); err != nil || len(all) != 1 || all[0].Refusal != "" {
 			t.Fatalf("revert: %+v, %v", all, err)
 		}
 		f.wantSnapshot(ctx, t, 0)
@@ -153,7 +153,7 @@ func TestDroppedReplicaFreesItsLayers(t *testing.T) {
 		check(t, f.c.Remove(ctx, "/d/f"))
 		remove(0, 24)
 		time.Sleep(2 * time.Minute)
-		r, err := f.c.ClusterReport(ctx)
+		r, err := f.c.Admin().ClusterReport(ctx)
 		check(t, err)
 		for _, s := range r.Servers {
 			if s.Used > 0 {

@@ -159,9 +159,9 @@ func TestSnapshotWithFailedPrimaries(t *testing.T) {
 		check(t, c.Mkdir(ctx, "/d/idle", 0o755))
 		_, err := c.CreateSnapshot(ctx, "/d/idle", "s")
 		check(t, err)
-		check(t, c.ScheduleSnapshots(ctx, "/d", time.Second, 1))
+		check(t, c.Admin().ScheduleSnapshots(ctx, "/d", time.Second, 1))
 		eventually(t, 2*time.Minute, "reported", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			check(t, err)
 			return r.Snapshots.FailingRules == 1 && strings.Contains(r.Snapshots.Failing[0].Rules[0].Failure, `writes to "f"`)
 		})
@@ -170,7 +170,7 @@ func TestSnapshotWithFailedPrimaries(t *testing.T) {
 		}
 		cl.starts(ctx, t, 0, 1, 2, 3)
 		eventually(t, 2*time.Minute, "recovered", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			return err == nil && r.Snapshots.FailingRules == 0 && r.Snapshots.Snapshots == 3
 		})
 	})
@@ -216,7 +216,7 @@ func TestOnlyTheFirstWriteChangesTheVersion(t *testing.T) {
 	withDirD(t, Config{}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
 		f := chunked(ctx, t, c, "/d/f", before)
 		version := func() dfs.Version {
-			chunks, err := c.Chunks(ctx, "/d/f")
+			chunks, err := c.Admin().Chunks(ctx, "/d/f")
 			check(t, err)
 			return chunks[0].Version
 		}
@@ -255,7 +255,7 @@ func TestTruncationOfHeldChunks(t *testing.T) {
 		f, err = c.OpenFile(ctx, "/d/.snapshot/s/f", os.O_RDONLY, 0)
 		check(t, errors.Join(err, f.Close(), c.DeleteSnapshot(ctx, "/d", "s")))
 		eventually(t, time.Minute, "freed", func() bool {
-			r, err := c.ClusterReport(ctx)
+			r, err := c.Admin().ClusterReport(ctx)
 			return err == nil && r.Snapshots == nil && r.Totals.Chunks == 2
 		})
 	})

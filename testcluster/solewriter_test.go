@@ -78,7 +78,7 @@ func TestSoleWriter(t *testing.T) {
 		w.wantLength(4000, 0)
 		w.must(f.Zero(w.ctx, 0, 100))
 		w.wantLength(4000, 0)
-		w.must(f.Record(w.ctx, time.Now))
+		w.must(f.LowLevel().Record(w.ctx, time.Now))
 		w.wantLength(4000, 0)
 		mode := uint32(0o640)
 		_, err = w.a.SetAttr(w.ctx, nobody, w.file, client.AttrChange{Mode: &mode})
@@ -95,7 +95,7 @@ func TestSoleWriter(t *testing.T) {
 		if names, err := w.a.ListXattr(w.ctx, nobody, w.file); len(names) > 0 || err != nil || w.all.Load() != before {
 			t.Fatalf("attributes %q, %v, %d calls", names, err, w.all.Load()-before)
 		}
-		w.must(f.Record(w.ctx, time.Now))
+		w.must(f.LowLevel().Record(w.ctx, time.Now))
 		w.must(f.Close())
 		time.Sleep(10 * time.Second) // the tail is finalized meanwhile
 		w.wantLength(66*dfs.MiB+1, 0)
@@ -120,11 +120,11 @@ func TestRecordFinalizesTail(t *testing.T) {
 			withCaches(t, func(w *cached) {
 				f, want := w.openIn(w.a), int64(100_000)
 				w.writeAt(f, 0, 100_000)
-				w.must(f.Record(w.ctx, time.Now))
+				w.must(f.LowLevel().Record(w.ctx, time.Now))
 				if more {
 					want = 130_000
 					w.writeAt(f, 100_000, 20_000)
-					w.must(f.Record(w.ctx, time.Now))
+					w.must(f.LowLevel().Record(w.ctx, time.Now))
 					w.writeAt(f, 120_000, 10_000)
 				}
 				w.must(f.Close())
@@ -152,11 +152,11 @@ func TestTruncationUnderAWriter(t *testing.T) {
 				_, err := w.a.Truncate(w.ctx, nobody, w.file, size, true)
 				w.must(err)
 				w.writeAt(f, size+270_000, 10_000)
-				w.must(f.Record(w.ctx, time.Now))
+				w.must(f.LowLevel().Record(w.ctx, time.Now))
 				w.must(f.Close())
 				g := w.openIn(w.a)
 				w.writeAt(g, size+100, 10)
-				w.must(g.Record(w.ctx, time.Now))
+				w.must(g.LowLevel().Record(w.ctx, time.Now))
 				w.must(g.Close())
 				if got := w.agree().Size; got != size+280_000 {
 					t.Errorf("length %d, want %d", got, size+280_000)
@@ -198,7 +198,7 @@ func TestWriteWhileFinalizing(t *testing.T) {
 		for i := range int64(4) {
 			wg.Go(func() {
 				for n := i; n < pieces; n += 4 {
-					if _, err := f.WriteBehindAt(bytes.Repeat([]byte{byte(n + 1)}, size), n*size); err != nil {
+					if _, err := f.LowLevel().WriteBackAt(bytes.Repeat([]byte{byte(n + 1)}, size), n*size); err != nil {
 						t.Errorf("write %d: %v", n, err)
 					}
 				}
@@ -206,13 +206,13 @@ func TestWriteWhileFinalizing(t *testing.T) {
 		}
 		wg.Go(func() {
 			for range 100 {
-				if err := f.Record(w.ctx, time.Now); err != nil {
+				if err := f.LowLevel().Record(w.ctx, time.Now); err != nil {
 					t.Errorf("record: %v", err)
 				}
 			}
 		})
 		wg.Wait()
-		w.must(f.Record(w.ctx, time.Now))
+		w.must(f.LowLevel().Record(w.ctx, time.Now))
 		w.must(f.Close())
 		if got := w.agree(); got.Size != pieces*size {
 			t.Fatalf("length %d, want %d", got.Size, pieces*size)
@@ -242,7 +242,7 @@ func TestFinalizingWaitsForWrites(t *testing.T) {
 			w.fill(f, '1', 100_000, 5000)
 			var wg sync.WaitGroup
 			wg.Go(func() {
-				if err := f.Record(w.ctx, time.Now); err != nil {
+				if err := f.LowLevel().Record(w.ctx, time.Now); err != nil {
 					t.Errorf("record: %v", err)
 				}
 			})
@@ -250,7 +250,7 @@ func TestFinalizingWaitsForWrites(t *testing.T) {
 			w.fill(f, '1', 105_000, 5000)
 			w.heal()
 			wg.Wait()
-			w.must(f.Land(w.ctx))
+			w.must(f.LowLevel().Flush(w.ctx))
 			w.wantSize(w.b, 110_000)
 			w.writeAt(f, 110_000, 5000)
 			w.must(f.Sync(w.ctx))

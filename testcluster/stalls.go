@@ -162,7 +162,7 @@ func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string,
 	if err := c.WriteFile(ctx, s.path, data, 0o644); err != nil {
 		return "", 0, err
 	}
-	chunks, err := c.Chunks(ctx, s.path)
+	chunks, err := c.Admin().Chunks(ctx, s.path)
 	if err != nil {
 		return "", 0, err
 	}
@@ -179,7 +179,7 @@ func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string,
 		if err := c.WriteFile(ctx, old, data, 0o644); err != nil {
 			return "", 0, err
 		}
-		chunks, err := c.Chunks(ctx, old)
+		chunks, err := c.Admin().Chunks(ctx, old)
 		if err != nil {
 			return "", 0, err
 		}

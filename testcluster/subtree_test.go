@@ -252,8 +252,8 @@ func testEveryMethodWithin(g *guarded) {
 		outside(m.PlanExpiry(ctx, &dfsv1.PlanExpiryRequest{Caller: root, Ref: home, Clauses: clauses}))
 	}
 	rows["ListExpiry"] = func() {
-		g.must(g.root.SetExpiry(ctx, "/home", "root", client.ExpiryClause{Age: time.Hour}))
-		defer func() { g.must(g.root.RemoveExpiry(ctx, "/home")) }()
+		g.must(g.root.Admin().SetExpiry(ctx, "/home", []client.ExpiryClause{{Age: time.Hour}}, client.ExpiryOptions{TrashUser: "root"}))
+		defer func() { g.must(g.root.Admin().RemoveExpiry(ctx, "/home")) }()
 		outside(m.ListExpiry(ctx, &dfsv1.ListExpiryRequest{Caller: root, Ref: home}))
 		if r, err := m.ListExpiry(ctx, &dfsv1.ListExpiryRequest{Caller: root}); err != nil || len(r.GetRules()) > 0 {
 			t.Errorf("the rules of other directories: %v, %v", r, err)

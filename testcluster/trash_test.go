@@ -27,7 +27,7 @@ func TestLeaderEmptiesTrash(t *testing.T) {
 			}
 		}
 		c, root := cl.dial(ctx, t).As(client.Caller{}), trash.Root("ann")
-		_, err := c.SetSettings(ctx, map[string]string{"trash_interval": interval.String()})
+		err := c.Admin().SetSettings(ctx, map[string]string{"trash_interval": interval.String()})
 		check(err)
 		check(c.MkdirAll(ctx, root+"/Current/d", 0o700))
 		mustWriteFile(ctx, t, c, root+"/Current/d/f", []byte("f"))

@@ -122,13 +122,13 @@ func TestMtimeSetDuringWriteBack(t *testing.T) {
 				data := pattern(30_000, 3)
 				f, began := w.whole("file", 10_000), time.Now()
 				for off := 10_000; off < len(data); off += 10_000 {
-					_, err := f.WriteBehindAt(data[off:][:10_000], int64(off))
+					_, err := f.LowLevel().WriteBackAt(data[off:][:10_000], int64(off))
 					w.must(err)
 				}
 				at, mode := time.Unix(1234, 5), uint32(0o400)
 				var dated time.Time
 				for _, change := range []client.AttrChange{{Mtime: &at}, {Mode: &mode}} {
-					if a, ok := f.SetAttrNow(w.ctx, nobody, change, func(at time.Time) { dated = at }); !ok || a.Size != int64(len(data)) {
+					if a, ok := f.LowLevel().TrySetAttr(w.ctx, nobody, change, func(at time.Time) { dated = at }); !ok || a.Size != int64(len(data)) {
 						t.Fatalf("%+v: %+v, %v", change, a, ok)
 					}
 				}
@@ -136,11 +136,11 @@ func TestMtimeSetDuringWriteBack(t *testing.T) {
 					t.Errorf("writes and changes have taken %v", took)
 				}
 				for _, at := range []time.Time{time.Unix(0, 0), time.Now().Add(time.Hour)} {
-					if _, ok := f.SetAttrNow(w.ctx, nobody, client.AttrChange{Mtime: &at}, nil); ok {
+					if _, ok := f.LowLevel().TrySetAttr(w.ctx, nobody, client.AttrChange{Mtime: &at}, nil); ok {
 						t.Errorf("%v is taken, which no record can keep", at)
 					}
 				}
-				w.must(f.Record(w.ctx, func() time.Time { return dated }))
+				w.must(f.LowLevel().Record(w.ctx, func() time.Time { return dated }))
 				if vanishes {
 					w.cl.Net.Pause(w.hostA)
 					defer w.cl.Net.Resume(w.hostA)

@@ -50,14 +50,14 @@ func lateLocations(t *testing.T, whole bool) {
 		writer, _, err = w.b.OpenFile(w.ctx, nobody, w.file, true, true)
 		w.must(err)
 		time.Sleep(time.Until(asked.Add(6100 * time.Millisecond))) // until the master assumes that the reply has expired
-		_, err = writer.WriteBehindAt(before, 0)                   // requests the write delegation
+		_, err = writer.LowLevel().WriteBackAt(before, 0)          // requests the write delegation
 		w.must(err)
-		w.must(writer.Land(w.ctx))
+		w.must(writer.LowLevel().Flush(w.ctx))
 		for i := range w.cl.Chunkservers() {
 			w.cl.Net.SetDelay(ClientHost(1), ChunkserverHost(i), 300*time.Millisecond)
 		}
 		begun := time.Now()
-		_, err = writer.WriteBehindAt(after, 0)
+		_, err = writer.LowLevel().WriteBackAt(after, 0)
 		w.must(err)
 		if took := time.Since(begun); took > 0 {
 			t.Errorf("the other client has not written behind: it took %v", took)

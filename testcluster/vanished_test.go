@@ -160,7 +160,7 @@ func (h *history) makeFile(dir *entry, name string) *client.File {
 	at.text = strings.Repeat(fmt.Sprintf("<%d>", len(h.states)), size)[:size]
 	h.write(f, at.text)
 	if size > dfs.InlineMax || h.rng.IntN(3) > 0 {
-		h.must(f.Record(h.ctx, time.Now))
+		h.must(f.LowLevel().Record(h.ctx, time.Now))
 		h.closed = len(h.states) // the caller records it
 	}
 	return f

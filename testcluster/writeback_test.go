@@ -21,9 +21,9 @@ func (w *cached) openDelegated() *client.File {
 	w.t.Helper()
 	time.Sleep(7 * time.Second) // until no other client has asked about the file recently
 	f := w.openIn(w.a)
-	_, err := f.WriteBehindAt(bytes.Repeat([]byte{'0'}, 100_000), 0)
+	_, err := f.LowLevel().WriteBackAt(bytes.Repeat([]byte{'0'}, 100_000), 0)
 	w.must(err)
-	w.must(f.Land(w.ctx))
+	w.must(f.LowLevel().Flush(w.ctx))
 	return f
 }
 
@@ -47,7 +47,7 @@ func (w *cached) healIn(d time.Duration) {
 func (w *cached) fill(f *client.File, value byte, off int64, n int) {
 	w.t.Helper()
 	begun := time.Now()
-	_, err := f.WriteBehindAt(bytes.Repeat([]byte{value}, n), off)
+	_, err := f.LowLevel().WriteBackAt(bytes.Repeat([]byte{value}, n), off)
 	w.must(err)
 	if took := time.Since(begun); took > 0 {
 		w.t.Fatalf("the write took %v: it was not behind", took)
@@ -82,8 +82,8 @@ func TestWriteBack(t *testing.T) {
 	const late = 2 * time.Second
 	for name, wait := range map[string]func(w *cached, f *client.File){
 		"sync":     func(w *cached, f *client.File) { w.must(f.Sync(w.ctx)) },
-		"sync own": func(w *cached, f *client.File) { w.must(f.SyncOwn(w.ctx)) },
-		"record":   func(w *cached, f *client.File) { w.must(f.Record(w.ctx, time.Now)) },
+		"sync own": func(w *cached, f *client.File) { w.must(f.LowLevel().SyncOwnWrites(w.ctx)) },
+		"record":   func(w *cached, f *client.File) { w.must(f.LowLevel().Record(w.ctx, time.Now)) },
 		"close":    func(w *cached, f *client.File) { w.must(f.Close()) },
 		"own read": func(w *cached, f *client.File) { w.wantBytes(w.a, '1', 0, 200_000) },
 		"truncate": func(w *cached, f *client.File) { w.must(f.Truncate(w.ctx, 150_000)) },
@@ -177,7 +177,7 @@ func TestWriteBackNotShared(t *testing.T) {
 			w.withholdAcks()
 			w.healIn(time.Second)
 			w.takes("a write", time.Second, 2*time.Second, func() {
-				_, err := f.WriteBehindAt(make([]byte, 10), 0)
+				_, err := f.LowLevel().WriteBackAt(make([]byte, 10), 0)
 				w.must(err)
 			})
 		}
@@ -187,9 +187,9 @@ func TestWriteBackNotShared(t *testing.T) {
 		w.must(g.Close())
 		waits()
 		time.Sleep(20 * time.Second)
-		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
+		_, err = f.LowLevel().WriteBackAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
-		w.must(f.Land(w.ctx))
+		w.must(f.LowLevel().Flush(w.ctx))
 		w.withholdAcks()
 		w.fill(f, '1', 0, 10)
 		w.heal()
@@ -216,12 +216,12 @@ func TestWriteBackSurvivesPrimary(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
 		w.writeAt(f, 0, 100_000)
-		chunks, err := w.clientB.Chunks(w.ctx, "/d/f")
+		chunks, err := w.clientB.Admin().Chunks(w.ctx, "/d/f")
 		w.must(err)
 		time.Sleep(7 * time.Second)
-		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
+		_, err = f.LowLevel().WriteBackAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
-		w.must(f.Land(w.ctx))
+		w.must(f.LowLevel().Flush(w.ctx))
 		w.withholdAcks()
 		w.fill(f, '1', 0, 200_000)
 		w.cl.kills(w.ctx, t, w.cl.index(t, chunks[0].Replicas[0].Server))
@@ -263,7 +263,7 @@ func (w *cached) stays(f *client.File, away int) {
 	if err := f.Sync(w.ctx); !errors.Is(err, dfserr.ErrBehindLost) && !errors.Is(err, dfserr.ErrUnknownSession) {
 		w.t.Fatalf("sync after the loss of a write: %v", err)
 	}
-	if _, err := f.WriteBehindAt([]byte("x"), 0); !errors.Is(err, dfserr.ErrBehindLost) {
+	if _, err := f.LowLevel().WriteBackAt([]byte("x"), 0); !errors.Is(err, dfserr.ErrBehindLost) {
 		w.t.Fatalf("write after the loss of a write: %v", err)
 	}
 	if err := f.Close(); !errors.Is(err, dfserr.ErrBehindLost) {
@@ -386,7 +386,7 @@ func TestWriteBackFails(t *testing.T) {
 			if err := h.Sync(w.ctx); err == nil {
 				t.Error("sync has succeeded")
 			}
-			if _, err := h.WriteBehindAt([]byte("x"), 0); err == nil {
+			if _, err := h.LowLevel().WriteBackAt([]byte("x"), 0); err == nil {
 				t.Error("a write has succeeded")
 			}
 			if err := h.Close(); err == nil {
@@ -406,7 +406,7 @@ func TestWriteBackBounds(t *testing.T) {
 		}
 		w.healIn(2 * time.Second)
 		w.takes("the write beyond the window", 2*time.Second, 3*time.Second, func() {
-			_, err := f.WriteBehindAt(make([]byte, dfs.MiB), 8*dfs.MiB)
+			_, err := f.LowLevel().WriteBackAt(make([]byte, dfs.MiB), 8*dfs.MiB)
 			w.must(err)
 		})
 		w.must(f.Close())
@@ -427,9 +427,9 @@ func TestWriteBackAfterTruncation(t *testing.T) {
 				w.must(err)
 				time.Sleep(7 * time.Second)
 				other := w.openIn(w.a)
-				_, err = other.WriteBehindAt(make([]byte, 5000), 0) // requests the delegation
+				_, err = other.LowLevel().WriteBackAt(make([]byte, 5000), 0) // requests the delegation
 				w.must(err)
-				w.must(other.Land(w.ctx))
+				w.must(other.LowLevel().Flush(w.ctx))
 				w.fill(f, '1', 0, 200_000)
 				w.must(f.Sync(w.ctx))
 				w.wantBytes(w.b, '1', 0, 200_000)
@@ -453,7 +453,7 @@ func TestWriteBackAfterOwnTruncation(t *testing.T) {
 			w.fill(f, '1', last, 20)
 			_, err := w.a.Truncate(w.ctx, nobody, w.file, size, true)
 			w.must(err)
-			_, err = f.WriteBehindAt(bytes.Repeat([]byte{'2'}, 5000), last+150_000)
+			_, err = f.LowLevel().WriteBackAt(bytes.Repeat([]byte{'2'}, 5000), last+150_000)
 			w.must(err)
 			w.wantSize(w.b, last+155_000)
 			w.must(f.Close())
@@ -487,9 +487,9 @@ func TestWriteBackRenamedIntoCreate(t *testing.T) {
 				f, _, err := w.a.OpenFile(w.ctx, nobody, moved.Inode, true, true)
 				w.must(err)
 				for _, h := range []*client.File{old, f} {
-					_, err := h.WriteBehindAt(make([]byte, 100_000), 0)
+					_, err := h.LowLevel().WriteBackAt(make([]byte, 100_000), 0)
 					w.must(err)
-					w.must(h.Land(w.ctx))
+					w.must(h.LowLevel().Flush(w.ctx))
 				}
 				w.links(func(cs string) { w.cl.Net.CutOneWay(cs, ClientHost(2)); w.cl.Net.CutOneWay(w.hostA, cs) })
 				w.fill(old, '0', 0, 200_000)
@@ -505,7 +505,7 @@ func TestWriteBackRenamedIntoCreate(t *testing.T) {
 				time.Sleep(time.Second)
 				w.links(func(cs string) { w.cl.Net.Heal(w.hostA, cs) })
 				wg.Wait()
-				w.must(errors.Join(made, renamed, f.Land(w.ctx)))
+				w.must(errors.Join(made, renamed, f.LowLevel().Flush(w.ctx)))
 				a, err := w.b.GetAttr(w.ctx, moved.Inode)
 				w.must(err)
 				if a.Size != 3 {

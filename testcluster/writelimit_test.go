@@ -28,9 +28,9 @@ var oneReplica = client.CreateOptions{Replication: 1}
 var writerKinds = map[string]func(ctx context.Context, f *client.File, p []byte, off int64) error{
 	"WriteAt": func(_ context.Context, f *client.File, p []byte, off int64) error { return second(f.WriteAt(p, off)) },
 	"write-back": func(ctx context.Context, f *client.File, p []byte, off int64) error {
-		switch taken, outcome := f.WriteNow(p, off); {
+		switch taken, outcome := f.LowLevel().TryWriteBackAt(p, off); {
 		case !taken:
-			return second(f.WriteBehindAt(p, off))
+			return second(f.LowLevel().WriteBackAt(p, off))
 		case outcome != nil:
 			return outcome(ctx)
 		}
@@ -266,7 +266,7 @@ func TestMovesIntoAQuota(t *testing.T) {
 			w.must(w.clientA.Mkdir(w.ctx, "/"+name, 0o777))
 			f, err := w.clientA.CreateFile(w.ctx, "/"+name+"/f", os.O_WRONLY, 0o644, client.CreateOptions{})
 			w.must(err)
-			w.must(second(f.WriteBehindAt(pattern(50_000, 1), 0)))
+			w.must(second(f.LowLevel().WriteBackAt(pattern(50_000, 1), 0)))
 			wantErr(t, "an open "+name, enter("/"+name), client.ErrSpaceQuota)
 			w.must(f.Close())
 		}
@@ -278,7 +278,7 @@ func TestMovesIntoAQuota(t *testing.T) {
 func TestSnapshotsOfAnOwnerOverAQuota(t *testing.T) {
 	withDirD(t, Config{Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster, owner *client.Client) {
 		admin := cl.dialAs(ctx, t, auth.Admin, "boss", auth.Users{}, client.Caller{})
-		check(t, admin.AllowSnapshots(ctx, "/d", true))
+		check(t, admin.Admin().AllowSnapshots(ctx, "/d", true))
 		setQuota(ctx, t, admin, "/d", client.NoLimit, 100_000)
 		for _, name := range []string{"first", "second"} {
 			mustWriteFile(ctx, t, owner, "/d/big", pattern(30_000, 1))

@@ -21,7 +21,7 @@ func TestWriteNow(t *testing.T) {
 		now := func(what string, value byte, off int64, want bool) {
 			t.Helper()
 			begun := time.Now()
-			if got, outcome := f.WriteNow(bytes.Repeat([]byte{value}, 1000), off); got != want || outcome != nil {
+			if got, outcome := f.LowLevel().TryWriteBackAt(bytes.Repeat([]byte{value}, 1000), off); got != want || outcome != nil {
 				t.Errorf("%s: taken %v, to be waited for %v", what, got, outcome != nil)
 			}
 			if took := time.Since(begun); took > 0 {
@@ -38,7 +38,7 @@ func TestWriteNow(t *testing.T) {
 		w.wantBytes(w.b, '3', 1000, 1000)
 		w.wantBytes(w.b, '4', 100_000, 1000)
 
-		w.must(f.Land(w.ctx))
+		w.must(f.LowLevel().Flush(w.ctx))
 		now("one while another has looked at the file", '5', 0, false)
 		w.wantBytes(w.b, '1', 0, 1000)
 		w.must(f.Close())
@@ -102,13 +102,13 @@ func TestWriteNowInDoubt(t *testing.T) {
 		must(err)
 		f, _, err := a.Inodes().OpenFile(ctx, nobody, made.Inode, false, true)
 		must(err)
-		_, err = f.WriteBehindAt(bytes.Repeat([]byte{'0'}, 100_000), 0)
+		_, err = f.LowLevel().WriteBackAt(bytes.Repeat([]byte{'0'}, 100_000), 0)
 		must(err)
-		must(f.Land(ctx))
+		must(f.LowLevel().Flush(ctx))
 
 		wrote, theirs := bytes.Repeat([]byte{'1'}, 1000), bytes.Repeat([]byte{'2'}, 1000)
 		s.armed.Store(true)
-		taken, outcome := f.WriteNow(wrote, 0)
+		taken, outcome := f.LowLevel().TryWriteBackAt(wrote, 0)
 		if !taken || outcome == nil || !s.done.Load() {
 			t.Fatalf("taken %v, to be waited for %v, sent %v", taken, outcome != nil, s.done.Load())
 		}

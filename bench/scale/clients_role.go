@@ -70,7 +70,7 @@ func clientsRole(ctx context.Context, args []string) error {
 			}
 		case "lost":
 			for _, c := range all {
-				answer += int(c.Contact().LostSessions)
+				answer += int(c.Inodes().Contact().LostSessions)
 			}
 		default:
 			return fmt.Errorf("unknown command %q", command)

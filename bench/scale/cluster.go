@@ -168,7 +168,7 @@ func (c *cluster) startMasters(ctx context.Context) error {
 
 func (c *cluster) awaitVoters(ctx context.Context) error {
 	return await(ctx, func() error {
-		all, err := c.client.ListMasters(ctx)
+		all, err := c.client.Admin().Masters(ctx)
 		all = slices.DeleteFunc(all, func(m client.MasterInfo) bool { return !m.Votes || m.Differs })
 		if err == nil && len(all) < len(c.masters) {
 			err = fmt.Errorf("%d of %d masters vote and agree", len(all), len(c.masters))
@@ -205,7 +205,7 @@ func (c *cluster) killLeader(ctx context.Context) error {
 // awaitReport waits until check accepts the leader's report on the cluster.
 func (c *cluster) awaitReport(ctx context.Context, check func(*client.ClusterReport) error) error {
 	return await(ctx, func() error {
-		report, err := c.client.ClusterReport(ctx)
+		report, err := c.client.Admin().ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
@@ -229,16 +229,7 @@ func (c *cluster) awaitHealth(ctx context.Context) error {
 
 // set changes a cluster setting.
 func (c *cluster) set(ctx context.Context, name, value string) error {
-	refusal, err := c.client.SetSettings(ctx, map[string]string{name: value})
-	return refused(refusal, err)
-}
-
-// refused turns the leader's refusal of an order into an error.
-func refused(refusal string, err error) error {
-	if err == nil && refusal != "" {
-		return errors.New(refusal)
-	}
-	return err
+	return c.client.Admin().SetSettings(ctx, map[string]string{name: value})
 }
 
 // admin runs a command of `dfs admin`, and returns how many bytes it has printed.

@@ -126,8 +126,7 @@ func drainServer(ctx context.Context, c *cluster) error {
 	s := c.fleet.running()[0]
 	id, v := dfs.ServerID(serverID(s.number)), c.fleet.evacuate([]*server{s})
 	spent, err := c.measure(ctx, func() error {
-		_, refusal, err := c.client.DrainServer(ctx, id, client.MoveBegin)
-		if err := refused(refusal, err); err != nil {
+		if _, err := c.client.Admin().DrainChunkserver(ctx, id, client.DrainOptions{}); err != nil {
 			return err
 		}
 		if err := await(ctx, v.check); err != nil {

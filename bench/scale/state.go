@@ -21,7 +21,7 @@ import (
 func checkFiles(ctx context.Context, c *cluster) error {
 	var totals *client.FsckTotals
 	spent, err := c.measure(ctx, func() (err error) {
-		totals, err = c.client.Fsck(ctx, "/", func(client.Finding) error { return nil })
+		totals, err = c.client.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(client.Finding) error { return nil })
 		return err
 	})
 	if err != nil {
@@ -124,12 +124,12 @@ func joinAfterDeletion(ctx context.Context, e *env) error {
 func (c *cluster) removeSecondMaster(ctx context.Context) error {
 	c.masters[1].kill()
 	c.addrs, c.masters = c.addrs[:1], c.masters[:1]
-	all, err := c.client.ListMasters(ctx)
+	all, err := c.client.Admin().Masters(ctx)
 	if err != nil {
 		return err
 	}
 	for _, m := range slices.DeleteFunc(all, func(m client.MasterInfo) bool { return m.Leads }) {
-		if err := refused(c.client.RemoveMaster(ctx, m.ID)); err != nil {
+		if err := c.client.Admin().RemoveMaster(ctx, m.ID, client.RemoveMasterOptions{}); err != nil {
 			return err
 		}
 	}

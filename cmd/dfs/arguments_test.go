@@ -35,7 +35,7 @@ func TestBadArgumentChangesNothing(t *testing.T) {
 	if code, _, errOut := r.run("admin", "masters", "lead", ""); code != 255 {
 		t.Errorf("an empty name of a master: exit %d, %s", code, errOut)
 	}
-	key, _, err := r.root().MakeKey(t.Context(), client.KeyOptions{Life: time.Hour})
+	key, _, err := r.root().AccessKeys().Create(t.Context(), client.KeyOptions{Life: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}

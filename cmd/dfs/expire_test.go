@@ -59,9 +59,11 @@ func TestExpireKeepsUsersAndClauses(t *testing.T) {
 	r.ok("chown", "alice", "/d", "/e", "/old")
 	alice, day := r.root().As(client.Caller{UID: 1001}), 24*time.Hour
 	r.succeed(
-		alice.SetExpiry(t.Context(), "/d", "alice", client.ExpiryClause{Name: "web", Prefix: "web/", Age: day}, client.ExpiryClause{Prefix: "x/", Age: day}),
-		alice.SetExpiry(t.Context(), "/e", "alice", client.ExpiryClause{Prefix: "tmp/", Age: day}),
-		alice.SetExpiry(t.Context(), "/old", "alice", client.ExpiryClause{Age: 20 * time.Second}),
+		alice.Admin().SetExpiry(t.Context(), "/d", []client.ExpiryClause{
+			{Name: "web", Prefix: "web/", Age: day}, {Prefix: "x/", Age: day},
+		}, client.ExpiryOptions{TrashUser: "alice"}),
+		alice.Admin().SetExpiry(t.Context(), "/e", []client.ExpiryClause{{Prefix: "tmp/", Age: day}}, client.ExpiryOptions{TrashUser: "alice"}),
+		alice.Admin().SetExpiry(t.Context(), "/old", []client.ExpiryClause{{Age: 20 * time.Second}}, client.ExpiryOptions{TrashUser: "alice"}),
 	)
 	r.expect("expire --after 2d --prefix y/ /d", 1, "the rule of /d acts as alice and would then act as root; -f accepts that")
 	r.ok("chown", "bob", "/d", "/e", "/old")
@@ -132,7 +134,7 @@ func TestSyncDistrustsAnExpiringCopy(t *testing.T) {
 
 func TestKeyListShowsTheParent(t *testing.T) {
 	r := newRig(t)
-	parent, secret, err := r.root().MakeKey(t.Context(), client.KeyOptions{Life: time.Hour})
+	parent, secret, err := r.root().AccessKeys().Create(t.Context(), client.KeyOptions{Life: time.Hour})
 	if err == nil {
 		_, _, err = r.root().Gateway().MakeChildKey(t.Context(), client.KeyProof(parent.ID, secret), client.KeyOptions{Life: time.Hour})
 	}

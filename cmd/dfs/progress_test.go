@@ -54,7 +54,7 @@ func TestStoredText(t *testing.T) {
 func TestWaitWithoutReport(t *testing.T) {
 	r := newRig(t)
 	r.staged.noReport = dfserr.ErrUnavailable
-	if why := transfer.StallReason(t.Context(), (&shell.Shell{FS: &shell.FS{Admin: r.staged}})); why != "no master answers" {
+	if why := transfer.StallReason(t.Context(), (&shell.Shell{FS: &shell.FS{Cluster: r.staged}})); why != "no master answers" {
 		t.Errorf("it waits because %q", why)
 	}
 }

@@ -68,7 +68,7 @@ func newRig(t *testing.T) *rig {
 	r.env = &cli.Env{
 		In: strings.NewReader(""), Lookup: func(string) (string, bool) { return "", false }, User: "root", Umask: 0o022,
 		Now: now, Zone: time.UTC, Names: fixedNames(), ConfigDir: filepath.Join(r.dir, "config"), DaemonDir: filepath.Join(r.dir, "etc"),
-		Dial: r.dial, WrapAdmin: func(*client.Client) cli.Admin { return r.staged },
+		Dial: r.dial, WrapAdmin: func(*client.Client) cli.ClusterAdmin { return r.staged },
 	}
 	if err := r.env.SetCurrent([]string{"127.0.0.1:7400"}); err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func (f *stagedAdmin) Chunks(_ context.Context, path string) ([]client.ChunkInfo
 // stagedCursor follows the page that has all findings.
 const stagedCursor = "CAESAWE"
 
-func (f *stagedAdmin) FsckWith(_ context.Context, _ string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
+func (f *stagedAdmin) Fsck(_ context.Context, _ string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
 	if o.Resume == stagedCursor {
 		return new(f.fsck), nil
 	}
@@ -50,22 +50,22 @@ func (f *stagedAdmin) FsckWith(_ context.Context, _ string, o client.FsckOptions
 	return new(f.fsck), nil
 }
 
-func (f *stagedAdmin) GiveUp(_ context.Context, chunk client.ChunkID, plan bool) ([]client.Remnant, string, error) {
+func (f *stagedAdmin) GiveUpChunk(_ context.Context, chunk client.ChunkID, o client.GiveUpOptions) ([]client.Remnant, error) {
 	for i, x := range f.found {
 		if x.Chunk == chunk && x.Ownerless {
-			if !plan {
+			if !o.DryRun {
 				f.found[i].Problem, f.found[i].Left = client.GivenUp, nil
 			}
-			return x.Left.Replicas, "", nil
+			return x.Left.Replicas, nil
 		}
 	}
 	if chunk == 0xff {
-		return nil, "", client.ErrNotExist
+		return nil, client.ErrNotExist
 	}
-	return nil, "a file still has it", nil
+	return nil, refusedf("a file still has it")
 }
 
-func (f *stagedAdmin) Revert(_ context.Context, path string, plan bool) (all []client.Reverted, err error) {
+func (f *stagedAdmin) RevertFile(_ context.Context, path string, o client.RevertOptions) (all []client.Reverted, err error) {
 	f.found = slices.DeleteFunc(slices.Clone(f.found), func(x client.Finding) bool {
 		if x.Path != path {
 			return false
@@ -73,11 +73,13 @@ func (f *stagedAdmin) Revert(_ context.Context, path string, plan bool) (all []c
 		c := client.Reverted{Index: x.Index, Chunk: x.Chunk, Refusal: "nothing is left"}
 		if x.Left != nil && x.Left.Revertible {
 			c.Taken, c.Refusal = x.Left.Replicas[0], ""
+		} else {
+			err = refusedf("%s", c.Refusal)
 		}
 		all = append(all, c)
-		return c.Refusal == "" && !plan
+		return c.Refusal == "" && !o.DryRun
 	})
-	return all, nil
+	return all, err
 }
 
 func (f *stagedAdmin) StatFS(context.Context) (client.FSStats, error) { return f.totals, nil }
@@ -89,7 +91,7 @@ func (f *stagedAdmin) ClusterReport(context.Context) (*client.ClusterReport, err
 	return new(f.report), nil
 }
 
-func (f *stagedAdmin) MakeTokenWith(_ context.Context, o client.TokenOptions) (string, error) {
+func (f *stagedAdmin) CreateJoinToken(_ context.Context, o client.TokenOptions) (string, error) {
 	if o.Users != nil {
 		return fmt.Sprintf("dfs1-client-%s-%s-%v", o.Name, *o.Users, o.Life), nil
 	}
@@ -98,7 +100,7 @@ func (f *stagedAdmin) MakeTokenWith(_ context.Context, o client.TokenOptions) (s
 
 func (f *stagedAdmin) Members(context.Context) ([]client.Member, error) { return f.members, nil }
 
-func (f *stagedAdmin) Expel(_ context.Context, role, name string) error {
+func (f *stagedAdmin) RevokeMember(_ context.Context, role, name string) error {
 	for i, m := range f.members {
 		if m.Role == role && m.Name == name {
 			f.members[i].Expelled = true
@@ -111,89 +113,90 @@ func (f *stagedAdmin) Settings(context.Context) ([]client.Setting, error) {
 	return slices.Clone(f.settings), nil
 }
 
-func (f *stagedAdmin) ListMasters(context.Context) ([]client.MasterInfo, error) {
+func (f *stagedAdmin) Masters(context.Context) ([]client.MasterInfo, error) {
 	return f.masters, nil
 }
 
-// HandOver makes the last master the leader.
-func (f *stagedAdmin) HandOver(_ context.Context, name string) (string, error) {
+// TransferLeadership makes the last master the leader.
+func (f *stagedAdmin) TransferLeadership(_ context.Context, name string) error {
 	for i, m := range f.masters {
 		f.masters[i].Leads = name == m.Name || name == "" && i == len(f.masters)-1
 	}
-	return "", nil
+	return nil
 }
 
-func (f *stagedAdmin) RemoveMaster(_ context.Context, name string) (string, error) {
+func (f *stagedAdmin) RemoveMaster(_ context.Context, name string, o client.RemoveMasterOptions) error {
+	if o.Replace && len(f.masters) < 4 {
+		return refusedf("no master without a vote is up to date")
+	}
 	at := slices.IndexFunc(f.masters, func(m client.MasterInfo) bool { return m.Name == name })
 	if at < 0 {
-		return fmt.Sprintf("there is no master %q", name), nil
+		return refusedf("there is no master %q", name)
 	}
 	f.masters = slices.Delete(f.masters, at, at+1)
-	return "", nil
+	return nil
 }
 
-func (f *stagedAdmin) ReplaceMaster(ctx context.Context, name string) (string, error) {
-	if len(f.masters) < 4 {
-		return "no master without a vote is up to date", nil
-	}
-	return f.RemoveMaster(ctx, name)
-}
-
-func (f *stagedAdmin) SetSettings(_ context.Context, values map[string]string) (string, error) {
+func (f *stagedAdmin) SetSettings(_ context.Context, values map[string]string) error {
 	for name, value := range values {
 		at := slices.IndexFunc(f.settings, func(s client.Setting) bool { return s.Name == name })
 		if at < 0 {
-			return fmt.Sprintf("no setting is called %q", name), nil
+			return refusedf("no setting is called %q", name)
 		}
 		f.settings[at].Value, f.settings[at].IsSet, f.settings[at].SetBy = cmp.Or(value, f.settings[at].Default), value != "", "admin/ann"
 	}
-	return "", nil
+	return nil
 }
 
-func (f *stagedAdmin) ForgetServer(_ context.Context, id client.ServerID) (string, error) {
-	return f.forget(id, false)
-}
-
-func (f *stagedAdmin) MayForgetServer(_ context.Context, id client.ServerID) (string, error) {
-	return f.forget(id, true)
-}
-
-func (f *stagedAdmin) forget(id client.ServerID, plan bool) (string, error) {
+func (f *stagedAdmin) RemoveChunkserver(_ context.Context, id client.ServerID, o client.RemoveChunkserverOptions) error {
 	for i, s := range f.report.Servers {
 		if s.Server == id && s.State != "dead" {
-			return "it is " + s.State, nil
+			return refusedf("it is %s", s.State)
 		}
-		if s.Server == id && !plan {
+		if s.Server == id && !o.DryRun {
 			f.report.Servers = slices.Delete(slices.Clone(f.report.Servers), i, i+1)
 			break
 		}
 	}
-	return "", nil
+	return nil
 }
 
-func (f *stagedAdmin) DrainServer(_ context.Context, id client.ServerID, action client.MoveAction) (client.MovePlan, string, error) {
-	plan := client.MovePlan{Replicas: 2, Bytes: 3 << 20, Targets: 2, Fullest: 64, Emptiest: 60}
+func (f *stagedAdmin) DrainChunkserver(_ context.Context, id client.ServerID, o client.DrainOptions) (client.MovePlan, error) {
 	for i, s := range f.report.Servers {
 		switch {
 		case s.Server != id:
 		case s.State != "live":
-			return client.MovePlan{}, "it is " + s.State, nil
-		case action != client.MovePreview:
-			f.report.Servers[i].Draining = action == client.MoveBegin
+			return client.MovePlan{}, refusedf("it is %s", s.State)
+		case !o.DryRun:
+			f.report.Servers[i].Draining = true
 		}
 	}
-	return plan, "", nil
+	return client.MovePlan{Replicas: 2, Bytes: 3 << 20, Targets: 2, Fullest: 64, Emptiest: 60}, nil
 }
 
-func (f *stagedAdmin) Rebalance(_ context.Context, action client.MoveAction) (client.MovePlan, int, int, error) {
+func (f *stagedAdmin) CancelDrain(_ context.Context, id client.ServerID) error {
+	for i, s := range f.report.Servers {
+		f.report.Servers[i].Draining = s.Draining && s.Server != id
+	}
+	return nil
+}
+
+func (f *stagedAdmin) Rebalance(_ context.Context, o client.RebalanceOptions) (client.RebalancePlan, error) {
 	switch {
-	case action == client.MoveCancel:
-		f.report.Rebalance = nil
-		return client.MovePlan{}, 0, 0, nil
 	case len(f.report.Servers) < 4:
-		return client.MovePlan{Fullest: 41, Emptiest: 40}, 41, 40, nil
-	case action == client.MoveBegin:
+		return client.RebalancePlan{MovePlan: client.MovePlan{Fullest: 41, Emptiest: 40}, FullestNow: 41, EmptiestNow: 40}, nil
+	case !o.DryRun:
 		f.report.Rebalance = &client.RebalanceReport{Running: true, Left: 9}
 	}
-	return client.MovePlan{Replicas: 9, Bytes: 5 << 20, Targets: 1, Fullest: 42, Emptiest: 39}, 64, 2, nil
+	plan := client.MovePlan{Replicas: 9, Bytes: 5 << 20, Targets: 1, Fullest: 42, Emptiest: 39}
+	return client.RebalancePlan{MovePlan: plan, FullestNow: 64, EmptiestNow: 2}, nil
+}
+
+func (f *stagedAdmin) CancelRebalance(context.Context) error {
+	f.report.Rebalance = nil
+	return nil
+}
+
+func refusedf(format string, args ...any) error {
+	return &client.RefusedError{Reason: fmt.Sprintf(format, args...)}
 }

@@ -26,8 +26,8 @@ func newTrashRig(t *testing.T, files ...string) *rig {
 
 func (r *rig) setTrashInterval(value string) {
 	r.t.Helper()
-	if refusal, err := r.root().SetSettings(r.t.Context(), map[string]string{"trash_interval": value}); err != nil || refusal != "" {
-		r.t.Fatal(refusal, err)
+	if err := r.root().Admin().SetSettings(r.t.Context(), map[string]string{"trash_interval": value}); err != nil {
+		r.t.Fatal(err)
 	}
 }
 

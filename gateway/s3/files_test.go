@@ -370,7 +370,7 @@ func testEmptyBody(g *rig) {
 
 func testEarlyQuota(g *rig) {
 	g.ok("PUT /quota/team/", "")
-	g.must(g.root.SetQuota(g.Context(), "/s3/quota/team", client.QuotaChange{Space: new(int64(300_000))}))
+	g.must(g.root.Admin().SetQuota(g.Context(), "/s3/quota/team", client.QuotaChange{Space: new(int64(300_000))}))
 	refused := func(target string, size int) {
 		g.Helper()
 		if status := g.firstStatus(strings.TrimSpace(target), size); status != http.StatusForbidden {
@@ -388,7 +388,7 @@ func testEarlyQuota(g *rig) {
 	g.ok("DELETE"+at, "")
 	g.ok("PUT /quota/team/k", strings.Repeat("x", 100_000))
 
-	g.must(g.root.SetQuota(g.Context(), "/s3/quota", client.QuotaChange{Space: new(int64(600_000))}))
+	g.must(g.root.Admin().SetQuota(g.Context(), "/s3/quota", client.QuotaChange{Space: new(int64(600_000))}))
 	refused(g.begin("/quota/k")+"&partNumber=1", 5<<20)
 }
 

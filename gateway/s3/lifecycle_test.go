@@ -55,11 +55,11 @@ func testLifecycle(g *rig) {
 	g.as("bob").fails(s3err.AccessDenied, "DELETE /lifecycle?lifecycle", "")
 	g.chmod(dir, 0o700)
 	want := []client.ExpiryClause{{Name: "logs", Prefix: "logs/", Age: 7 * day}, {Prefix: " a&", Age: 7 * day, Disabled: true}, {Prefix: "b", Age: 7 * day}}
-	if rule, err := g.root.Expiry(g.Context(), dir); err != nil || rule.UID != ann || !slices.Equal(rule.Clauses, want) {
+	if rule, err := g.root.Admin().ExpiryRule(g.Context(), dir); err != nil || rule.UID != ann || !slices.Equal(rule.Clauses, want) {
 		g.Errorf("the rule is %+v, %v", rule, err)
 	}
 
-	g.must(g.mount().SetExpiry(g.Context(), dir, "ann", client.ExpiryClause{Age: 25 * time.Hour}))
+	g.must(g.mount().Admin().SetExpiry(g.Context(), dir, []client.ExpiryClause{{Age: 25 * time.Hour}}, client.ExpiryOptions{TrashUser: "ann"}))
 	g.has(g.ok(get, ""), "<Days>2<")
 	g.ok("DELETE /lifecycle?lifecycle", "")
 	g.has(g.send(g.request(get, "")), "NoSuchLifecycleConfiguration")
@@ -68,7 +68,7 @@ func testLifecycle(g *rig) {
 	for _, sub := range []string{"/plain", "/ruled"} {
 		g.ok("PUT /lifecycle"+sub+"/k", "")
 	}
-	g.must(g.mount().SetExpiry(g.Context(), dir+"/ruled", "ann", client.ExpiryClause{Age: day}))
+	g.must(g.mount().Admin().SetExpiry(g.Context(), dir+"/ruled", []client.ExpiryClause{{Age: day}}, client.ExpiryOptions{TrashUser: "ann"}))
 	for _, sub := range []string{"/plain", "/ruled"} {
 		g.ok("DELETE /lifecycle"+sub+"/k", "")
 	}

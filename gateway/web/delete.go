@@ -59,7 +59,7 @@ func (q *request) delete(p string) {
 
 // trashFor returns the trash's interval, or why an entry cannot go into the trash.
 func (q *request) trashFor(ctx context.Context, p string) (interval time.Duration, why string, err error) {
-	if interval, err = q.FS.TrashInterval(ctx); err != nil || interval == 0 {
+	if interval, err = q.FS.Admin().TrashInterval(ctx); err != nil || interval == 0 {
 		return 0, "The cluster's trash is off.", err
 	}
 	resolved, err := q.realParents(ctx, p)

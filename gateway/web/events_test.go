@@ -161,7 +161,7 @@ func TestMastersDown(t *testing.T) {
 func TestProbeMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 3)
-		masters, err := root.ListMasters(t.Context())
+		masters, err := root.Admin().Masters(t.Context())
 		if err := errors.Join(err, c.KillLeader(t.Context()), root.Mkdir(t.Context(), "/d", 0o755)); err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +169,7 @@ func TestProbeMaster(t *testing.T) {
 		defer cancel()
 		leaders := 0
 		for _, m := range masters {
-			leads, err := root.ProbeMaster(ctx, m.Addr)
+			leads, err := root.Admin().ProbeMaster(ctx, m.Addr)
 			if (err != nil) != m.Leads {
 				t.Errorf("%+v: %v", m, err)
 			}

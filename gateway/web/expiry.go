@@ -30,7 +30,7 @@ func (r expiryRule) stopped() bool {
 // expiryOf returns a directory's own rule. It returns nil if there is none, or the leader does not
 // tell.
 func (q *request) expiryOf(ctx context.Context, dir string) *expiryRule {
-	r, err := q.FS.Expiry(ctx, dir)
+	r, err := q.FS.Admin().ExpiryRule(ctx, dir)
 	if err != nil || len(r.Clauses) == 0 {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (q *request) expiryOf(ctx context.Context, dir string) *expiryRule {
 
 // ownExpiryRules returns the rules of the user's directories, by path. Root owns all.
 func (q *request) ownExpiryRules(ctx context.Context) (own []expiryRule, _ error) {
-	rules, err := q.FS.ExpiryRules(ctx)
+	rules, err := q.FS.Admin().ExpiryRules(ctx)
 	if errors.Is(err, client.ErrUnsupported) { // these masters have no rules
 		return nil, nil
 	}

@@ -58,7 +58,7 @@ func startClusterWith(t *testing.T, cfg testcluster.Config) (*testcluster.Cluste
 }
 
 func newSite(t *testing.T, root *client.Client, dir string) site {
-	d := newFrontEnd(root)
+	d := newFrontEnd(reporterOf(root))
 	s := site{t, t.Context(), root, browseAs(t, d, root, 1000), browseAs(t, d, root, 1001), dir}
 	s.must(root.Mkdir(s.ctx, dir, 0o755))
 	s.must(root.Chown(s.ctx, dir, 1000, 1000))

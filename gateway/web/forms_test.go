@@ -67,10 +67,7 @@ func (s site) put(name, content string) {
 
 func (s site) setTrash(interval string) {
 	s.Helper()
-	refusal, err := s.root.SetSettings(s.ctx, map[string]string{"trash_interval": interval})
-	if refusal != "" || err != nil {
-		s.Fatal(refusal, err)
-	}
+	s.must(s.root.Admin().SetSettings(s.ctx, map[string]string{"trash_interval": interval}))
 }
 
 func (s site) snapshot(name string) {
@@ -295,15 +292,15 @@ func oddNamesInForms(s site) {
 		leaves(v.press(shown(v.follow(shown(v.get("/snapshots"+file)), "/restore/")), "Replace"))
 		s.has([]byte("old"), name)
 
-		s.must(s.root.SetQuota(s.ctx, s.dir, client.QuotaChange{Names: new(int64(2))}))
-		s.must(s.root.ScheduleSnapshots(s.ctx, s.dir, time.Hour, 1))
-		s.must(v.FS.SetExpiry(s.ctx, s.dir, "ann", client.ExpiryClause{Prefix: strings.ToValidUTF8(name, ""), Age: time.Hour}))
+		s.must(s.root.Admin().SetQuota(s.ctx, s.dir, client.QuotaChange{Names: new(int64(2))}))
+		s.must(s.root.Admin().ScheduleSnapshots(s.ctx, s.dir, time.Hour, 1))
+		s.must(v.FS.Admin().SetExpiry(s.ctx, s.dir, []client.ExpiryClause{{Prefix: strings.ToValidUTF8(name, ""), Age: time.Hour}}, client.ExpiryOptions{TrashUser: "ann"}))
 		v.d.monitor.poll(s.ctx)
 		for _, page := range []string{"/", "/quotas", "/usage" + dir, "/files" + dir} {
 			shown(v.get(page).is(ok))
 		}
 		name = strings.ToValidUTF8(name, "")
-		k, _, err := v.FS.MakeKey(s.ctx, client.KeyOptions{Name: name, Path: s.dir, Life: time.Hour})
+		k, _, err := v.FS.AccessKeys().Create(s.ctx, client.KeyOptions{Name: name, Path: s.dir, Life: time.Hour})
 		s.must(err)
 		shown(v.follow(shown(v.get("/keys")), "/revoke/"+k.ID))
 	}

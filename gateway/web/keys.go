@@ -41,7 +41,7 @@ func (q *request) ownKeys(ctx context.Context) (rows []keyRow, err error) {
 			return nil, err
 		}
 	}
-	keys, err := q.d.cfg.Cluster.As(q.User).Keys(ctx, false)
+	keys, err := q.d.cfg.Cluster.As(q.User).AccessKeys().List(ctx, client.ListKeysOptions{})
 	for _, k := range keys {
 		if k.UID != q.User.UID || k.Proxy() || k.Of != "" || k.Kind == client.KindCode || q.limited() && k.ID != q.Key {
 			continue
@@ -121,7 +121,7 @@ func (q *request) revoke(id string) {
 	}{form: form{Action: rows[i].Revoke, Back: q.link("/keys", ""), status: http.StatusOK}, Key: rows[i], Children: descendants(rows, id)}
 	page.SignsOut = page.Key.Current || slices.ContainsFunc(page.Children, func(k keyRow) bool { return k.Current })
 	if q.r.Method == http.MethodPost {
-		switch _, err := q.d.cfg.Cluster.As(q.User).RemoveKey(ctx, id); {
+		switch _, err := q.d.cfg.Cluster.As(q.User).AccessKeys().Revoke(ctx, id); {
 		case err != nil && !errors.Is(err, client.ErrNotExist): // else the reply to an earlier attempt was lost
 			q.alert(&page.form, "revoked", err)
 		case page.SignsOut:

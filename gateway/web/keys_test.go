@@ -24,7 +24,7 @@ func TestKeys(t *testing.T) {
 		key := func(of *browser, o client.KeyOptions) string {
 			time.Sleep(time.Second)
 			o.Life = time.Hour
-			k, _, err := of.FS.MakeKey(s.ctx, o)
+			k, _, err := of.FS.AccessKeys().Create(s.ctx, o)
 			s.must(err)
 			return k.ID
 		}
@@ -59,9 +59,9 @@ func TestNewKey(t *testing.T) {
 		s := newSite(t, root, "/d")
 		v := s.ann
 		v.d.cfg.Cluster, v.d.cfg.S3URL = root, func() string { return "https://gw:7444" }
-		parent, secret, err := v.FS.MakeKey(s.ctx, client.KeyOptions{Life: time.Hour, Path: "/d"})
+		parent, secret, err := v.FS.AccessKeys().Create(s.ctx, client.KeyOptions{Life: time.Hour, Path: "/d"})
 		s.must(err)
-		bobs, bobsSecret, err := s.bob.FS.MakeKey(s.ctx, client.KeyOptions{Life: time.Hour})
+		bobs, bobsSecret, err := s.bob.FS.AccessKeys().Create(s.ctx, client.KeyOptions{Life: time.Hour})
 		s.must(err)
 		s.must(root.Mkdir(s.ctx, "/other", 0o755))
 		v.Key = parent.ID
@@ -84,7 +84,7 @@ func TestNewKey(t *testing.T) {
 		if body := send("days", "0").is(http.StatusBadRequest).Body.String(); strings.Contains(body, secret) || strings.Contains(body, `<b>"tool`) {
 			t.Errorf("the refused form repeats the secret or the markup: %s", body)
 		}
-		if keys, err := v.FS.Keys(s.ctx, false); err != nil || len(keys) != 1 {
+		if keys, err := v.FS.AccessKeys().List(s.ctx, client.ListKeysOptions{}); err != nil || len(keys) != 1 {
 			t.Fatalf("after the refusals: %v, %v", keys, err)
 		}
 

@@ -24,13 +24,23 @@ const (
 	historyLength = time.Hour
 )
 
-// reporter is the part of client.Client that a monitor uses.
+// reporter is the part of the SDK that a monitor uses.
 type reporter interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
-	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
+	Masters(ctx context.Context) ([]client.MasterInfo, error)
 	ProbeMaster(ctx context.Context, addr string) (leads bool, err error)
-	Masters() []string
+	MasterAddrs() []string
 }
+
+// sdkReporter is the reporter of a real cluster.
+type sdkReporter struct {
+	client.Admin
+	c *client.Client
+}
+
+func reporterOf(c *client.Client) reporter { return sdkReporter{c.Admin(), c} }
+
+func (r sdkReporter) MasterAddrs() []string { return r.c.Masters() }
 
 // monitor polls the master for the cluster's state, once for all browsers.
 type monitor struct {
@@ -143,7 +153,7 @@ func (w *monitor) poll(ctx context.Context) {
 		defer cancel()
 		var err error
 		if report, err = w.cluster.ClusterReport(quick); err == nil {
-			masters, err = w.cluster.ListMasters(quick)
+			masters, err = w.cluster.Masters(quick)
 		}
 		answered <- err
 	}()
@@ -163,7 +173,7 @@ func (w *monitor) poll(ctx context.Context) {
 				probes := w.probeMasters(ctx)
 				w.publishOutage(probes, diagnose(probes))
 			default:
-				w.publishOutage(nil, health.Unanswered("cannot get a cluster report: "+err.Error(), w.cluster.Masters()))
+				w.publishOutage(nil, health.Unanswered("cannot get a cluster report: "+err.Error(), w.cluster.MasterAddrs()))
 			}
 			return
 		}
@@ -209,7 +219,7 @@ func (w *monitor) latest(ctx context.Context) *snapshot {
 	}
 	s := *w.last.Load()
 	if !s.Stale() && s.Age() > pollEvery+pollLate {
-		s.Verdict = health.Unanswered(noAnswer, w.cluster.Masters())
+		s.Verdict = health.Unanswered(noAnswer, w.cluster.MasterAddrs())
 	}
 	return &s
 }

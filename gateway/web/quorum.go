@@ -41,7 +41,7 @@ func (w *monitor) probeMasters(ctx context.Context) []probe {
 		probes = append(probes, probe{Master: m})
 	}
 	if len(probes) == 0 {
-		for _, addr := range w.cluster.Masters() {
+		for _, addr := range w.cluster.MasterAddrs() {
 			probes = append(probes, probe{Master: client.MasterInfo{Addr: addr, Votes: true}})
 		}
 	}

@@ -74,7 +74,7 @@ func (q *request) usedShare(quota client.Quota) (share float64) {
 // tightestLimits returns the limit on space and the limit on names that leave a directory the
 // least. It omits them if the leader cannot tell.
 func (q *request) tightestLimits(ctx context.Context, p string) (tightest []limit) {
-	quotas, _ := q.FS.QuotasAbove(ctx, p)
+	quotas, _ := q.FS.Admin().QuotasAbove(ctx, p)
 	for _, quota := range quotas {
 		for _, l := range q.limitsOf(quota) {
 			if i := slices.IndexFunc(tightest, func(t limit) bool { return t.isSpace == l.isSpace }); i < 0 {
@@ -147,7 +147,7 @@ func (q *request) searchQuotas(ctx context.Context, first []string) (found []cli
 
 // ownSnapshotDirs returns the user's directories that have snapshots or schedules. Root owns all.
 func (q *request) ownSnapshotDirs(ctx context.Context) ([]client.SnapshotDir, error) {
-	dirs, err := q.FS.SnapshotDirs(ctx)
+	dirs, err := q.FS.Admin().SnapshotDirs(ctx)
 	if errors.Is(err, client.ErrUnsupported) { // these masters have no snapshots
 		return nil, nil
 	}

@@ -88,7 +88,7 @@ func TestQuotas(t *testing.T) {
 		s.put("team/sub/f", strings.Repeat("x", 300))
 		s.ann.get("/files/d").is(ok).lacks(`id="quota"`)
 		for dir, limits := range map[string][2]int64{"/d": {10, 9000}, "/d/team": {100, 1000}, "/d/secret": {1, client.NoLimit}} {
-			s.must(s.root.SetQuota(s.ctx, dir, client.QuotaChange{Names: &limits[0], Space: &limits[1]}))
+			s.must(s.root.Admin().SetQuota(s.ctx, dir, client.QuotaChange{Names: &limits[0], Space: &limits[1]}))
 		}
 		for _, page := range []string{"/files/d/team/sub", "/usage/d/team/sub"} {
 			s.bob.get(page).is(ok, "/d/team: 900 B of", "of space (90 %)", "/d: 5 of 10 names (50 %)").lacks("of 100 names")
@@ -110,7 +110,7 @@ func TestQuotas(t *testing.T) {
 
 func TestSchedules(t *testing.T) {
 	withCountedCalls(t, func(s site, c *testcluster.Cluster, _ func() int64) {
-		s.must(s.root.ScheduleSnapshots(s.ctx, "/d", 36*time.Hour, 7))
+		s.must(s.root.Admin().ScheduleSnapshots(s.ctx, "/d", 36*time.Hour, 7))
 		s.snapshot("s")
 		page := s.ann.get("/snapshots/d").is(ok, "Every 36 hours, keeping 7.")
 		if !strings.Contains(page.Body.String(), `<td class="dim time">`) {
@@ -128,7 +128,7 @@ func TestSchedules(t *testing.T) {
 		for i := range c.Chunkservers() {
 			s.must(c.KillChunkserver(s.ctx, i))
 		}
-		s.must(s.root.ScheduleSnapshots(s.ctx, "/d", time.Second, 1))
+		s.must(s.root.Admin().ScheduleSnapshots(s.ctx, "/d", time.Second, 1))
 		for end, m := time.Now().Add(4*time.Minute), s.ann.d.monitor; time.Now().Before(end); time.Sleep(pollEvery) {
 			if m.poll(s.ctx); m.last.Load().Report.Snapshots.FailingRules > 0 {
 				break
@@ -145,7 +145,8 @@ func TestExpiryRules(t *testing.T) {
 	withCountedCalls(t, func(s site, _ *testcluster.Cluster, _ func() int64) {
 		clauses := []client.ExpiryClause{{Age: 30 * 24 * time.Hour}, {Prefix: "tmp/", Age: time.Hour, Disabled: true}}
 		s.mkdir("secret", 0o700)
-		s.must(errors.Join(s.ann.FS.SetExpiry(s.ctx, "/d", "ann", clauses...), s.root.SetExpiry(s.ctx, "/d/secret", "root", clauses[0])))
+		s.must(s.ann.FS.Admin().SetExpiry(s.ctx, "/d", clauses, client.ExpiryOptions{TrashUser: "ann"}))
+		s.must(s.root.Admin().SetExpiry(s.ctx, "/d/secret", clauses[:1], client.ExpiryOptions{TrashUser: "root"}))
 		s.must(s.root.Chown(s.ctx, "/d/secret", 1001, 1001))
 		for end, m := time.Now().Add(2*time.Hour), s.ann.d.monitor; time.Now().Before(end); time.Sleep(pollEvery) {
 			if m.poll(s.ctx); m.last.Load().Report.ExpiryRulesStopped > 0 {

@@ -117,7 +117,7 @@ type refusal struct {
 func (d *FrontEnd) refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "Check the cluster's health.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.Masters()),
+			{Text: "Check the cluster's health.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.MasterAddrs()),
 		}}
 	}
 	return refusal{Why: why}

@@ -148,7 +148,7 @@ func (m *fakeMaster) ClusterReport(ctx context.Context) (*client.ClusterReport, 
 	return &r, nil
 }
 
-func (m *fakeMaster) ListMasters(context.Context) ([]client.MasterInfo, error) { return m.masters, nil }
+func (m *fakeMaster) Masters(context.Context) ([]client.MasterInfo, error) { return m.masters, nil }
 
 func (m *fakeMaster) ProbeMaster(ctx context.Context, addr string) (bool, error) {
 	m.mu.Lock()
@@ -160,7 +160,7 @@ func (m *fakeMaster) ProbeMaster(ctx context.Context, addr string) (bool, error)
 	return leads, ctx.Err()
 }
 
-func (m *fakeMaster) Masters() []string { return []string{"10.0.0.1:7400"} }
+func (m *fakeMaster) MasterAddrs() []string { return []string{"10.0.0.1:7400"} }
 
 const (
 	mib = 1 << 20

@@ -93,7 +93,7 @@ func (q *request) trash(string) {
 	var page trashPage
 	var checkpoints []*client.FileInfo
 	var err error
-	if page.Interval, err = q.FS.TrashInterval(ctx); err == nil {
+	if page.Interval, err = q.FS.Admin().TrashInterval(ctx); err == nil {
 		checkpoints, err = q.FS.ReadDir(ctx, root)
 	}
 	if err == nil {

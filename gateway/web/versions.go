@@ -60,7 +60,7 @@ func (q *request) versions(p string) {
 		}
 		page.Rows = append(page.Rows, row)
 	}
-	if hiding, _ := q.FS.HidingEntries(ctx, p); len(hiding) > 0 { // Versions has met any error
+	if hiding, _ := q.FS.Admin().ShadowingEntries(ctx, p); len(hiding) > 0 { // Versions has met any error
 		page.Hiding = text(strings.Join(hiding, ", "))
 	}
 	switch {
@@ -95,7 +95,7 @@ func (q *request) historyOf(ctx context.Context, p string, info *client.FileInfo
 	if !client.InSnapshot(info.Attr.Inode) {
 		h := history{Versions: q.link("/snapshots", p)}
 		if checkpoint, _, ok := q.inTrash(p); ok {
-			kept, _ := q.FS.TrashInterval(ctx) // the page is of use without the time
+			kept, _ := q.FS.Admin().TrashInterval(ctx) // the page is of use without the time
 			h.Trashed, h.Until, h.Restore = true, keptUntil(checkpoint, kept), q.restoreLink(p)
 		}
 		return h

@@ -63,7 +63,7 @@ func New(cfg Config) *FrontEnd {
 	assets := newAssets()
 	return &FrontEnd{
 		Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(),
-		monitor: newMonitor(cfg.Cluster, cfg.Logger), usage: newUsageCache(), lister: newLister(),
+		monitor: newMonitor(reporterOf(cfg.Cluster), cfg.Logger), usage: newUsageCache(), lister: newLister(),
 		restores: make(chan struct{}, maxConcurrentRestores),
 	}
 }

@@ -152,7 +152,7 @@ func (q *request) allowSnapshots(ctx context.Context, allow bool) error {
 	if err := q.checkSnapshotChange(ctx, ""); err != nil {
 		return err
 	}
-	return q.done(q.snapshotError(q.FS.AllowSnapshots(ctx, q.path, allow)))
+	return q.done(q.snapshotError(q.FS.Admin().AllowSnapshots(ctx, q.path, allow)))
 }
 
 func (q *request) snapshotList(ctx context.Context) error {
@@ -173,7 +173,7 @@ func (q *request) snapshotList(ctx context.Context) error {
 }
 
 func (q *request) snapshottableDirs(ctx context.Context) error {
-	dirs, err := q.FS.SnapshotDirs(ctx)
+	dirs, err := q.FS.Admin().SnapshotDirs(ctx)
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // clients ask routinely, also during an upgrade
 		return err
 	}

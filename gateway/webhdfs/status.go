@@ -36,7 +36,7 @@ type fileStatus struct {
 func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
-		FileID: uint64(q.FS.LiveInode(a.Inode)), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
+		FileID: uint64(q.FS.Inodes().LiveInode(a.Inode)), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
 		PathSuffix: q.listedName(name), Permission: octal(a.Mode), Type: "FILE",
 	}
 	switch a.Mode.Type() {
@@ -191,7 +191,7 @@ func (q *request) space(ctx context.Context) error {
 // serverDefaults reports the default replication, the chunk size and the trash interval. The other
 // values make a client behave as it does with HDFS.
 func (q *request) serverDefaults(ctx context.Context) error {
-	interval, err := q.FS.TrashInterval(ctx)
+	interval, err := q.FS.Admin().TrashInterval(ctx)
 	if err != nil {
 		return err
 	}

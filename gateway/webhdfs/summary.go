@@ -64,7 +64,7 @@ func (q *request) setQuota(ctx context.Context) error {
 	case q.User.UID != 0 || q.confined():
 		return accessDenied.errorf("Access denied for user %s. Superuser privilege is required", q.userName())
 	}
-	switch err := q.FS.SetQuota(ctx, q.path, change); {
+	switch err := q.FS.Admin().SetQuota(ctx, q.path, change); {
 	case errors.Is(err, client.ErrNoAccess):
 		return accessDenied.errorf("This gateway cannot set quotas, because it does not run with an administrator's login. Use 'dfs quota set'.")
 	case errors.Is(err, client.ErrNotDir):

@@ -151,7 +151,7 @@ func (q *request) append(quick context.Context) error {
 	n, err := q.receive()
 	var info *client.FileInfo
 	if ctx := q.r.Context(); err == nil {
-		if err = cmp.Or(q.file.Sync(ctx), q.file.Record(ctx, func() time.Time { return time.Time{} })); err == nil {
+		if err = cmp.Or(q.file.Sync(ctx), q.file.LowLevel().Record(ctx, func() time.Time { return time.Time{} })); err == nil {
 			info, err = q.file.Info(ctx)
 		}
 	}

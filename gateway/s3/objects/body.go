@@ -81,7 +81,7 @@ func settle(ctx context.Context, f *client.File) error {
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
-	return f.Record(ctx, func() time.Time { return time.Time{} })
+	return f.LowLevel().Record(ctx, func() time.Time { return time.Time{} })
 }
 
 // exactReader reads r to its end, and fails unless that is after exactly left bytes.

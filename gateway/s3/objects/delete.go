@@ -136,6 +136,6 @@ func (b Bucket) isConfigured(ctx context.Context, dirKey string) bool {
 	}
 	// A key's path has no links, but the root of the buckets may.
 	belowRoot := strings.TrimPrefix(b.path(dirKey), b.Root)
-	keys, err := b.Unlimited.Keys(ctx, false)
+	keys, err := b.Unlimited.AccessKeys().List(ctx, client.ListKeysOptions{})
 	return err != nil || slices.ContainsFunc(keys, func(k client.Key) bool { return strings.HasSuffix(k.Path, belowRoot) })
 }

@@ -17,7 +17,7 @@ func (b Bucket) Expiry(ctx context.Context) ([]client.ExpiryClause, error) {
 
 func (b Bucket) expiryOf(ctx context.Context, dirKey string) (clauses []client.ExpiryClause, _ error) {
 	err := briefly(ctx, func(ctx context.Context) error {
-		rule, err := b.FS.Expiry(ctx, b.path(dirKey))
+		rule, err := b.FS.Admin().ExpiryRule(ctx, b.path(dirKey))
 		clauses = rule.Clauses
 		return err
 	})
@@ -32,9 +32,9 @@ func (b Bucket) SetExpiry(ctx context.Context, user string, clauses []client.Exp
 	}
 	return briefly(ctx, func(ctx context.Context) error {
 		if len(clauses) == 0 {
-			return unlessTooOld(b.FS.RemoveExpiry(ctx, b.dir))
+			return unlessTooOld(b.FS.Admin().RemoveExpiry(ctx, b.dir))
 		}
-		return b.FS.SetExpiry(ctx, b.dir, user, clauses...)
+		return b.FS.Admin().SetExpiry(ctx, b.dir, clauses, client.ExpiryOptions{TrashUser: user})
 	})
 }
 

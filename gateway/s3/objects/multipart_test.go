@@ -201,7 +201,7 @@ func TestCompletionAfterACrash(t *testing.T) {
 
 func TestQuota(t *testing.T) {
 	withRig(t, func(g *rig) {
-		g.must(g.root.SetQuota(g.ctx, dir, client.QuotaChange{Space: new(int64(100_000))}))
+		g.must(g.root.Admin().SetQuota(g.ctx, dir, client.QuotaChange{Space: new(int64(100_000))}))
 		u, data := g.upload("key"), randomBytes(1, 1000)
 		g.part(u, 1, data)
 		p := g.part(u, MaxParts, data) // The hole before its slot would exceed the quota.

@@ -226,7 +226,7 @@ func (u *Upload) claim(ctx context.Context, name string, conditions ...client.Co
 // finishWrites syncs and closes the data file. Unless it succeeds, a write may still take effect,
 // and the claim must stay.
 func (c *claim) finishWrites(ctx context.Context) error {
-	if err := c.data.SyncOwn(ctx); err != nil {
+	if err := c.data.LowLevel().SyncOwnWrites(ctx); err != nil {
 		closeFile(ctx, c.data)
 		return err
 	}

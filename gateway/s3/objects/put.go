@@ -258,7 +258,7 @@ func (b Bucket) setPermissions(ctx context.Context, d *draft, to *destination) (
 	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
 	if d.file == nil {
-		if d.file, err = b.FS.CreateUnnamed(ctx, b.path(to.dirKey), to.fileMode()); err != nil {
+		if d.file, err = b.FS.CreateUnnamedFile(ctx, b.path(to.dirKey), to.fileMode(), client.CreateOptions{}); err != nil {
 			return retryable(err)
 		}
 		if _, err = d.file.WithContext(ctx).Write(d.data); err != nil {

@@ -100,7 +100,7 @@ func TestPutMakesADirectoryPermanent(t *testing.T) {
 func TestImplicitDirectoryKeepsItsQuota(t *testing.T) {
 	withRig(t, func(g *rig) {
 		g.put("team/sub/file")
-		g.must(g.root.SetQuota(g.ctx, dir+"/team", client.QuotaChange{Names: new(int64(3))}))
+		g.must(g.root.Admin().SetQuota(g.ctx, dir+"/team", client.QuotaChange{Names: new(int64(3))}))
 		g.must(g.b.Delete(g.ctx, "team/sub/file", Conditions{}))
 		g.wantNames(dir+"/team", "")
 		if err := g.tryPut("team/a/b/file", ""); !errors.Is(err, client.ErrQuota) {
@@ -265,7 +265,7 @@ func TestConfinedKey(t *testing.T) {
 	withRig(t, func(g *rig) {
 		g.put("secret", "team/file")
 		g.must(g.b.FS.Symlink(g.ctx, "../secret", dir+"/team/link"))
-		key, _, err := g.b.FS.MakeKey(g.ctx, client.KeyOptions{Path: dir + "/team", Life: time.Hour})
+		key, _, err := g.b.FS.AccessKeys().Create(g.ctx, client.KeyOptions{Path: dir + "/team", Life: time.Hour})
 		g.must(err)
 		c, who := g.b.FS.Gateway().As(key, nil)
 		b := g.bucketOf(&frontend.Principal{FS: c, User: who, Path: key.Path})

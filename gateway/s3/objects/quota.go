@@ -48,7 +48,7 @@ func (u *Upload) checkQuotaAtKey(ctx context.Context, number int, size int64) er
 	var quotas []client.Quota
 	var err error
 	for dirKey := parentKey(u.Key); dirKey != u.home; dirKey = parentKey(dirKey) {
-		if quotas, err = u.b.FS.QuotasAbove(ctx, u.b.path(dirKey)); !isAbsent(err) {
+		if quotas, err = u.b.FS.Admin().QuotasAbove(ctx, u.b.path(dirKey)); !isAbsent(err) {
 			break
 		}
 	}
@@ -57,7 +57,7 @@ func (u *Upload) checkQuotaAtKey(ctx context.Context, number int, size int64) er
 	} else if len(quotas) == 0 {
 		return nil
 	}
-	charged, err := u.b.FS.QuotasAbove(ctx, u.path(""))
+	charged, err := u.b.FS.Admin().QuotasAbove(ctx, u.path(""))
 	quotas = slices.DeleteFunc(quotas, func(q client.Quota) bool {
 		return q.SpaceLimit == client.NoLimit || slices.ContainsFunc(charged, func(c client.Quota) bool { return c.Path == q.Path })
 	})

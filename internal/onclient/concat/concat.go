@@ -135,7 +135,7 @@ func appendAll(ctx context.Context, c *client.Client, to *client.File, sources [
 	if err := to.Sync(ctx); err != nil {
 		return err
 	}
-	return to.Record(ctx, func() time.Time { return time.Time{} })
+	return to.LowLevel().Record(ctx, func() time.Time { return time.Time{} })
 }
 
 // checkSoleWriter returns an error if another client has the target open for writing, or has
@@ -168,7 +168,7 @@ func appendOne(ctx context.Context, c *client.Client, to *client.File, s source)
 func cutBack(ctx context.Context, c *client.Client, f *client.File, length int64, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cutBackTimeout)
 	defer cancel()
-	if err := f.UnderLocks(ctx, func(ctx context.Context) error { return truncate(ctx, c, f, length) }); err != nil {
+	if err := f.LowLevel().UnderLocks(ctx, func(ctx context.Context) error { return truncate(ctx, c, f, length) }); err != nil {
 		return Unfinished(fmt.Sprintf("%v; no source was removed, but %s could not be cut back to its %d bytes: %v", cause, f.Name(), length, err))
 	}
 	return cause

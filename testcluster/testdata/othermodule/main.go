@@ -123,11 +123,11 @@ func run(ctx context.Context, master string) error {
 	if err != nil {
 		return err
 	}
-	report, err := c.ClusterReport(ctx)
+	report, err := c.Admin().ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
-	chunks, err := c.Chunks(ctx, "/d/f")
+	chunks, err := c.Admin().Chunks(ctx, "/d/f")
 	if err != nil {
 		return err
 	}

@@ -32,25 +32,20 @@ Examples:
 	}
 }
 
-// moveAction parses -plan and -cancel.
-func moveAction(sh *shell.Shell) (client.MoveAction, error) {
-	switch plan, cancel := sh.Opts.On("plan"), sh.Opts.On("cancel"); {
-	case plan && cancel:
-		return 0, cli.Usagef("-plan and -cancel cannot be used together")
-	case plan:
-		return client.MovePreview, nil
-	case cancel:
-		return client.MoveCancel, nil
+// planOrCancel parses -plan and -cancel.
+func planOrCancel(sh *shell.Shell) (dryRun, cancel bool, err error) {
+	if dryRun, cancel = sh.Opts.On("plan"), sh.Opts.On("cancel"); dryRun && cancel {
+		err = cli.Usagef("-plan and -cancel cannot be used together")
 	}
-	return client.MoveBegin, nil
+	return dryRun, cancel, err
 }
 
 func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
-	action, err := moveAction(sh)
+	dryRun, cancel, err := planOrCancel(sh)
 	if err != nil {
 		return err
 	}
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,12 +53,17 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return cli.WithPath(args[0], err)
 	}
-	plan, refusal, err := sh.FS.Admin.DrainServer(ctx, s.Server, action)
+	var plan client.MovePlan
+	if cancel {
+		err = sh.FS.Cluster.CancelDrain(ctx, s.Server)
+	} else {
+		plan, err = sh.FS.Cluster.DrainChunkserver(ctx, s.Server, client.DrainOptions{DryRun: dryRun})
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = errors.New("the master no longer knows this chunkserver")
-	case err == nil && refusal != "":
-		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.Server, s.Addr, refusal)
+	case errors.Is(err, client.ErrRefused):
+		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %w", s.Server, s.Addr, err)
 	}
 	if err != nil {
 		return cli.WithPath(args[0], err)
@@ -71,12 +71,12 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 	if sh.JSON {
 		sh.PrintJSON(map[string]any{
 			"id": s.Server.String(), "address": s.Addr,
-			"draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan),
+			"draining": s.Draining && dryRun || !dryRun && !cancel, "plan": planJSON(plan),
 		})
 		return nil
 	}
 	w := sh.Out
-	if action == client.MoveCancel {
+	if cancel {
 		sh.Printf("Chunkserver %s at %s is not draining: it keeps its replicas and accepts new ones.\n", s.Server, s.Addr)
 		return nil
 	}
@@ -85,7 +85,7 @@ func runDrain(ctx context.Context, sh *shell.Shell, args []string) error {
 		sh.Printf(" The replicas fit on %s, which will be at most %d %% full.", wording.Count(int64(plan.Targets), "chunkserver"), plan.Fullest)
 	}
 	fmt.Fprintln(w, "\nEach replica is deleted only after its replacement is complete.")
-	if action == client.MovePreview {
+	if dryRun {
 		sh.Printf("To start, run: dfs admin drain %s\n", wording.Quote(args[0]))
 	} else {
 		fmt.Fprintln(w, "Draining has started; 'dfs admin report' shows the progress.")

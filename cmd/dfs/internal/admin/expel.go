@@ -19,7 +19,7 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cli.Usagef("unknown role %q: expected client, monitor, admin or chunkserver", role)
 	}
 	if role == "chunkserver" { // a chunkserver's member name is its id
-		r, err := sh.FS.Admin.ClusterReport(ctx)
+		r, err := sh.FS.Cluster.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
@@ -31,7 +31,7 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 			return severalServers(found)
 		}
 	}
-	members, err := sh.FS.Admin.Members(ctx)
+	members, err := sh.FS.Cluster.Members(ctx)
 	if err != nil {
 		return err
 	}
@@ -39,10 +39,10 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 		return fmt.Errorf("there is no %s named %s; 'dfs admin members' lists the members. "+
 			"Use -f to expel the name anyway, for example a member that joined after the backup from which the master was restored", role, name)
 	}
-	if err := sh.FS.Admin.Expel(ctx, role, name); err != nil {
+	if err := sh.FS.Cluster.RevokeMember(ctx, role, name); err != nil {
 		return err
 	}
-	if members, err = sh.FS.Admin.Members(ctx); err != nil { // list again, now that its tokens admit no more members
+	if members, err = sh.FS.Cluster.Members(ctx); err != nil { // list again, now that its tokens admit no more members
 		return fmt.Errorf("expelled %s %s, but cannot list the members that joined with its tokens: %w", role, name, err)
 	}
 	admitted, unknown := admittedBy(role+" "+name, members)

@@ -24,7 +24,7 @@ func runFileinfo(ctx context.Context, sh *shell.Shell, args []string) error {
 			return nil
 		}
 		w := sh.Out
-		sh.Printf("%s: %s, %d bytes, inode %d", o.Shown, cli.TypeText(o.Info.Mode), o.Info.Size, sh.FS.LiveInode(o.Info.Inode))
+		sh.Printf("%s: %s, %d bytes, inode %d", o.Shown, cli.TypeText(o.Info.Mode), o.Info.Size, sh.FS.Inodes().LiveInode(o.Info.Inode))
 		switch {
 		case !o.Info.Mode.IsRegular():
 			fmt.Fprintln(w)

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"dfs/client"
@@ -10,7 +11,7 @@ import (
 )
 
 func runForget(ctx context.Context, sh *shell.Shell, args []string) error {
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -26,13 +27,9 @@ func runForget(ctx context.Context, sh *shell.Shell, args []string) error {
 	plan := sh.Opts.On("plan")
 	for i, s := range servers {
 		arg := args[i]
-		forget := sh.FS.Admin.ForgetServer
-		if plan {
-			forget = sh.FS.Admin.MayForgetServer
-		}
-		refusal, err := forget(ctx, s.Server)
-		if err == nil && refusal != "" {
-			err = fmt.Errorf("cannot forget chunkserver %s at %s: %s", s.Server, s.Addr, refusal)
+		err := sh.FS.Cluster.RemoveChunkserver(ctx, s.Server, client.RemoveChunkserverOptions{DryRun: plan})
+		if errors.Is(err, client.ErrRefused) {
+			err = fmt.Errorf("cannot forget chunkserver %s at %s: %w", s.Server, s.Addr, err)
 		}
 		switch {
 		case err != nil:

@@ -143,7 +143,7 @@ func runFsck(ctx context.Context, sh *shell.Shell, defaults fsckOptions, args []
 			sh.Printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
 				dir, wording.Count(unnamed[dir], "file"))
 		}
-		report, err := sh.FS.Admin.ClusterReport(ctx)
+		report, err := sh.FS.Cluster.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}

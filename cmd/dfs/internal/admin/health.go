@@ -27,11 +27,11 @@ func runHealth(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return healthUnknown(sh, err)
 	}
-	masters, err := sh.FS.Admin.ListMasters(ctx)
+	masters, err := sh.FS.Cluster.Masters(ctx)
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
 		return healthUnknown(sh, err)
 	}

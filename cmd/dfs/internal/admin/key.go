@@ -117,7 +117,7 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 			return cli.Usagef("--uids %s: expected a range of user ids that excludes root, such as 1000-59999", wording.Quote(ids))
 		}
 	}
-	k, secret, err := sh.FS.MakeKey(ctx, o)
+	k, secret, err := sh.FS.AccessKeys().Create(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func runKeyList(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	keys, err := sh.FS.Keys(ctx, sh.Opts.On("all"))
+	keys, err := sh.FS.AccessKeys().List(ctx, client.ListKeysOptions{AllUsers: sh.Opts.On("all")})
 	if err != nil {
 		return err
 	}
@@ -261,7 +261,7 @@ func runKeyRemove(ctx context.Context, sh *shell.Shell, args []string) error {
 		ids = append(ids, id)
 	}
 	for _, id := range ids { // one that is gone already must not delay the revocation of the others
-		k, err := sh.FS.RemoveKey(ctx, id)
+		k, err := sh.FS.AccessKeys().Revoke(ctx, id)
 		switch {
 		case err != nil:
 			sh.Fail(noSuchKey(id, err))
@@ -280,7 +280,7 @@ func runKeyToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	id := client.TokenProof(args[0]).ID
-	k, token, err := sh.FS.MakeKeyToken(ctx, id, life)
+	k, token, err := sh.FS.AccessKeys().CreateToken(ctx, id, life)
 	switch {
 	case err != nil:
 		return noSuchKey(id, err)
@@ -311,7 +311,7 @@ func findGateway(ctx context.Context, sh *shell.Shell) (string, error) {
 	tick := time.NewTicker(cli.ReadyPoll * 5)
 	defer tick.Stop()
 	for giveUp := time.After(gatewayRegisterTimeout); ; {
-		gateways, err := sh.FS.Gateways(ctx)
+		gateways, err := sh.FS.AccessKeys().Gateways(ctx)
 		if err != nil {
 			return "", err
 		}
@@ -336,7 +336,7 @@ func runWeb(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	code, err := sh.FS.MakeCode(ctx)
+	code, err := sh.FS.AccessKeys().CreateSignInCode(ctx)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,23 +32,23 @@ Examples:
 }
 
 func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
-	var do func(ctx context.Context, name string) (refusal string, err error)
+	var do func(ctx context.Context, name string) error
 	switch {
 	case len(args) == 0:
 	case len(args) == 2 && strings.TrimSpace(args[1]) == "": // probably a variable that is not set
 		return cli.Usagef("%s: the name of the master is empty", args[0])
 	case args[0] == "lead":
-		do, args = sh.FS.Admin.HandOver, append(args, "")
+		do, args = sh.FS.Cluster.TransferLeadership, append(args, "")
 	case args[0] != "remove" && args[0] != "replace":
 		return cli.Usagef("unknown action %s: expected lead, remove or replace", args[0])
 	case len(args) == 1:
 		return cli.Usagef("%s: specify a master by its id, name or address", args[0])
-	case args[0] == "remove":
-		do = sh.FS.Admin.RemoveMaster
 	default:
-		do = sh.FS.Admin.ReplaceMaster
+		do = func(ctx context.Context, name string) error {
+			return sh.FS.Cluster.RemoveMaster(ctx, name, client.RemoveMasterOptions{Replace: args[0] == "replace"})
+		}
 	}
-	before, err := sh.FS.Admin.ListMasters(ctx)
+	before, err := sh.FS.Cluster.Masters(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,11 +56,9 @@ func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
 		printMasters(sh, before)
 		return nil
 	}
-	refused, err := do(ctx, args[1])
-	if refused != "" {
-		return &cli.Refusal{Text: refused}
-	}
-	switch {
+	switch err = do(ctx, args[1]); {
+	case errors.Is(err, client.ErrRefused):
+		return &cli.Refusal{Text: err.Error()}
 	case err != nil:
 	case args[0] == "lead":
 		warnOfOldBuilds(ctx, sh, before)
@@ -72,7 +71,7 @@ func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
 // warnOfOldBuilds lists the programs that cannot find the new leader after a leadership transfer,
 // and tells how to undo the transfer.
 func warnOfOldBuilds(ctx context.Context, sh *shell.Shell, before []client.MasterInfo) {
-	now, _ := sh.FS.Admin.ListMasters(ctx) // on failure, warn anyway
+	now, _ := sh.FS.Cluster.Masters(ctx) // on failure, warn anyway
 	for _, m := range before {
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
 			sh.Notify("Warning: these programs run an earlier release and know only the master at %s: %s. "+

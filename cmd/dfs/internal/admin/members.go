@@ -15,11 +15,11 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	members, err := sh.FS.Admin.Members(ctx)
+	members, err := sh.FS.Cluster.Members(ctx)
 	if err != nil {
 		return err
 	}
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func runQuotaSet(ctx context.Context, sh *shell.Shell, args []string) (err error
 		return cli.Usagef("Specify a limit with --space, --names or both")
 	}
 	return changeEach(ctx, sh, args, func(o shell.Operand) error {
-		if err := sh.FS.SetQuota(ctx, o.Path, change); err != nil {
+		if err := sh.FS.Admin().SetQuota(ctx, o.Path, change); err != nil {
 			return err
 		}
 		if sh.Verb.Parent == "quota" { // HDFS's commands print nothing
@@ -116,7 +116,7 @@ func runQuotaClear(ctx context.Context, sh *shell.Shell, args []string) error {
 	if space || !names {
 		change.Space = new(int64(client.NoLimit))
 	}
-	return changeEach(ctx, sh, args, func(o shell.Operand) error { return sh.FS.SetQuota(ctx, o.Path, change) })
+	return changeEach(ctx, sh, args, func(o shell.Operand) error { return sh.FS.Admin().SetQuota(ctx, o.Path, change) })
 }
 
 // directories returns the paths that are directories, and reports the others. all is true if there

@@ -80,7 +80,7 @@ func quotasOf(ctx context.Context, sh *shell.Shell, args []string) (list []liste
 		if err != nil {
 			return err
 		}
-		above, err := sh.FS.QuotasAbove(ctx, o.Path)
+		above, err := sh.FS.Admin().QuotasAbove(ctx, o.Path)
 		if own.IsSet() && len(above) > 0 {
 			above = above[1:]
 		}
@@ -101,7 +101,7 @@ func allQuotas(ctx context.Context, sh *shell.Shell) (list []listedQuota, _ erro
 	if sh.ActsAsOtherUser() {
 		return homeQuotas(ctx, sh)
 	}
-	quotas, err := sh.FS.Quotas(ctx)
+	quotas, err := sh.FS.Admin().Quotas(ctx)
 	switch {
 	case errors.Is(err, client.ErrUnsupported):
 		return nil, errors.New("the masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")

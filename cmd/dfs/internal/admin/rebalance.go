@@ -24,30 +24,35 @@ func runRebalance(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	action, err := moveAction(sh)
+	dryRun, cancel, err := planOrCancel(sh)
 	if err != nil {
 		return err
 	}
-	plan, fullest, emptiest, err := sh.FS.Admin.Rebalance(ctx, action)
+	var plan client.RebalancePlan
+	if cancel {
+		err = sh.FS.Cluster.CancelRebalance(ctx)
+	} else {
+		plan, err = sh.FS.Cluster.Rebalance(ctx, client.RebalanceOptions{DryRun: dryRun})
+	}
 	if err != nil {
 		return err
 	}
 	w := sh.Out
 	switch {
 	case sh.JSON:
-		sh.PrintJSON(map[string]any{"fullest_percent": fullest, "emptiest_percent": emptiest, "plan": planJSON(plan)})
+		sh.PrintJSON(map[string]any{"fullest_percent": plan.FullestNow, "emptiest_percent": plan.EmptiestNow, "plan": planJSON(plan.MovePlan)})
 		return nil
-	case action == client.MoveCancel:
+	case cancel:
 		fmt.Fprintln(w, "Rebalancing is stopped.")
 		return nil
 	}
-	sh.Printf("The chunkservers are %d to %d %% full", emptiest, fullest)
+	sh.Printf("The chunkservers are %d to %d %% full", plan.EmptiestNow, plan.FullestNow)
 	if plan.Replicas == 0 {
 		fmt.Fprintln(w, ": there is nothing to move.")
 		return nil
 	}
-	sh.Printf("; moving %s brings them to %d to %d %%.\n", planText(plan), plan.Emptiest, plan.Fullest)
-	if action == client.MovePreview {
+	sh.Printf("; moving %s brings them to %d to %d %%.\n", planText(plan.MovePlan), plan.Emptiest, plan.Fullest)
+	if dryRun {
 		fmt.Fprintln(w, "To start, run: dfs admin rebalance")
 	} else {
 		fmt.Fprintln(w, "Rebalancing has started; 'dfs admin report' shows the progress.")

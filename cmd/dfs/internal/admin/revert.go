@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
@@ -56,8 +57,8 @@ func runRevert(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	return sh.EachItem(ctx, files, nil, func(o shell.Operand) error {
-		all, err := sh.FS.Admin.Revert(ctx, o.Path, plan)
-		if err != nil {
+		all, err := sh.FS.Cluster.RevertFile(ctx, o.Path, client.RevertOptions{DryRun: plan})
+		if err != nil && !errors.Is(err, client.ErrRefused) { // each chunk has its own refusal
 			return err
 		}
 		taken := 0
@@ -90,7 +91,7 @@ func runRevert(ctx context.Context, sh *shell.Shell, args []string) error {
 	})
 }
 
-// givenUp is the outcome of -give-up for a chunk; see client.Client.GiveUp.
+// givenUp is the outcome of -give-up for a chunk; see client.Admin.GiveUpChunk.
 type givenUp struct {
 	Chunk   string    `json:"chunk"`
 	Awaited []remnant `json:"awaited,omitempty"`
@@ -107,11 +108,14 @@ func giveUp(ctx context.Context, sh *shell.Shell, args []string, plan bool) erro
 		}
 	}
 	for _, id := range ids {
-		awaited, refusal, err := sh.FS.Admin.GiveUp(ctx, id, plan)
-		if errors.Is(err, fs.ErrNotExist) {
-			refusal, err = "it no longer exists, or the id is wrong: no file or snapshot has it", nil
-		}
-		if err != nil {
+		var refusal string
+		awaited, err := sh.FS.Cluster.GiveUpChunk(ctx, id, client.GiveUpOptions{DryRun: plan})
+		switch {
+		case errors.Is(err, client.ErrRefused):
+			refusal = err.Error()
+		case errors.Is(err, fs.ErrNotExist):
+			refusal = "it no longer exists, or the id is wrong: no file or snapshot has it"
+		case err != nil:
 			return fmt.Errorf("chunk %s: %w", id, err)
 		}
 		c := givenUp{Chunk: id.String(), Refusal: refusal, Plan: plan}

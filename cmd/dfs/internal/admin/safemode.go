@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
@@ -30,7 +31,7 @@ func runSafeMode(ctx context.Context, sh *shell.Shell, args []string) (err error
 	poll := time.NewTicker(safeModePoll)
 	defer poll.Stop()
 	for {
-		r, err := sh.FS.Admin.ClusterReport(ctx)
+		r, err := sh.FS.Cluster.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
@@ -50,8 +51,8 @@ func setSafeMode(ctx context.Context, sh *shell.Shell, value string) error {
 	if err := sh.RequireSuperuser(); err != nil {
 		return err
 	}
-	refusal, err := sh.FS.Admin.SetSettings(ctx, map[string]string{"safe_mode": value})
-	if refusal != "" { // the value is valid, so only the release can be the cause
+	err := sh.FS.Cluster.SetSettings(ctx, map[string]string{"safe_mode": value})
+	if errors.Is(err, client.ErrRefused) { // the value is valid, so only the release can be the cause
 		return errors.New("some masters run an earlier release, which has no manual safe mode: upgrade them, and then run 'dfs admin masters lead'")
 	}
 	return err

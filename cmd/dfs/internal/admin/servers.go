@@ -87,7 +87,7 @@ func reportByAddress(ctx context.Context, sh *shell.Shell, args []string) (*clie
 	if err := noOperands(args); err != nil {
 		return nil, err
 	}
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,7 +34,7 @@ Examples:
 
 func runSettings(ctx context.Context, sh *shell.Shell, args []string) error {
 	if len(args) == 0 {
-		all, err := sh.FS.Admin.Settings(ctx)
+		all, err := sh.FS.Cluster.Settings(ctx)
 		if err != nil {
 			return err
 		}
@@ -44,14 +45,13 @@ func runSettings(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	why, err := sh.FS.Admin.SetSettings(ctx, values)
-	if err != nil {
+	switch err := sh.FS.Cluster.SetSettings(ctx, values); {
+	case errors.Is(err, client.ErrRefused):
+		return &cli.Refusal{Text: err.Error()} // the text begins with a setting's name, so do not capitalize it
+	case err != nil:
 		return err
 	}
-	if why != "" {
-		return &cli.Refusal{Text: why} // the text begins with a setting's name, so do not capitalize it
-	}
-	all, err := sh.FS.Admin.Settings(ctx)
+	all, err := sh.FS.Cluster.Settings(ctx)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func runSettings(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // explainMinReplicas warns of effects of min_replicas that the operator may not expect.
 func explainMinReplicas(ctx context.Context, sh *shell.Shell) error {
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

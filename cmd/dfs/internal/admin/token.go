@@ -68,7 +68,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	if o.KeepKeys && sh.Opts.On("revoke-keys") {
 		return cli.Usagef("--keep-keys and --revoke-keys cannot be used together")
 	}
-	members, err := sh.FS.Admin.Members(ctx)
+	members, err := sh.FS.Cluster.Members(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 			return err
 		}
 	}
-	token, err := sh.FS.Admin.MakeTokenWith(ctx, o)
+	token, err := sh.FS.Cluster.CreateJoinToken(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // checkNoKeys refuses a token whose use would revoke keys, so that the administrator decides.
 func checkNoKeys(ctx context.Context, sh *shell.Shell, member string) error {
-	keys, err := sh.FS.Keys(ctx, true)
+	keys, err := sh.FS.AccessKeys().List(ctx, client.ListKeysOptions{AllUsers: true})
 	if err != nil && !errors.Is(err, client.ErrUnsupported) {
 		return err
 	}
@@ -132,7 +132,7 @@ func checkNoKeys(ctx context.Context, sh *shell.Shell, member string) error {
 // joinAddresses returns the addresses for a join or login command: all masters, the leader first.
 // For a single master it returns the address by which this machine knows it.
 func joinAddresses(ctx context.Context, sh *shell.Shell) string {
-	masters, err := sh.FS.Admin.ListMasters(ctx)
+	masters, err := sh.FS.Cluster.Masters(ctx)
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.At.Masters) == 1 && sh.At.LoginDir == "" {
 		return cli.ShortAddress(sh.At.Masters[0])
 	}
@@ -148,7 +148,7 @@ func joinAddresses(ctx context.Context, sh *shell.Shell) string {
 }
 
 func revoke(ctx context.Context, sh *shell.Shell, id string) error {
-	t, err := sh.FS.RevokeToken(ctx, id)
+	t, err := sh.FS.Admin().RevokeJoinToken(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("no token has the id %s; 'dfs admin tokens' lists the ids", id)
 	}

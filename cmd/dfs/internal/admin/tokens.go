@@ -16,7 +16,7 @@ func runTokens(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	tokens, err := sh.FS.Tokens(ctx)
+	tokens, err := sh.FS.Admin().JoinTokens(ctx)
 	if err != nil {
 		return err
 	}

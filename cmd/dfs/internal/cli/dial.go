@@ -27,26 +27,26 @@ func Dial(ctx context.Context, where Target) (*client.Client, error) {
 	return c, nil
 }
 
-// Admin has the calls of client.Client that report or change the state of servers. It is an
+// ClusterAdmin has the calls of the SDK that report or change the state of servers. It is an
 // interface so that tests can stage states that a real cluster takes hours to reach.
-type Admin interface {
+type ClusterAdmin interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)
-	FsckWith(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error)
-	Revert(ctx context.Context, path string, plan bool) ([]client.Reverted, error)
-	GiveUp(ctx context.Context, chunk client.ChunkID, plan bool) (awaited []client.Remnant, refusal string, err error)
-	ForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
-	MayForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
-	DrainServer(ctx context.Context, id client.ServerID, action client.MoveAction) (plan client.MovePlan, refusal string, err error)
-	Rebalance(ctx context.Context, action client.MoveAction) (plan client.MovePlan, fullest, emptiest int, err error)
-	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
-	HandOver(ctx context.Context, name string) (refusal string, err error)
-	RemoveMaster(ctx context.Context, name string) (refusal string, err error)
-	ReplaceMaster(ctx context.Context, name string) (refusal string, err error)
+	Fsck(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error)
+	RevertFile(ctx context.Context, path string, o client.RevertOptions) ([]client.Reverted, error)
+	GiveUpChunk(ctx context.Context, chunk client.ChunkID, o client.GiveUpOptions) (awaited []client.Remnant, err error)
+	RemoveChunkserver(ctx context.Context, id client.ServerID, o client.RemoveChunkserverOptions) error
+	DrainChunkserver(ctx context.Context, id client.ServerID, o client.DrainOptions) (client.MovePlan, error)
+	CancelDrain(ctx context.Context, id client.ServerID) error
+	Rebalance(ctx context.Context, o client.RebalanceOptions) (client.RebalancePlan, error)
+	CancelRebalance(ctx context.Context) error
+	Masters(ctx context.Context) ([]client.MasterInfo, error)
+	TransferLeadership(ctx context.Context, name string) error
+	RemoveMaster(ctx context.Context, name string, o client.RemoveMasterOptions) error
 	Settings(ctx context.Context) ([]client.Setting, error)
-	SetSettings(ctx context.Context, values map[string]string) (refusal string, err error)
+	SetSettings(ctx context.Context, values map[string]string) error
 	Members(ctx context.Context) ([]client.Member, error)
-	Expel(ctx context.Context, role, name string) error
-	MakeTokenWith(ctx context.Context, o client.TokenOptions) (string, error)
+	RevokeMember(ctx context.Context, role, name string) error
+	CreateJoinToken(ctx context.Context, o client.TokenOptions) (string, error)
 }

@@ -31,7 +31,7 @@ type Env struct {
 	Names         *accounts.Names
 	Dial          func(ctx context.Context, where Target) (*client.Client, error)
 	// WrapAdmin, if not nil, replaces the administrative calls of a shell's client, in tests.
-	WrapAdmin func(*client.Client) Admin
+	WrapAdmin func(*client.Client) ClusterAdmin
 	// Version is the version of this program.
 	Version string
 	// ConfigDir holds the user's logins and the record of the current cluster.

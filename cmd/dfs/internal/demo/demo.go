@@ -276,7 +276,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 // kill sends SIGKILL to a chunkserver that holds a replica of the chunk being written. It prefers
 // the primary, which is the hardest case.
 func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
-	chunks, err := fsys.Chunks(ctx, bigPath)
+	chunks, err := fsys.Admin().Chunks(ctx, bigPath)
 	if err != nil {
 		return fmt.Errorf("finding the chunk that is being written: %w", err)
 	}
@@ -310,7 +310,7 @@ func (d *demo) kill(ctx context.Context, fsys *client.Client) error {
 
 // killLeader kills the leader, and measures the time until its successor commits a mkdir.
 func (d *demo) killLeader(ctx context.Context, fsys *client.Client) error {
-	all, err := fsys.ListMasters(ctx)
+	all, err := fsys.Admin().Masters(ctx)
 	if err != nil {
 		return fmt.Errorf("finding the leader: %w", err)
 	}
@@ -466,7 +466,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		r, err := fsys.ClusterReport(ctx)
+		r, err := fsys.Admin().ClusterReport(ctx)
 		if err != nil {
 			return fmt.Errorf("waiting for repair: %w", err)
 		}
@@ -476,7 +476,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 			// chunks yet.
 			at := d.env.Now()
 			lacking := 0
-			if _, err := fsys.Fsck(ctx, "/", func(client.Finding) error { lacking++; return nil }); err != nil {
+			if _, err := fsys.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(client.Finding) error { lacking++; return nil }); err != nil {
 				return fmt.Errorf("waiting for repair: %w", err)
 			}
 			if lacking == 0 {
@@ -512,14 +512,14 @@ func (d *demo) awaitRepair(ctx context.Context) error {
 // verifyReplicas checks every chunk with fsck, and asks the chunkservers about each replica of the
 // large file.
 func (d *demo) verifyReplicas(ctx context.Context, fsys *client.Client) error {
-	totals, err := fsys.Fsck(ctx, "/", func(f client.Finding) error {
+	totals, err := fsys.Admin().Fsck(ctx, "/", client.FsckOptions{}, func(f client.Finding) error {
 		return fmt.Errorf("fsck: %s chunk %d is %s (%d of %d replicas)", f.Path, f.Index, f.Problem, f.Live, f.Want)
 	})
 	if err != nil {
 		return err
 	}
 	d.checked = totals.Chunks
-	chunks, err := fsys.Chunks(ctx, bigPath)
+	chunks, err := fsys.Admin().Chunks(ctx, bigPath)
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,7 @@ func retainedBelow(ctx context.Context, sh *shell.Shell, o shell.Operand) (int64
 	if err != nil {
 		return 0, err
 	}
-	dirs, err := sh.FS.SnapshotDirs(ctx)
+	dirs, err := sh.FS.Admin().SnapshotDirs(ctx)
 	for _, d := range dirs {
 		if d.Path == top || d.Snapshots == 0 || !strings.HasPrefix(d.Path, strings.TrimSuffix(top, "/")+"/") {
 			continue

@@ -12,7 +12,7 @@ func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 	t.Add("Filesystem", "Size", "Used", "Available", "Use%")
 	human := sh.Opts.On("h")
 	row := func() error {
-		s, err := sh.FS.Admin.StatFS(ctx)
+		s, err := sh.FS.Cluster.StatFS(ctx)
 		if err != nil {
 			return err
 		}

@@ -77,7 +77,7 @@ func runSetrep(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // liveServers counts the live chunkservers.
 func liveServers(ctx context.Context, sh *shell.Shell) (int, error) {
-	report, err := sh.FS.Admin.ClusterReport(ctx)
+	report, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return 0, err
 	}

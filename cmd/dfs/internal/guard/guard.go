@@ -100,7 +100,7 @@ type History struct {
 // latest time, but older contents.
 func (g *Guard) CheckHistory(shown string, h History) error {
 	switch {
-	case !h.LastExists && g.sh.FS.RestoredSince(h.Last):
+	case !h.LastExists && g.sh.FS.Admin().MetadataRestoredSince(h.Last):
 		return cli.Failuref(shown, "is a copy of a snapshot that has vanished, and the source has been restored from a backup since; "+
 			"copy the newer files back first, and then use -f once")
 	case h.Unattended && h.Source.ID < h.Last.ID:

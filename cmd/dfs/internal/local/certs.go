@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/setup"
@@ -48,7 +49,7 @@ func (c *Cluster) admit(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
-		text, err := fsys.MakeToken(ctx, string(auth.Chunkserver), "", time.Hour, 1)
+		text, err := fsys.Admin().CreateJoinToken(ctx, client.TokenOptions{Role: string(auth.Chunkserver), Life: time.Hour, Joins: 1})
 		if err != nil {
 			return err
 		}

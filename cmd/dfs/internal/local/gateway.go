@@ -80,7 +80,8 @@ func (c *Cluster) admitGateway(ctx context.Context, n *Node) error {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // only made a token
-	text, err := fsys.MakeClientToken(ctx, n.Name, client.Users{Gateway: true}, time.Hour)
+	o := client.TokenOptions{Role: string(auth.Client), Name: n.Name, Life: time.Hour, Joins: 1, Users: &client.Users{Gateway: true}}
+	text, err := fsys.Admin().CreateJoinToken(ctx, o)
 	if err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func (c *Cluster) readIdentity(first *Node) (cluster dfs.ClusterID, key []byte, 
 // masterWithoutVote describes a master that is still catching up and cannot vote yet. It returns ""
 // if all masters vote.
 func (c *Cluster) masterWithoutVote(ctx context.Context, fsys *client.Client) (string, error) {
-	all, err := fsys.ListMasters(ctx)
+	all, err := fsys.Admin().Masters(ctx)
 	if err != nil {
 		return "", err
 	}

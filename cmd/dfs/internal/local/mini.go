@@ -314,7 +314,7 @@ func (m *mini) waitReady(ctx context.Context, masters []string) error {
 	tick := time.NewTicker(cli.ReadyPoll)
 	defer tick.Stop()
 	for {
-		r, err := fsys.ClusterReport(ctx)
+		r, err := fsys.Admin().ClusterReport(ctx)
 		if err != nil {
 			return err
 		}

@@ -117,7 +117,7 @@ func (n *Node) mounted(masters []string) bool {
 // missing describes what the cluster still waits for: unregistered chunkservers, the end of safe
 // mode, or a master that does not vote yet. It returns "" when the cluster is ready.
 func (c *Cluster) missing(ctx context.Context, fsys *client.Client) (string, error) {
-	r, err := fsys.ClusterReport(ctx)
+	r, err := fsys.Admin().ClusterReport(ctx)
 	if err != nil {
 		return "", err
 	}

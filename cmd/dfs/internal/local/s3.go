@@ -65,7 +65,7 @@ func prepareS3(ctx context.Context, env *cli.Env, where cli.Target, dir string, 
 	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	k, secret, err := fsys.MakeKey(ctx, client.KeyOptions{Name: "s3", Life: s3KeyLife})
+	k, secret, err := fsys.AccessKeys().Create(ctx, client.KeyOptions{Name: "s3", Life: s3KeyLife})
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func prepareS3(ctx context.Context, env *cli.Env, where cli.Target, dir string, 
 // s3KeyWorks reports whether the key belongs to the client's user and can sign requests for some
 // time.
 func s3KeyWorks(ctx context.Context, fsys *client.Client, a *cli.S3Access) (bool, error) {
-	keys, err := fsys.Keys(ctx, false)
+	keys, err := fsys.AccessKeys().List(ctx, client.ListKeysOptions{})
 	listed := slices.ContainsFunc(keys, func(k client.Key) bool { return k.ID == a.KeyID && k.Left > s3KeyMargin })
 	if !listed || fsys.Member() != "" {
 		return listed, err

@@ -351,7 +351,7 @@ type mountStatus struct {
 func (a *ActiveMount) status() []byte {
 	var s mountStatus
 	if c := a.c.Load(); c != nil {
-		p := c.Pending()
+		p := c.Inodes().Pending()
 		s.Lost, s.LostFiles = p.Lost, p.LostFiles
 		if !p.None() {
 			s.Pending = p.String()

@@ -115,7 +115,7 @@ func (sh *Shell) operandsFor(ctx context.Context, before []string) (all []string
 	case sh.Verb.Name == "safemode" && first:
 		return []string{"get", "enter", "leave", "wait"}, 0
 	case strings.Contains(sh.Verb.Usage, "<server>"):
-		r, err := sh.FS.Admin.ClusterReport(ctx)
+		r, err := sh.FS.Cluster.ClusterReport(ctx)
 		if err != nil {
 			return nil, 0
 		}
@@ -125,7 +125,7 @@ func (sh *Shell) operandsFor(ctx context.Context, before []string) (all []string
 	case (sh.Verb.Name == "token" || sh.Verb.Name == "expel") && first:
 		return []string{"client", "monitor", "admin", "chunkserver"}, 0
 	case sh.Verb.Name == "expel":
-		members, err := sh.FS.Admin.Members(ctx)
+		members, err := sh.FS.Cluster.Members(ctx)
 		if err != nil {
 			return nil, 0
 		}
@@ -137,7 +137,7 @@ func (sh *Shell) operandsFor(ctx context.Context, before []string) (all []string
 	case sh.Verb.Name == "settings" && first:
 		return []string{"set", "reset"}, 0
 	case sh.Verb.Name == "settings":
-		settings, err := sh.FS.Admin.Settings(ctx)
+		settings, err := sh.FS.Cluster.Settings(ctx)
 		if err != nil {
 			return nil, 0
 		}

@@ -66,7 +66,7 @@ func (w *Writer) Sync() error {
 		return err
 	}
 	w.hole = false
-	return w.f.SyncOwn(w.ctx)
+	return w.f.LowLevel().SyncOwnWrites(w.ctx)
 }
 
 // Close closes the file. docs/guide/consistency.md states what its success guarantees.

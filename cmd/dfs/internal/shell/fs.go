@@ -18,11 +18,19 @@ import (
 // permission, so that their errors say why. Paths are absolute. It is safe for concurrent use.
 type FS struct {
 	*client.Client
-	Admin      cli.Admin
+	Cluster    cli.ClusterAdmin
 	env        *cli.Env
 	properties cli.Properties
 	IDs        cli.Identity // the identity that the cluster maps the user to
 }
+
+// clusterAdmin is the cli.ClusterAdmin of a real cluster.
+type clusterAdmin struct {
+	client.Admin
+	c *client.Client
+}
+
+func (a clusterAdmin) StatFS(ctx context.Context) (client.FSStats, error) { return a.c.StatFS(ctx) }
 
 func callerOf(ids cli.Identity) client.Caller {
 	return client.Caller{UID: ids.UID, GID: ids.GID, Groups: ids.Groups}
@@ -30,9 +38,9 @@ func callerOf(ids cli.Identity) client.Caller {
 
 func newClusterFS(env *cli.Env, c *client.Client, properties cli.Properties) *FS {
 	as := c.CountsAs(callerOf(env.IDs))
-	fsys := &FS{Client: c, Admin: c, env: env, properties: properties, IDs: cli.Identity{UID: as.UID, GID: as.GID, Groups: as.Groups}}
+	fsys := &FS{Client: c, Cluster: clusterAdmin{c.Admin(), c}, env: env, properties: properties, IDs: cli.Identity{UID: as.UID, GID: as.GID, Groups: as.Groups}}
 	if env.WrapAdmin != nil {
-		fsys.Admin = env.WrapAdmin(c)
+		fsys.Cluster = env.WrapAdmin(c)
 	}
 	return fsys
 }
@@ -291,13 +299,13 @@ func (c *FS) publishSmall(ctx context.Context, path string, data []byte, perm fs
 
 // Chunks returns a file's chunks with their replicas.
 func (c *FS) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error) {
-	chunks, err := c.Admin.Chunks(ctx, path)
+	chunks, err := c.Cluster.Chunks(ctx, path)
 	return chunks, c.Explain(ctx, err, ToRead, path)
 }
 
 // Fsck calls each for every problem under path and returns the totals.
 func (c *FS) Fsck(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error) {
-	t, err := c.Admin.FsckWith(ctx, path, o, each)
+	t, err := c.Cluster.Fsck(ctx, path, o, each)
 	return t, c.Explain(ctx, err, toList, path)
 }
 

@@ -80,7 +80,7 @@ func (sh *Shell) InfoJSON(o Operand) InfoRow {
 	row := InfoRow{
 		Path: o.Shown, Type: cli.TypeWord(i.Mode), Mode: fmt.Sprintf("%04o", cli.ModeBits(i.Mode)), Permission: cli.ModeText(i.Mode),
 		Owner: sh.Env.Names.User(i.UID), Group: sh.Env.Names.Group(i.GID), UID: i.UID, GID: i.GID,
-		Links: i.Nlink, Inode: uint64(sh.FS.LiveInode(i.Inode)), Inline: i.Inline, Target: i.Target, ACL: i.HasACL(),
+		Links: i.Nlink, Inode: uint64(sh.FS.Inodes().LiveInode(i.Inode)), Inline: i.Inline, Target: i.Target, ACL: i.HasACL(),
 		Modified: i.Mtime.UTC().Format(time.RFC3339Nano), Accessed: i.Atime.UTC().Format(time.RFC3339Nano),
 	}
 	if !utf8.ValidString(o.Shown) {

@@ -27,7 +27,7 @@ type Trash struct {
 // TrashInterval returns the cluster's interval or, if that is 0, the one of the command line. The
 // trash is off if the result is 0.
 func (sh *Shell) TrashInterval(ctx context.Context) (time.Duration, error) {
-	interval, err := sh.FS.TrashInterval(ctx)
+	interval, err := sh.FS.Admin().TrashInterval(ctx)
 	if err != nil || interval > 0 {
 		return interval, err
 	}

@@ -24,7 +24,7 @@ func runExpire(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	if len(args) == 0 {
-		rules, err := sh.FS.ExpiryRules(ctx)
+		rules, err := sh.FS.Admin().ExpiryRules(ctx)
 		if err == nil {
 			printExpiry(sh, "You have no expiry rules.", rules...)
 		}
@@ -50,7 +50,7 @@ func runExpire(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // expireDir does to one directory what the options say, and returns its rule afterwards.
 func expireDir(ctx context.Context, sh *shell.Shell, dir shell.Operand, age time.Duration) (client.ExpiryRule, error) {
-	old, err := sh.FS.Expiry(ctx, dir.Path)
+	old, err := sh.FS.Admin().ExpiryRule(ctx, dir.Path)
 	if err != nil {
 		return old, explain(dir.Shown, err)
 	}
@@ -70,7 +70,7 @@ func expireDir(ctx context.Context, sh *shell.Shell, dir shell.Operand, age time
 	if err != nil {
 		return old, explain(dir.Shown, err)
 	}
-	rule, err := sh.FS.Expiry(ctx, dir.Path)
+	rule, err := sh.FS.Admin().ExpiryRule(ctx, dir.Path)
 	if err != nil || len(old.Clauses) == 0 || len(rule.Clauses) == 0 {
 		return rule, explain(dir.Shown, err)
 	}
@@ -137,7 +137,7 @@ func changeExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, old c
 	var err error
 	switch {
 	case len(clauses) == 0:
-		return sh.FS.RemoveExpiry(ctx, dir.Path)
+		return sh.FS.Admin().RemoveExpiry(ctx, dir.Path)
 	case len(added) == 0 && len(clauses) < len(old.Clauses): // the rule keeps its user and its pause, so it only deletes less
 	case len(old.Clauses) > 0 && old.UID != sh.FS.IDs.UID:
 		err = checkExpiry(ctx, sh, dir, clauses, userChange(sh, old, "would"))
@@ -153,7 +153,7 @@ func changeExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, old c
 	if err != nil {
 		return err
 	}
-	return sh.FS.SetExpiry(ctx, dir.Path, path.Base(path.Dir(can.Root)), clauses...)
+	return sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{TrashUser: path.Base(path.Dir(can.Root))})
 }
 
 // resumeExpiry ends a pause. After a jump of the clock or a restore, the rule keeps its user. After
@@ -172,10 +172,10 @@ func resumeExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule 
 		err = checkExpiry(ctx, sh, dir, rule.Clauses, userChange(sh, rule, "may"))
 	}
 	if err == nil {
-		err = sh.FS.ResumeExpiry(ctx, dir.Path)
+		err = sh.FS.Admin().ResumeExpiry(ctx, dir.Path)
 	}
 	if err == nil {
-		rule, err = sh.FS.Expiry(ctx, dir.Path)
+		rule, err = sh.FS.Admin().ExpiryRule(ctx, dir.Path)
 	}
 	if err != nil || rule.Paused == "" {
 		return err
@@ -195,13 +195,14 @@ func checkExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clause
 		return nil
 	}
 	advice := "; -f accepts that"
-	err := sh.FS.PlanExpiry(ctx, dir.Path, clauses, func(f client.ExpiringFile) bool {
+	due := func(f client.ExpiringFile) bool {
 		if f.Spared == "" {
 			reasons = append(reasons, "files such as "+cli.Escaped(path.Join(dir.Shown, f.Path))+" would expire at once")
 			advice = "; --plan lists them, and -f accepts that"
 		}
 		return f.Spared != ""
-	})
+	}
+	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, Due: due})
 	if err != nil || len(reasons) == 0 {
 		return err
 	}
@@ -210,7 +211,7 @@ func checkExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clause
 
 func planExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clauses []client.ExpiryClause) error {
 	var files, bytes int64
-	err := sh.FS.PlanExpiry(ctx, dir.Path, clauses, func(f client.ExpiringFile) bool {
+	due := func(f client.ExpiringFile) bool {
 		if f.Spared == "" {
 			files, bytes = files+1, bytes+f.Size
 		}
@@ -224,11 +225,12 @@ func planExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clauses
 			sh.Printf("spare   %s  %s (%s)\n", localTime(sh, f.Since), path.Join(dir.Shown, f.Path), f.Spared)
 		}
 		return true
-	})
+	}
+	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, Due: due})
 	if err != nil || sh.JSON {
 		return explain(dir.Shown, err)
 	}
-	interval, err := sh.FS.TrashInterval(ctx)
+	interval, err := sh.FS.Admin().TrashInterval(ctx)
 	fate := "be deleted"
 	if interval > 0 {
 		fate = "go into the trash"

@@ -89,7 +89,7 @@ func snapshotJSON(sh *shell.Shell, dir shell.Operand, s client.Snapshot) object 
 
 // sortedDirectories returns the directories with snapshots that the user may see, by path.
 func sortedDirectories(ctx context.Context, sh *shell.Shell) ([]client.SnapshotDir, error) {
-	dirs, err := sh.FS.SnapshotDirs(ctx)
+	dirs, err := sh.FS.Admin().SnapshotDirs(ctx)
 	slices.SortFunc(dirs, func(a, b client.SnapshotDir) int { return strings.Compare(a.Path, b.Path) })
 	return dirs, err
 }

@@ -120,13 +120,9 @@ func removeAll(ctx context.Context, sh *shell.Shell, all []client.SnapshotPath) 
 }
 
 // remove deletes one snapshot, or with --plan says what that would free.
-func remove(ctx context.Context, sh *shell.Shell, dir shell.Operand, name string) (err error) {
-	plan, freed := sh.Opts.On("plan"), int64(0)
-	if plan {
-		freed, err = sh.FS.PlanDeleteSnapshot(ctx, dir.Path, name)
-	} else {
-		err = sh.FS.DeleteSnapshot(ctx, dir.Path, name)
-	}
+func remove(ctx context.Context, sh *shell.Shell, dir shell.Operand, name string) error {
+	plan := sh.Opts.On("plan")
+	freed, err := sh.FS.Admin().DeleteSnapshot(ctx, dir.Path, name, client.DeleteSnapshotOptions{DryRun: plan})
 	switch line := (object{"plan": plan}).withPath("path", pathOf(dir.Path, name)); {
 	case err != nil:
 		return explainMissing(dir, name, err)
@@ -192,7 +188,7 @@ func runAllow(allow bool) runner {
 		if err != nil {
 			return err
 		}
-		if err := sh.FS.AllowSnapshots(ctx, dir.Path, allow); err != nil {
+		if err := sh.FS.Admin().AllowSnapshots(ctx, dir.Path, allow); err != nil {
 			return explain(dir.Shown, err)
 		}
 		done := "Disallowing"

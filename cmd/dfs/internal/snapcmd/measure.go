@@ -19,7 +19,7 @@ func measure(ctx context.Context, sh *shell.Shell, dir shell.Operand, about clie
 		sh.Notify("%s has no snapshots of its own. Measure the directory of which they were taken.", dir.Shown)
 		return nil, nil
 	}
-	usage, err := sh.FS.MeasureSnapshots(ctx, dir.Path)
+	usage, err := sh.FS.Admin().MeasureSnapshots(ctx, dir.Path)
 	if err != nil {
 		return nil, explain(dir.Shown, err)
 	}

@@ -79,7 +79,7 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 		return "", cli.Failuref(o.Shown, "is in a snapshot; to restore this version, use 'dfs snapshot restore'")
 	}
 	missing := errors.Is(err, fs.ErrNotExist)
-	hiding, err := sh.FS.HidingEntries(ctx, o.Path)
+	hiding, err := sh.FS.Admin().ShadowingEntries(ctx, o.Path)
 	if err != nil {
 		return "", explain(o.Shown, err)
 	}

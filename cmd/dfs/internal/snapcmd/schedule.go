@@ -69,7 +69,7 @@ func setRule(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule clien
 			return cli.Failuref(dir.Shown, "has no schedule with the interval %s", wording.Interval(rule.Every))
 		}
 	}
-	return explain(dir.Shown, sh.FS.ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
+	return explain(dir.Shown, sh.FS.Admin().ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
 }
 
 func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule) {

@@ -141,7 +141,7 @@ func (c *copyJob) reportStalls(ctx context.Context) {
 func StallReason(ctx context.Context, sh *shell.Shell) string {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
-	r, err := sh.FS.Admin.ClusterReport(ctx)
+	r, err := sh.FS.Cluster.ClusterReport(ctx)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
 		return "no master answers"

@@ -23,7 +23,7 @@ func (s *syncJob) findExpiry(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	top = strings.TrimSuffix(top, "/") + "/"
-	rules, err := s.sh.FS.ExpiryRules(ctx)
+	rules, err := s.sh.FS.Admin().ExpiryRules(ctx)
 	if errors.Is(err, client.ErrUnsupported) {
 		return "", nil
 	} else if err != nil {
@@ -31,7 +31,7 @@ func (s *syncJob) findExpiry(ctx context.Context) (string, error) {
 	}
 	rules = slices.DeleteFunc(rules, func(r client.ExpiryRule) bool { return !strings.HasPrefix(r.Path, top) })
 	for dir := path.Clean(top); ; dir = path.Dir(dir) { // the nearest rule hides those above it
-		rule, err := s.sh.FS.Expiry(ctx, dir)
+		rule, err := s.sh.FS.Admin().ExpiryRule(ctx, dir)
 		if err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}

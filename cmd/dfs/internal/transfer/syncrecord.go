@@ -50,7 +50,7 @@ func (r record) mirrors(goal record) bool {
 func (s *syncJob) recordFor(of client.Snapshot) record {
 	patterns := slices.Sorted(slices.Values(s.excluded.Patterns()))
 	r := record{
-		Source:   fmt.Sprintf("%d-%d", s.sh.FS.LiveInode(of.Info.Attr.Inode), of.Info.Attr.Btime.UnixNano()),
+		Source:   fmt.Sprintf("%d-%d", s.sh.FS.Inodes().LiveInode(of.Info.Attr.Inode), of.Info.Attr.Btime.UnixNano()),
 		Snapshot: snapshotKey(of),
 		Last:     snapshotKey(of),
 		Options:  digestOf("%t %q", s.keep.owner, patterns),

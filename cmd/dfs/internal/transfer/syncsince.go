@@ -56,7 +56,7 @@ func (c *change) entry(name string) *change {
 // prepare reads the record of dst, and decides how much of the trees the run must compare.
 func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err error) {
 	// After an attack or a fault, a file may have the size and time of its earlier version.
-	rollsBack := dst.exists() && dst.id() == guard.ClusterInode(s.sh.FS.LiveInode(client.InodeID(s.inodeOf(src))))
+	rollsBack := dst.exists() && dst.id() == guard.ClusterInode(s.sh.FS.Inodes().LiveInode(client.InodeID(s.inodeOf(src))))
 	s.byChecksum = s.byChecksum || rollsBack
 	if !src.Info().mode.IsDir() && !s.incremental {
 		return nil
