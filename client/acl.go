@@ -20,18 +20,21 @@ type ACLEntry = namespace.ACLEntry
 // ACLPerm is a sum of permission bits: 4 to read, 2 to write, and 1 to execute or search.
 type ACLPerm = namespace.Access
 
-// The tags of an ACLEntry, which say to whom it applies.
+// ACLTag says to whom an ACLEntry applies.
+type ACLTag = namespace.ACLTag
+
+// The tags, with the values of linux/posix_acl.h.
 const (
-	ACLOwner      = namespace.ACLOwner
-	ACLUser       = namespace.ACLUser // the user with the entry's ID
-	ACLOwnerGroup = namespace.ACLOwnerGroup
-	ACLGroup      = namespace.ACLGroup // the group with the entry's ID
-	ACLMask       = namespace.ACLMask  // upper limit for ACLUser, ACLOwnerGroup and ACLGroup
-	ACLOther      = namespace.ACLOther
+	ACLOwner      ACLTag = 0x01
+	ACLUser       ACLTag = 0x02 // the user with the entry's ID
+	ACLOwnerGroup ACLTag = 0x04
+	ACLGroup      ACLTag = 0x08 // the group with the entry's ID
+	ACLMask       ACLTag = 0x10 // upper limit for ACLUser, ACLOwnerGroup and ACLGroup
+	ACLOther      ACLTag = 0x20
 )
 
 // MaxACLEntries is the maximum number of entries in an ACL.
-const MaxACLEntries = namespace.MaxACLEntries
+const MaxACLEntries = 32
 
 // ACLEntries returns the inode's effective access ACL: its own, or the three entries that
 // correspond to its permission bits.
@@ -107,12 +110,13 @@ func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 // Flags are the chattr(1) flags of a regular file or directory.
 type Flags = namespace.Flags
 
-// The flags. Immutable and AppendOnly also apply to root, and only root may set or clear them.
+// The flags, with the values of linux/fs.h. Immutable and AppendOnly also apply to root, and only
+// root may set or clear them.
 const (
-	Immutable  = namespace.Immutable  // the inode, its names and its entries cannot change
-	AppendOnly = namespace.AppendOnly // as Immutable, but allows O_APPEND opens and new entries
-	NoDump     = namespace.NoDump     // backup programs should skip it
-	NoAtime    = namespace.NoAtime    // reading does not change its access time
+	Immutable  Flags = 0x10 // the inode, its names and its entries cannot change
+	AppendOnly Flags = 0x20 // as Immutable, but allows O_APPEND opens and new entries
+	NoDump     Flags = 0x40 // backup programs should skip it
+	NoAtime    Flags = 0x80 // reading does not change its access time
 )
 
 // SetFlags replaces the flags of path.

@@ -18,15 +18,15 @@ import (
 
 // Limits of a Batch. Beyond them, Commit returns ErrTooBig.
 const (
-	MaxBatch      = dfs.BatchMax   // number of changes, and number of conditions
-	MaxBatchBytes = dfs.BatchBytes // total size of paths and contents
+	MaxBatch      = 256       // number of changes, and number of conditions
+	MaxBatchBytes = 896 << 10 // total size of paths and contents
 	// MaxBatchRewrites bounds the contents that a Batch writes, together with the present contents
 	// of the small files and extended attributes that it changes, renames or removes. The master
 	// rewrites those, and keeps a second copy if a snapshot has them. A larger Batch may succeed,
 	// but can fail as soon as its files are in a snapshot.
-	MaxBatchRewrites = dfs.BatchRewrites
+	MaxBatchRewrites = 384 << 10
 	// MaxSmallFile is the size of the largest file that a Batch can write and a Tx can read.
-	MaxSmallFile = dfs.InlineMax
+	MaxSmallFile = InlineMax
 )
 
 // Batch is a list of changes that Client.Commit applies atomically. They apply in the order in

@@ -2,6 +2,7 @@ package client
 
 import (
 	"sync/atomic"
+	"time"
 
 	"dfs/client/metacache"
 	"dfs/internal/dfs"
@@ -124,7 +125,7 @@ type NameHolder interface {
 }
 
 // NameValid is how long a NameHolder may use a name.
-const NameValid = dfs.NameValid
+const NameValid = time.Second
 
 // MayKeepName reports whether name in parent refers to directory dir, and the NameHolder may cache
 // that. It never blocks.

@@ -3,6 +3,14 @@
 // Open, Create and OpenFile return a [File], which is an io.Reader, io.ReaderAt, io.Writer,
 // io.WriterAt, io.Seeker, io.ReaderFrom and io.WriterTo. [Client.FS] returns an fs.FS view.
 //
+// # Where to look
+//
+//   - Most programs need only [Client] and [File], whose comments list their calls by task.
+//   - [Admin] manages the cluster, quotas, snapshot schedules and expiry rules.
+//   - [AccessKeys] manages a user's keys for S3, WebHDFS and the web UI.
+//   - [Inodes], [LowLevelFile] and [Gateway] are for servers that are built on this package, such
+//     as the mount.
+//
 // # Contexts and timeouts
 //
 // Methods that can block take a context, except where an interface of io or io/fs fixes the
@@ -34,8 +42,6 @@
 //     fast way to write a stream, and "dfs put" uses them.
 //   - After Sync, everything that was acknowledged before, to any client, is on stable storage on
 //     every replica, and so is the length.
-//   - WriteBehindAt is a write-back write, which guarantees nothing while no other session has the
-//     file open. Sync, Close and accesses by other clients wait for it.
 //   - Close guarantees the same as Write, and records the length and the modification time.
 //
 // # Consistency of reads
@@ -47,7 +53,7 @@
 //
 // # Coordination between programs
 //
-//   - [Client.PutFile] makes a file appear complete or not at all. [Client.CreateUnnamed] and
+//   - [Client.PutFile] makes a file appear complete or not at all. [Client.CreateUnnamedFile] and
 //     [Batch.Publish] are its two steps.
 //   - [Client.Commit] changes names and small files atomically, under conditions. [Client.Update]
 //     derives the conditions from a function's reads, and retries it until they hold.
@@ -62,7 +68,7 @@
 //
 // # Snapshots
 //
-// [Client.CreateSnapshot] takes a snapshot of a directory, and [Client.ScheduleSnapshots] has the
+// [Client.CreateSnapshot] takes a snapshot of a directory, and [Admin.ScheduleSnapshots] has the
 // leader take them. All calls that read work on the paths DIR/.snapshot/NAME/…, and all changes
 // there fail with ErrReadOnly. [Client.DiffSnapshots] compares two snapshots. [Client.Restore] and
 // [Client.Undelete] bring files and trees back. The errors of the calls that manage snapshots keep
@@ -72,7 +78,7 @@
 //
 // The first operation that changes or opens something opens a session, which a keep-alive stream
 // renews. Every change carries the session and a sequence number, under which the masters store the
-// reply, so a retry after a lost reply takes effect only once. At most ReplyWindow/2 changes are
+// reply, so a retry after a lost reply takes effect only once. At most 512 changes are
 // outstanding; further ones wait.
 //
 // If the client is disconnected for longer than the session's lifetime, the session expires, and
@@ -85,10 +91,12 @@
 // # Concurrency
 //
 // Client and File are safe for concurrent use. Calls that use a File's position (Read, Write, Seek)
-// are serialised. ReadAt, WriteAt, Append and AppendRecord run concurrently.
-//
-// The internal lock order is as follows. A lock may be taken while the less indented ones above it
-// are held.
+// are serialised. ReadAt, WriteAt, Append and AppendRecord run concurrently. Client.Close stops the
+// client's background goroutines, and waits for them.
+package client
+
+// The lock order of this package and its subpackages is as follows. A lock may be taken while the
+// less indented ones above it are held.
 //
 //	file.posMu
 //	  BufferedWriter.mu
@@ -102,5 +110,4 @@
 //	                  masters.Handles.mu
 //	          ahead.Contents.mu           also under ahead.Neighbours.mu
 //
-// All other locks are leaves. Close stops and joins the client's background goroutines.
-package client
+// All other locks are leaves.

@@ -58,7 +58,7 @@ var (
 	ErrWrongCluster   = dfserr.ErrWrongCluster   // the cluster does not match Config.ClusterID
 )
 
-// The errors of [Admin] that no file operation returns. They have no errno.
+// The errors that only [Admin] returns. They have no errno.
 var (
-	ErrRefused = errors.New("refused by the leader") // see RefusedError
+	ErrRefused = errors.New("refused by the leader") // the error is a *RefusedError, which has the reason
 )

@@ -22,8 +22,8 @@ type (
 )
 
 // RootInode is the inode of "/", for Inodes.
-const RootInode = dfs.RootInode
+const RootInode InodeID = 1
 
 // InlineMax is the size of the largest inline file, whose bytes are stored in its inode. A single
 // operation reads or writes such a file.
-const InlineMax = dfs.InlineMax
+const InlineMax = 4096

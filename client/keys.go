@@ -56,12 +56,12 @@ type KeyKind int32
 // The kinds of keys.
 const (
 	// KindKey is presented as an id and a secret.
-	KindKey = KeyKind(dfsv1.KeyKind_KEY_KIND_KEY)
+	KindKey KeyKind = iota
 	// KindToken stands for a key or a sign-in, and expires within 30 days. It is a single string
 	// that may appear in a URL.
-	KindToken = KeyKind(dfsv1.KeyKind_KEY_KIND_TOKEN)
+	KindToken
 	// KindCode is a string that a gateway exchanges for a token, once and within a minute.
-	KindCode = KeyKind(dfsv1.KeyKind_KEY_KIND_CODE)
+	KindCode
 )
 
 // KeyOptions limit a new key.

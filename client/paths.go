@@ -215,7 +215,7 @@ func (c *Client) Mknod(ctx context.Context, path string, mode fs.FileMode, rdev 
 	return pathErr("mknod", path, err)
 }
 
-// Symlink creates path as a symbolic link to target, which may be any 1 to SymlinkMax bytes without
+// Symlink creates path as a symbolic link to target, which may be any 1 to 4,095 bytes without
 // NUL.
 func (c *Client) Symlink(ctx context.Context, target, path string) error {
 	err := checkTarget(target)
@@ -509,7 +509,7 @@ func (c *Client) Touch(ctx context.Context, path string) error {
 	return c.setAttr(ctx, "touch", path, false, func(r *dfsv1.SetAttrRequest) { r.AtimeNow, r.MtimeNow = true, true })
 }
 
-// SetReplication sets the wanted number of replicas of a file's chunks, from 0 to MaxReplication.
+// SetReplication sets the wanted number of replicas of a file's chunks, from 0 to 16.
 // The cluster adjusts the replicas in the background.
 func (c *Client) SetReplication(ctx context.Context, path string, n int) error {
 	if n < 0 || n > dfs.MaxReplication {

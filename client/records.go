@@ -17,7 +17,7 @@ const (
 	recordHeader = 16
 	recordMagic  = 0x72666473 // "sdfr"
 	// MaxRecord is the longest record, in bytes.
-	MaxRecord = dfs.FrameSize - recordHeader
+	MaxRecord = 1<<20 - 16
 )
 
 // AppendRecord atomically appends a record of 1 to MaxRecord bytes, and returns its offset. The

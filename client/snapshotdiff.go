@@ -16,10 +16,10 @@ type DiffKind int
 
 // The kinds.
 const (
-	DiffCreated  = DiffKind(dfsv1.SnapshotChange_CREATED)  // NewPath is a new name
-	DiffDeleted  = DiffKind(dfsv1.SnapshotChange_DELETED)  // the name OldPath is gone
-	DiffModified = DiffKind(dfsv1.SnapshotChange_MODIFIED) // the data, attributes or entries differ; both paths are set
-	DiffRenamed  = DiffKind(dfsv1.SnapshotChange_RENAMED)  // it has moved; if it also differs, it is DiffModified too
+	DiffCreated  DiffKind = iota + 1 // NewPath is a new name
+	DiffDeleted                      // the name OldPath is gone
+	DiffModified                     // the data, attributes or entries differ; both paths are set
+	DiffRenamed                      // it has moved; if it also differs, it is DiffModified too
 )
 
 // String returns "created", "deleted", "modified" or "renamed".

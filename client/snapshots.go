@@ -16,7 +16,7 @@ import (
 // This file takes, lists, deletes and schedules snapshots. The ordinary calls read them.
 
 // SnapshotDirName is the name of the hidden directory that holds the snapshots of its parent.
-const SnapshotDirName = dfs.SnapshotDir
+const SnapshotDirName = ".snapshot"
 
 // InSnapshot reports whether an inode is a .snapshot directory or is inside one. The client chooses
 // the number of such an inode, so the number means nothing to other clients.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -37,7 +36,7 @@ type Event struct {
 }
 
 // MaxWatched is the maximum number of entries in a watched directory.
-const MaxWatched = dfs.WatchMax
+const MaxWatched = 10_000
 
 // Watch yields the changes of a directory's entries, by any client or mount, until ctx ends. It
 // first yields all existing entries as Made. A rename is a Removed and a Made. Writes to chunks

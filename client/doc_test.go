@@ -1,0 +1,34 @@
+package client_test
+
+import (
+	"go/ast"
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The comments of the large types list their calls by task. They must link to every call that is
+// not deprecated, and to no other.
+func TestCommentsListTheCalls(t *testing.T) {
+	set := token.NewFileSet()
+	var sources []*ast.File
+	for _, name := range must[[]string](t)(filepath.Glob("*.go")) {
+		if !strings.HasSuffix(name, "_test.go") {
+			sources = append(sources, must[*ast.File](t)(parser.ParseFile(set, name, nil, parser.ParseComments)))
+		}
+	}
+	for _, typ := range must[*doc.Package](t)(doc.NewFromFiles(set, sources, "dfs/client")).Types {
+		if typ.Name != "Client" && typ.Name != "File" && typ.Name != "Admin" {
+			continue
+		}
+		for _, m := range typ.Methods {
+			listed, deprecated := strings.Contains(typ.Doc, "["+typ.Name+"."+m.Name+"]"), strings.Contains(m.Doc, "\nDeprecated: ")
+			if listed == deprecated {
+				t.Errorf("%s.%s: listed in the type's comment: %v, deprecated: %v", typ.Name, m.Name, listed, deprecated)
+			}
+		}
+	}
+}
