@@ -21,13 +21,13 @@ func sure[T any](v T, err error) T {
 	return v
 }
 
-// connect stands in for client.Dial. It returns a client of a new in-process cluster, and a
-// function that stops both.
+// connect stands in for client.Dial. It returns a client that acts as root in a new in-process
+// cluster, and a function that stops both.
 func connect(ctx context.Context) (c *client.Client, end func()) {
 	dir := sure(os.MkdirTemp("", "dfs-example-"))
 	cluster := sure(testcluster.Start(ctx, testcluster.Config{Dir: dir}))
 	c = sure(cluster.Client(ctx, "example"))
-	return c, func() { sure(0, errors.Join(c.Close(), cluster.Close(), os.RemoveAll(dir))) }
+	return c.As(client.Caller{}), func() { sure(0, errors.Join(c.Close(), cluster.Close(), os.RemoveAll(dir))) }
 }
 
 func ExampleClient_As() {

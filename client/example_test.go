@@ -2,11 +2,9 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log"
-	"os"
 
 	"dfs/client"
 )
@@ -49,47 +47,4 @@ func Example() {
 	for _, e := range entries {
 		fmt.Println(e)
 	}
-}
-
-// ExampleFile_Buffered copies a stream at full speed: acknowledgements are waited for at the end.
-func ExampleFile_Buffered() {
-	ctx := context.Background()
-	copyIn := func(c *client.Client, src io.Reader, path string) error {
-		f, err := c.Create(ctx, path, 0o644)
-		if err != nil {
-			return err
-		}
-		w := f.Buffered()
-		if _, err := w.ReadFrom(src); err != nil {
-			_ = f.Close() // report the first error
-			return err
-		}
-		if err := w.Sync(ctx); err != nil {
-			_ = f.Close()
-			return err
-		}
-		return f.Close()
-	}
-	_ = copyIn
-}
-
-// ExampleFile_TryLock lets only one of several programs do a job. It tests the error with
-// errors.Is, because the text is meant for people.
-func ExampleFile_TryLock() {
-	ctx := context.Background()
-	alone := func(c *client.Client, path string, job func() error) error {
-		f, err := c.OpenFile(ctx, path, os.O_RDWR|os.O_CREATE, 0o644)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = f.Close() }() // which unlocks it
-		switch _, err := f.TryLock(ctx, client.ExclusiveLock); {
-		case errors.Is(err, client.ErrWouldBlock):
-			return nil // another program does the job
-		case err != nil:
-			return err
-		}
-		return job()
-	}
-	_ = alone
 }

@@ -166,6 +166,9 @@ func Example_snippets() {
 		return errors.Join(c.WriteFile(ctx, "/db/schema", []byte("2"), 0o644), io.ErrUnexpectedEOF)
 	}))
 	show("/db/schema")
+
+	server := must(c.Admin().ClusterReport(ctx)).Servers[0].Server // one of only three
+	fmt.Println("refused:", errors.Is(drain(ctx, c, server, true), client.ErrRefused))
 	// Output:
 	// copied: true
 	// /model.bin: ""
@@ -182,4 +185,5 @@ func Example_snippets() {
 	// canceled: true
 	// unexpected EOF
 	// /db/schema: "1"
+	// refused: true
 }

@@ -128,3 +128,14 @@ func migrate(ctx context.Context, c *client.Client, run func() error) error {
 	}
 	return c.DeleteSnapshot(ctx, "/db", "before")
 }
+
+func drain(ctx context.Context, c *client.Client, id client.ServerID, dryRun bool) error {
+	plan, err := c.Admin().DrainChunkserver(ctx, id, client.DrainOptions{DryRun: dryRun})
+	if errors.Is(err, client.ErrRefused) {
+		return fmt.Errorf("chunkserver %s has to stay: %w", id, err)
+	} else if err != nil {
+		return err
+	}
+	fmt.Println("replicas to move:", plan.Replicas)
+	return nil
+}
