@@ -73,7 +73,7 @@ release-check: packages ## the packages, and two replayed seeds; run it before a
 	$(MAKE) sim SEEDS=2
 
 compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too
-	$(GO) test -count=1 ./internal/compat
+	$(GO) test -count=1 ./internal/compat/...
 
 browser: build $(AXE) ## the web page in Chromium, with a check of accessibility; screenshots in out/browser (needs chromium and npm)
 	cd tools && $(GO) test -count=1 -timeout 10m ./browser -dfs $(CURDIR)/bin/dfs -axe $(CURDIR)/$(AXE) -out $(CURDIR)/out/browser
