@@ -14,7 +14,7 @@ import (
 
 // Attr is a snapshot of an inode's attributes.
 type Attr struct {
-	Inode       dfs.InodeID
+	Inode       InodeID
 	Mode        fs.FileMode // type and permission bits
 	UID, GID    uint32
 	Nlink       uint32
@@ -29,7 +29,7 @@ type Attr struct {
 	Replication int       // of a file: wanted replicas of each chunk
 	Inline      bool      // the file's bytes are in the inode
 	Chunks      int64     // index of the last chunk + 1; 0 when inline
-	Version     dfs.Index // Raft index of the last change of these attributes
+	Version     Index     // Raft index of the last change of these attributes
 	Xattrs      int       // number of extended attributes
 	ACL         ACL       // the access ACL; empty if only the permission bits apply
 	DefaultACL  ACL       // of a directory: the ACL that new entries inherit

@@ -43,8 +43,8 @@ type Condition struct {
 	kind     dfsv1.Condition_Kind
 	path     string
 	noFollow bool
-	inode    dfs.InodeID
-	version  dfs.Index
+	inode    InodeID
+	version  Index
 	reason   string // for AS_READ: the reason of the error that resolving the path returned
 }
 

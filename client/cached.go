@@ -106,7 +106,7 @@ func (c *Client) searchesAlone(uid uint32, dir dfs.InodeID) bool {
 // use its copies until the client invalidates them.
 type Holder interface {
 	// Forget returns once no copy of the inodes' attributes that predates the call is in use.
-	Forget(inodes ...dfs.InodeID)
+	Forget(inodes ...InodeID)
 	// ForgetAll does the same for all inodes.
 	ForgetAll()
 }
@@ -118,10 +118,10 @@ type NameHolder interface {
 	Holder
 	// Named returns those of dirs whose names may be in use, or all such directories if dirs is
 	// empty. A name must count as in use from before the call of MayKeepName. Named never blocks.
-	Named(dirs ...dfs.InodeID) []dfs.InodeID
+	Named(dirs ...InodeID) []InodeID
 	// ForgetName is called before another client renames or removes a directory. That client waits
 	// until ForgetName has returned and Named omits the directory, or until the name expires.
-	ForgetName(dir dfs.InodeID)
+	ForgetName(dir InodeID)
 }
 
 // NameValid is how long a NameHolder may use a name.
@@ -129,14 +129,14 @@ const NameValid = time.Second
 
 // MayKeepName reports whether name in parent refers to directory dir, and the NameHolder may cache
 // that. It never blocks.
-func (t Inodes) MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bool {
+func (i Inodes) MayKeepName(parent InodeID, name string, dir InodeID) bool {
 	if InSnapshot(dir) { // the leader recalls no names there
 		return false
 	}
-	if !t.c.masters.AsksNames() || !t.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
+	if !i.c.masters.AsksNames() || !i.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
 		return false
 	}
-	a, absent, ok := t.c.tree.Lookup(metacache.Name{Dir: parent, Name: name})
+	a, absent, ok := i.c.tree.Lookup(metacache.Name{Dir: parent, Name: name})
 	return ok && !absent && a.ID == dir && a.IsDir()
 }
 
@@ -144,7 +144,7 @@ func (t Inodes) MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bo
 // The client invalidates the copies before another client's change is acknowledged, and before its
 // own changing methods return. The Holder is not notified when trust in the cache lapses, so it may
 // use a result of Known only for a short time.
-func (t Inodes) HeldBy(h Holder) { t.c.copies.held.Store(&h) }
+func (i Inodes) HeldBy(h Holder) { i.c.copies.held.Store(&h) }
 
 // copies forwards to the Holder, if there is one. It implements pending.Copies.
 type copies struct{ held atomic.Pointer[Holder] }

@@ -16,8 +16,8 @@ import (
 // ChunkInfo describes one chunk of a file.
 type ChunkInfo struct {
 	Index       int64 // in the file
-	Chunk       dfs.ChunkID
-	Version     dfs.Version
+	Chunk       ChunkID
+	Version     Version
 	Length      int64 // bytes stored in the most advanced valid replica
 	Replication int   // wanted number of replicas, unless snapshots want more
 	Pinned      bool  // snapshots keep an earlier state of the chunk, and its replication of that time
@@ -40,10 +40,10 @@ const (
 
 // ReplicaInfo is one replica, as its chunkserver describes it.
 type ReplicaInfo struct {
-	Server    dfs.ServerID
+	Server    ServerID
 	Addr      string
 	Rack      string
-	Version   dfs.Version
+	Version   Version
 	Length    int64 // bytes
 	DiskBytes int64
 	State     string // one of the Replica… constants

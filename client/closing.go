@@ -63,9 +63,9 @@ func count(n int, what string) string {
 }
 
 // Pending returns the client's pending write-back, which proceeds in the background.
-func (t Inodes) Pending() Pending {
-	s := t.c.pending.Status()
-	return Pending{Changes: s.Changes, Files: len(s.Files), Err: t.c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes, LostFiles: s.LostFiles}
+func (i Inodes) Pending() Pending {
+	s := i.c.pending.Status()
+	return Pending{Changes: s.Changes, Files: len(s.Files), Err: i.c.masters.LastFailure(), Lost: len(s.Lost), Bytes: s.Bytes, LostFiles: s.LostFiles}
 }
 
 // SyncFS returns when all earlier changes of this client are on stable storage, as syncfs(2) does.
@@ -73,15 +73,15 @@ func (t Inodes) Pending() Pending {
 // write-back changes of a directory were lost and Inodes.SyncDir has not reported that. SyncFS
 // requires Config.CacheNames, and otherwise returns ErrUnsupported: other clients do not track what
 // they have written, and must sync each File.
-func (t Inodes) SyncFS(ctx context.Context) error {
-	if !t.c.cfg.CacheNames {
+func (i Inodes) SyncFS(ctx context.Context) error {
+	if !i.c.cfg.CacheNames {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "syncing all files requires Config.CacheNames")
 	}
-	if err := t.c.files.Flush(ctx); err != nil {
+	if err := i.c.files.Flush(ctx); err != nil {
 		return err
 	}
-	for dir := range t.c.pending.Status().Lost {
-		err := t.c.pending.SyncDir(ctx, dir) // so that the loss is reported only once
+	for dir := range i.c.pending.Status().Lost {
+		err := i.c.pending.SyncDir(ctx, dir) // so that the loss is reported only once
 		return dfserr.Errorf(dfserr.ErrBehindLost, "write-back operations in directory %d failed: %v", dir, err)
 	}
 	return nil

@@ -11,6 +11,6 @@ type Contact struct {
 }
 
 // Contact returns the present state. It never waits, and is safe for concurrent use.
-func (t Inodes) Contact() Contact {
-	return Contact{Silence: t.c.masters.Silence(), LostSessions: t.c.lostSessions.Load()}
+func (i Inodes) Contact() Contact {
+	return Contact{Silence: i.c.masters.Silence(), LostSessions: i.c.lostSessions.Load()}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"dfs/internal/auth"
-	"dfs/internal/dfs"
 )
 
 // This file keeps programs working that were written for earlier releases. Each name forwards to
@@ -52,21 +51,21 @@ func (c *Client) FsckWith(ctx context.Context, path string, o FsckOptions, each 
 // ForgetServer calls Admin.RemoveChunkserver, and returns a refusal as text.
 //
 // Deprecated: Use [Admin.RemoveChunkserver].
-func (c *Client) ForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
+func (c *Client) ForgetServer(ctx context.Context, id ServerID) (refusal string, err error) {
 	return refusalText(c.Admin().RemoveChunkserver(ctx, id, RemoveChunkserverOptions{}))
 }
 
 // MayForgetServer is a dry run of ForgetServer.
 //
 // Deprecated: Use [Admin.RemoveChunkserver] with DryRun.
-func (c *Client) MayForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
+func (c *Client) MayForgetServer(ctx context.Context, id ServerID) (refusal string, err error) {
 	return refusalText(c.Admin().RemoveChunkserver(ctx, id, RemoveChunkserverOptions{DryRun: true}))
 }
 
 // DrainServer starts, plans or cancels a drain, and returns a refusal as text.
 //
 // Deprecated: Use [Admin.DrainChunkserver] or [Admin.CancelDrain].
-func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
+func (c *Client) DrainServer(ctx context.Context, id ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
 	if action == MoveCancel {
 		err = c.Admin().CancelDrain(ctx, id)
 	} else {

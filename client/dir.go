@@ -4,13 +4,12 @@ import (
 	"context"
 	"strings"
 
-	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Dir identifies a directory by its inode, regardless of later renames.
 type Dir struct {
-	inode  dfs.InodeID
+	inode  InodeID
 	permit uint64
 }
 

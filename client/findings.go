@@ -10,8 +10,8 @@ import (
 // Finding is one problem that Fsck found.
 type Finding struct {
 	Path       string
-	Inode      dfs.InodeID
-	Chunk      dfs.ChunkID
+	Inode      InodeID
+	Chunk      ChunkID
 	Index      int64    // of the chunk in the file
 	Problem    string   // "missing", "under-replicated", "corrupt", OpenForWrite or GivenUp
 	Live, Want int      // replicas
@@ -33,7 +33,7 @@ type Remains struct {
 
 // Remnant is a replica, or a chunkserver that may have one.
 type Remnant struct {
-	Server dfs.ServerID
+	Server ServerID
 	Addr   string
 	// State is the chunkserver's state: "live", "returning" (its chunk report is outstanding),
 	// "away" or "dead".

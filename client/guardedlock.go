@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -18,7 +17,7 @@ import (
 // change the directory can remove or replace the file, which Lock.Held detects.
 type Lock struct {
 	f     *File
-	token dfs.Index
+	token Index
 	end   func() // ends the lock's context
 }
 
@@ -104,7 +103,7 @@ func (l *Lock) spec() *dfsv1.LockSpec {
 func (l *Lock) File() *File { return l.f }
 
 // Token returns the fencing token, as File.Lock does, for use with storage outside the cluster.
-func (l *Lock) Token() dfs.Index { return l.token }
+func (l *Lock) Token() Index { return l.token }
 
 // Held returns the condition that the lock is still held and its file is still at its path. A Batch
 // of this client with that condition is never applied once another client may hold the lock,

@@ -68,13 +68,13 @@ func (s *LockSpec) message() *dfsv1.LockSpec {
 //
 // Lock returns ErrNoLocks at the limit of locks, ErrLocksLost or ErrClosed, but never
 // ErrWouldBlock.
-func (f *File) Lock(ctx context.Context, mode LockMode) (dfs.Index, error) {
+func (f *File) Lock(ctx context.Context, mode LockMode) (Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, true)
 }
 
 // TryLock is Lock without waiting. If another owner holds a conflicting lock, it returns
 // ErrWouldBlock, and this File keeps its current lock.
-func (f *File) TryLock(ctx context.Context, mode LockMode) (dfs.Index, error) {
+func (f *File) TryLock(ctx context.Context, mode LockMode) (Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, false)
 }
 
@@ -90,13 +90,13 @@ func (f *File) Unlock(ctx context.Context) error {
 // shared lock requires a file open for reading, and an exclusive lock one open for writing
 // (ErrBadHandle). It returns ErrDeadlock if the owner of a conflicting lock waits, directly or
 // indirectly, for a lock of this File. Otherwise it behaves as Lock.
-func (f *File) LockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
+func (f *File) LockRange(ctx context.Context, mode LockMode, first, last int64) (Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, true)
 }
 
 // TryLockRange is LockRange without waiting. It returns ErrWouldBlock if another owner holds a
 // conflicting lock.
-func (f *File) TryLockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
+func (f *File) TryLockRange(ctx context.Context, mode LockMode, first, last int64) (Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, false)
 }
 
@@ -106,7 +106,7 @@ func (f *File) UnlockRange(ctx context.Context, first, last int64) error {
 }
 
 // SetLock is Lock and LockRange, or without wait TryLock and TryLockRange, for an explicit owner.
-func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, error) {
+func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (Index, error) {
 	if s.Kind == WholeFile || s.Mode == SharedLock { // it may replace an exclusive lock
 		if err := f.flushUnderLocks(ctx, s.Kind, s.Owner, false); err != nil {
 			return 0, pathErr("write", f.name, err)
@@ -207,5 +207,5 @@ type LockHolder interface {
 	Holder
 	// SettleLocks waits until every lock on the file has been released whose owner was already gone
 	// at the time of the call. An error means that this could not be confirmed.
-	SettleLocks(ctx context.Context, inode dfs.InodeID) error
+	SettleLocks(ctx context.Context, inode InodeID) error
 }

@@ -71,8 +71,8 @@ type Moves struct {
 
 // Copy describes a replica that is being copied.
 type Copy struct {
-	Chunk          dfs.ChunkID
-	Source, Target dfs.ServerID
+	Chunk          ChunkID
+	Source, Target ServerID
 	Bytes          int64         // approximate
 	Running        time.Duration // elapsed time
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -127,8 +126,8 @@ func (a Admin) QuotasAbove(ctx context.Context, path string) ([]Quota, error) {
 }
 
 // StatFS returns the results of Client.StatFS and Client.QuotaAt.
-func (t Inodes) StatFS(ctx context.Context, who Caller, inode dfs.InodeID) (FSStats, Quota, error) {
+func (i Inodes) StatFS(ctx context.Context, who Caller, inode InodeID) (FSStats, Quota, error) {
 	req := &dfsv1.StatFsRequest{AwaitChunkservers: true, Caller: callerMessage(who), Ref: inodeRef(inode)}
-	reply, err := ask(ctx, t.c, dfsv1.MasterClient.StatFs, req)
+	reply, err := ask(ctx, i.c, dfsv1.MasterClient.StatFs, req)
 	return statsOf(reply), quotaOf(reply.GetQuota()), err
 }

@@ -11,7 +11,7 @@ import (
 // ServerReport describes one chunkserver in a ClusterReport. Its disks are in ClusterReport.Disks,
 // so that a ServerReport can be compared with ==.
 type ServerReport struct {
-	Server               dfs.ServerID
+	Server               ServerID
 	Addr, Rack           string
 	State                string // "live", "away" (heartbeats are overdue) or "dead"
 	Capacity, Used, Free int64  // bytes
@@ -29,14 +29,14 @@ type ServerReport struct {
 
 // SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
 type SlowDisk struct {
-	Server dfs.ServerID
+	Server ServerID
 	Dir    string
 	Takes  time.Duration // latency of a small synced write
 }
 
 // ClusterReport is the state of the cluster as the leader sees it.
 type ClusterReport struct {
-	ClusterID                         dfs.ClusterID
+	ClusterID                         ClusterID
 	Leader                            string // address
 	SafeMode                          bool
 	ManualSafeMode                    bool // an administrator has made the leader refuse changes
@@ -52,15 +52,15 @@ type ClusterReport struct {
 	MinReplicas                       int              // replicas that a write requires; 0 if the leader does not report it
 	Rebalance                         *RebalanceReport // nil if the leader has started none since its own start
 	Refuses                           string           // why the leader accepts only deletions; empty if it accepts all changes
-	Index                             dfs.Index
+	Index                             Index
 	Backup                            *BackupReport // nil if the leader's release makes no backups
 	SlowDisks                         []SlowDisk
-	Apart                             [][2]dfs.ServerID // pairs of working chunkservers that cannot reach each other
-	AnyGroup                          []Member          // clients that are limited to some users, but may claim any group
-	Load                              *ClusterLoad      // nil if the leader's release reports no metrics
+	Apart                             [][2]ServerID // pairs of working chunkservers that cannot reach each other
+	AnyGroup                          []Member      // clients that are limited to some users, but may claim any group
+	Load                              *ClusterLoad  // nil if the leader's release reports no metrics
 	Moves                             Moves
-	UsedByDay                         []DayUsed                     // one per day of operation, up to 400, oldest first; see Growth
-	Disks                             map[dfs.ServerID][]DiskReport // each chunkserver's disks, as it last reported them
+	UsedByDay                         []DayUsed                 // one per day of operation, up to 400, oldest first; see Growth
+	Disks                             map[ServerID][]DiskReport // each chunkserver's disks, as it last reported them
 	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
 	// space on its disk. Both are 0 if the leader's release does not report them.
 	MetadataBytes, MetadataFree int64

@@ -13,7 +13,7 @@ import (
 // it.
 type Reverted struct {
 	Index   int64 // in the file
-	Chunk   dfs.ChunkID
+	Chunk   ChunkID
 	Taken   Remnant // the replica with which the chunk continues
 	Refusal string  // why the chunk was not reverted, and what to do; empty if it was
 }

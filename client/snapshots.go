@@ -24,7 +24,7 @@ func InSnapshot(inode InodeID) bool { return masters.InSnapshot(inode) }
 
 // LiveInode returns the number that an inode of a snapshot has, or had, in the live tree. It
 // returns any other number unchanged.
-func (t Inodes) LiveInode(inode InodeID) InodeID { return t.c.masters.Snapshots.Live(inode) }
+func (i Inodes) LiveInode(inode InodeID) InodeID { return i.c.masters.Snapshots.Live(inode) }
 
 // Snapshot describes one entry of a directory's .snapshot.
 type Snapshot struct {
