@@ -2,6 +2,8 @@ package replicas
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -9,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -24,6 +27,25 @@ const (
 	measureTimeout  = time.Minute     // the server may have to recover a long log first
 	verifyTimeout   = 2 * time.Minute // for each dfs.MaxChunkSize of a log, on a slow disk
 )
+
+// Permits issues signed proofs for chunkservers, and the keys that verify them.
+type Permits interface {
+	// Keys adds a chunkserver's verification keys to its heartbeat reply.
+	Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply)
+	// Seal signs a configuration, so that chunkservers trust it whichever member forwards it.
+	Seal(config *dfsv1.ChunkConfig)
+	// Copy returns a permit for target to read a chunk from source, which does not know of the
+	// copy.
+	Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte
+}
+
+// sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
+func (rs *Replicas) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
+	if rs.cfg.Permits != nil {
+		rs.cfg.Permits.Seal(c)
+	}
+	return c
+}
 
 // chunkClient returns a client for a chunkserver whose calls fail once the failure detector decides
 // that the server has stopped. It returns ErrUnavailable if the address is unknown.
@@ -68,6 +90,27 @@ func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	return err
 }
 
+// ping pings a server by id. The failure detector uses it too.
+func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
+	conn, err := rs.chunkConn(id)
+	if err != nil {
+		return err
+	}
+	return ping(ctx, conn)
+}
+
+// reaches asks one chunkserver whether it can reach another.
+func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	c, err := rs.chunkClient(from)
+	if err != nil {
+		return false, err
+	}
+	reply, err := c.Probe(ctx, &dfsv1.ProbeRequest{Server: uint64(to)})
+	return reply.GetReached(), err
+}
+
 // statReplica asks a server for the state of its replica.
 func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	return rs.statReplicaWithin(ctx, probeTimeout, server, chunk)
@@ -109,6 +152,55 @@ func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk
 		return nil, err
 	}
 	return reply.GetReplica(), nil
+}
+
+// retentionTimeout bounds Measure, so that a client's call does not time out.
+const retentionTimeout = 6 * time.Second
+
+// Measure asks a chunk's replicas in turn what they keep for its pins. It returns nil if none that
+// has the record's version answers in time.
+func (rs *Replicas) Measure(ctx context.Context, id dfs.ChunkID, r *chunks.Record) *dfsv1.MeasureReplicaReply {
+	ctx, cancel := context.WithTimeout(ctx, retentionTimeout)
+	defer cancel()
+	for _, server := range r.Replicas {
+		c, err := rs.chunkClient(server)
+		if err != nil || !rs.fleet.alive(server) || slices.Contains(r.Joining, server) {
+			continue
+		}
+		if reply, err := c.MeasureReplica(ctx, &dfsv1.MeasureReplicaRequest{Chunk: uint64(id), Version: uint64(r.Version)}); err == nil {
+			return reply
+		}
+	}
+	return nil
+}
+
+// HasLost reports whether the replicas of a chunk that answer all lack its state in a snapshot, or
+// a part of it. The record does not show that if a repair has given up corrupt bytes, or if the
+// master was restored from a backup and the snapshot had been deleted after the backup.
+func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
+	ctx, cancel := context.WithTimeout(ctx, statTimeout)
+	defer cancel()
+	for _, server := range r.Replicas {
+		c, err := rs.chunkClient(server)
+		if err != nil || !rs.fleet.alive(server) {
+			continue
+		}
+		if _, err = c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), AsOf: uint64(snapshot)}); err == nil {
+			return false
+		}
+		lost = lost || errors.Is(err, dfserr.ErrStateLost)
+	}
+	return lost
+}
+
+// LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as
+// after a power failure before the first sync. The chunk's length is then unknown, and the recorded
+// file length stands.
+func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
+	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
+		_, err := rs.statReplica(ctx, s, id)
+		return !errors.Is(err, dfserr.ErrNotExist)
+	})
 }
 
 // activate asks the primary of a configuration to make all its replicas equal. The primary always

@@ -2,7 +2,6 @@ package replicas
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -59,61 +59,6 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 	t.last = now
 	c.open[k] = t
 	return now.Sub(t.first) >= timeout
-}
-
-// throttle limits an action to once per replica and throttleInterval. It keeps at most
-// maxComplaints entries.
-type throttle struct {
-	mu    sync.Mutex
-	begun map[complaintKey]time.Time // guarded by mu
-}
-
-// throttleInterval is the minimum time between two actions on one replica, however often it is
-// reported.
-const throttleInterval = 10 * time.Second
-
-// allow reports whether the action may run now, and if so records it.
-func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	now, k := time.Now(), complaintKey{chunk, server}
-	if at, ok := v.begun[k]; ok && now.Sub(at) < throttleInterval {
-		return false
-	}
-	if len(v.begun) >= maxComplaints {
-		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
-	}
-	if len(v.begun) >= maxComplaints {
-		return false
-	}
-	if v.begun == nil {
-		v.begun = map[complaintKey]time.Time{}
-	}
-	v.begun[k] = now
-	return true
-}
-
-// verifyReplica makes a server verify its whole replica after a report that it is corrupt. The
-// report has no other effect, because the reporter may have faulty memory or be malicious.
-// Corruption that the server confirms is handled as if its scrubber had found it.
-func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
-	r, err := rs.chunkRecord(chunk)
-	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifyThrottle.allow(chunk, server) {
-		return
-	}
-	rs.background(func(ctx context.Context) {
-		state, err := rs.statVerified(ctx, server, chunk, false)
-		if err != nil {
-			rs.cfg.Log.Warn("cannot verify replica that was reported as corrupt",
-				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
-			return
-		}
-		rs.cfg.Log.Warn("verified replica that was reported as corrupt",
-			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
-		if state.GetState() == "corrupt" {
-			rs.repairs.corrupt(chunk, server)
-		}
-	})
 }
 
 // forget drops the complaints about a chunk that has been reconfigured.
@@ -175,11 +120,6 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 	return rs.failureReply(id, reporter)
 }
 
-func (rs *Replicas) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
-	r, err := rs.chunkRecord(id)
-	return err == nil && slices.Contains(r.Replicas, server)
-}
-
 // lookupReply is failureReply with the configurations of further chunks.
 func (rs *Replicas) lookupReply(id dfs.ChunkID, prefetch []uint64, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
 	reply, err := rs.failureReply(id, reporter)
@@ -219,4 +159,123 @@ func (rs *Replicas) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.
 		config.Seed = nil // the seed is file data, and the reporter is not a member
 	}
 	return &dfsv1.ReportFailureReply{Config: config, Index: uint64(v.Index())}, nil
+}
+
+// complaint is a report that a replica could not be used.
+type complaint struct {
+	chunk    dfs.ChunkID
+	version  dfs.Version
+	server   dfs.ServerID
+	reporter dfs.ServerID // 0 for a client
+	reader   bool         // the client may only read the chunk
+	full     bool         // the replica is healthy, but has no space to grow
+	reason   string
+}
+
+// about reports whether the complaint concerns a member of the chunk's current configuration.
+func (c *complaint) about(r *chunks.Record) bool {
+	return r.Version == c.version && slices.Contains(r.Replicas, c.server)
+}
+
+// How long a complaint about a primary that the leader can reach must recur before it is accepted,
+// from a chunkserver and from a client. The path between the two may really be broken, but a client
+// may also be one of many on a busy machine.
+const (
+	repeatFor       = 3 * time.Second
+	clientRepeatFor = 10 * time.Second
+)
+
+// handleComplaint acts on a complaint and returns the chunk's resulting record, which may be
+// unchanged.
+func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
+	r, err := rs.chunkRecord(c.chunk)
+	if err != nil || !c.about(&r) {
+		return r, err
+	}
+	// Check before taking the lock, because this may last until the server's serving lease expires.
+	outcome := responsive
+	if c.reporter != c.server {
+		outcome = rs.checkLiveness(ctx, c.server)
+	}
+	if outcome == resumed { // the reporter can retry
+		return rs.chunkRecord(c.chunk)
+	}
+	unlock, err := rs.locks.Lock(ctx, c.chunk)
+	if err != nil {
+		return chunks.Record{}, err
+	}
+	defer unlock()
+	if r, err = rs.chunkRecord(c.chunk); err != nil || !c.about(&r) {
+		return r, err
+	}
+	if outcome != stopped && !rs.acceptComplaint(c, &r) {
+		rs.repairs.observe(c.chunk)
+		return r, nil
+	}
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy(c.reporter, c.server) &&
+		!rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
+		return r, nil // the reporter may have timed out only because machines are busy
+	}
+	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
+		other := c
+		other.server, other.reason = c.reporter, "partitioned: other servers can reach "+c.server.String()+", which it reported as: "+c.reason
+		now, err := rs.excludeReplica(ctx, other, r)
+		if err != nil || now.Version != r.Version {
+			return now, err
+		}
+	}
+	return rs.excludeReplica(ctx, c, r)
+}
+
+// acceptComplaint decides whether a complaint about a server that has not stopped should drop its
+// replica from the configuration.
+//
+// It accepts a member's complaint about itself, and the primary's complaint about a secondary,
+// because the chain must work together. (handleComplaint asks witnesses which of the two to drop.)
+// Only a replica's own server can establish that it is corrupt (verifyReplica). A client needs only
+// the primary: if a secondary does not answer, the client reads elsewhere and the replica stays. A
+// complaint about the primary counts only if the reporter may write and has repeated it for a
+// while, because both sides may just be very busy.
+func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
+	switch {
+	case c.full:
+		return c.reporter == c.server && rs.repairs.growsWithout(r, c.server)
+	case c.reporter == c.server:
+		return true
+	case c.reporter == r.Replicas[0]:
+		return true
+	case c.server != r.Replicas[0], c.reader:
+		return false
+	}
+	timeout := repeatFor
+	if c.reporter == 0 {
+		timeout = clientRepeatFor
+	}
+	return rs.complaints.repeated(c.chunk, c.server, c.version, timeout)
+}
+
+// excludeReplica commits a configuration without the reported replica and without those on servers
+// that are not alive, if mayReduceTo allows it. The caller holds the chunk's lock.
+func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
+	// Early in a term, do not drop servers that have not registered yet along with the reported
+	// one. The reported server is awaited only until its serving lease expires.
+	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.servingLeaseExpired(s) })
+	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
+		return r, nil
+	}
+	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
+	if !rs.mayReduceTo(c.chunk, &r, left) && !rs.mayReduceGiven(c.chunk, &r, left, rs.askUnreported(ctx, c.chunk, &r, left)) {
+		if rs.keptLogThrottle.allow(c.chunk, c.server) {
+			rs.cfg.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
+				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
+		}
+		rs.repairs.observe(c.chunk)
+		return r, nil
+	}
+	now, err := rs.reconfigure(ctx, c.chunk, r, left, c.reason)
+	if err != nil {
+		return r, err
+	}
+	rs.complaints.forget(c.chunk)
+	return now, nil
 }

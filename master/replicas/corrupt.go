@@ -102,3 +102,26 @@ func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 	r.changed(id)
 	return err
 }
+
+// verifyReplica makes a server verify its whole replica after a report that it is corrupt. The
+// report has no other effect, because the reporter may have faulty memory or be malicious.
+// Corruption that the server confirms is handled as if its scrubber had found it.
+func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
+	r, err := rs.chunkRecord(chunk)
+	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifyThrottle.allow(chunk, server) {
+		return
+	}
+	rs.background(func(ctx context.Context) {
+		state, err := rs.statVerified(ctx, server, chunk, false)
+		if err != nil {
+			rs.cfg.Log.Warn("cannot verify replica that was reported as corrupt",
+				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
+			return
+		}
+		rs.cfg.Log.Warn("verified replica that was reported as corrupt",
+			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
+		if state.GetState() == "corrupt" {
+			rs.repairs.corrupt(chunk, server)
+		}
+	})
+}

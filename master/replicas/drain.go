@@ -86,12 +86,6 @@ func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining b
 	return nil
 }
 
-func (f *fleet) setDraining(id dfs.ServerID, draining bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.state.SetDraining(id, draining)
-}
-
 // spaces describes the chunkservers to a sketch.
 func (rs *Replicas) spaces() []repair.Space {
 	var list []repair.Space

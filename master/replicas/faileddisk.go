@@ -13,22 +13,6 @@ import (
 // failed disk cannot take part in one, so when a chunk has only such replicas left, the leader
 // compares the logs itself.
 
-// onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
-// apart from those on dead servers. There must be at least one.
-func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
-	some := false
-	for _, s := range r.Replicas {
-		switch {
-		case !upToDate(s, r) || rs.dead(s):
-		case rs.stateOf(id, s, r) == defectReadOnly:
-			some = true
-		default:
-			return false
-		}
-	}
-	return some
-}
-
 // adoptCopies replaces the activation for a chunk for which onFailedDisks holds. It commits a
 // joining copy as up to date if its log ends at the same mutation as that of a replica on a failed
 // disk. It drops any other copy, which must predate the last writes. It needs no soft state about

@@ -74,15 +74,6 @@ func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *ch
 	})
 }
 
-// servingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader
-// before it uses a replica again.
-func (f *fleet) servingLeaseExpired(id dfs.ServerID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	return !f.state.ReadFenceAt(id, now).After(now)
-}
-
 // supersede gives a chunk a new version with the same replicas, unless its version is already
 // higher than the given one.
 func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
@@ -112,12 +103,6 @@ func (rs *Replicas) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
 	rs.fleet.revokeLease(id)
 	_, _, err = rs.activateChunk(ctx, id)
 	return err
-}
-
-// AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from
-// the previous leader.
-func (rs *Replicas) AwaitFormerLeases(ctx context.Context) error {
-	return rs.fleet.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }
 
 // awaitFence waits until no replica outside a chunk's configuration can be served
@@ -204,4 +189,20 @@ func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []re
 			}
 		}
 	}
+}
+
+// fenceOwnerless waits until the chunks that a truncation has left to snapshots accept no writes,
+// and serve no reads of the live file.
+func (rs *Replicas) fenceOwnerless(ctx context.Context, ids []dfs.ChunkID) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(fenceParallel)
+	for _, id := range ids {
+		g.Go(func() error {
+			if err := rs.retireOldVersions(ctx, id); err != nil {
+				return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
+			}
+			return nil
+		})
+	}
+	return g.Wait()
 }

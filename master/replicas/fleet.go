@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,8 +8,10 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/master/cluster"
 	"dfs/master/lease"
+	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -78,6 +79,12 @@ type registration struct {
 	load     atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
 }
 
+// process identifies one incarnation of a chunkserver.
+type process struct {
+	server      dfs.ServerID
+	incarnation uint64
+}
+
 func newFleet(cfg Config, now time.Time) *fleet {
 	return &fleet{
 		// Backdate the start by LeaderOverlap. No previous leader is still active, so everything
@@ -115,6 +122,28 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	f.state.Known(id, s.GetAddr(), s.GetRack())
 	f.state.SetDraining(id, s.GetDraining())
 	f.inherited.unreported[id] = struct{}{}
+}
+
+func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.Configure(cfg)
+	f.minReplicas = minReplicas
+	f.announceLocked() // fences may now end earlier
+}
+
+// clusterConfig derives the configuration of package cluster from the settings.
+func clusterConfig(c cluster.Config, v *settings.Values) cluster.Config {
+	nonZero := func(d time.Duration) time.Duration { return max(1, d) } // cluster.Config treats zero as the default
+	c.DeadAfter, c.SafeModeTimeout = nonZero(v.DeadAfter), nonZero(v.SafeModeTimeout)
+	c.Fence = map[string]cluster.Fence{"process": cluster.FenceProcess, "lease": cluster.FenceLease}[v.Fence] // any other value gives FenceAuto
+	return c
+}
+
+func (f *fleet) setDraining(id dfs.ServerID, draining bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.SetDraining(id, draining)
 }
 
 // announceLocked wakes the goroutines that wait for a change of exclusions or liveness.
@@ -173,6 +202,12 @@ func (f *fleet) serverOn(host string) dfs.ServerID {
 		return ids[0]
 	}
 	return 0
+}
+
+// Rack returns the rack of a chunkserver, or "" if it is unknown.
+func (rs *Replicas) Rack(id dfs.ServerID) string {
+	s, _ := rs.fleet.lookup(id)
+	return s.Rack
 }
 
 // kickAllBelow is the largest cluster in which all servers are notified of a new address at once.
@@ -251,45 +286,6 @@ func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.announceLocked()
 }
 
-// exclusionState is the state of one exclusion.
-type exclusionState struct {
-	since     time.Time
-	committed bool // false while the command is still being committed
-}
-
-// exclusionGrace is how long a server keeps getting serving leases while it has an unconfirmed
-// exclusion.
-const exclusionGrace = 500 * time.Millisecond
-
-// withheldLocked reports whether the server must not get a serving lease.
-func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
-	for _, e := range f.excluded[id] {
-		if now.Sub(e.since) >= exclusionGrace {
-			return true
-		}
-	}
-	return false
-}
-
-// pruneLocked drops the committed exclusions of a server whose serving lease has expired.
-// Uncommitted ones stay, because before the commit the server could get a new lease and look up the
-// old configuration.
-func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
-	if len(f.excluded[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
-		return
-	}
-	for c, e := range f.excluded[id] {
-		if e.committed {
-			delete(f.excluded[id], c)
-			removeSorted(f.excludedFrom, c, id)
-		}
-	}
-	if len(f.excluded[id]) == 0 {
-		delete(f.excluded, id)
-	}
-	f.announceLocked()
-}
-
 // tick returns the servers that have become dead and ends their streams. It also drops expired
 // leases and exclusions.
 func (f *fleet) tick() (dead []dfs.ServerID) {
@@ -319,42 +315,6 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 	return dead
 }
 
-// reported records that a server's full report has been processed.
-func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.state.Reported(id, incarnation)
-}
-
-// invalidateReport undoes reported and endMarking, when a server's defects are being discarded.
-func (f *fleet) invalidateReport(id dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.state.InvalidateReport(id)
-	if _, ok := f.inherited.marks[id]; ok {
-		f.inherited.marks[id] = unmarked
-	}
-}
-
-// wantReport makes another chunk report of the server due.
-func (f *fleet) wantReport(id dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.state.WantReport(id)
-}
-
-// reportBegins returns the heartbeat stream that a chunk report belongs to. It returns
-// ErrUnavailable if the server has no stream or has another incarnation.
-func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.registrations[id]
-	if s == nil || s.incarnation != incarnation {
-		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
-	}
-	return s.stream, nil
-}
-
 // kickLocked makes the server's stream send a reply soon.
 func (f *fleet) kickLocked(id dfs.ServerID) {
 	if s := f.registrations[id]; s != nil {
@@ -376,119 +336,6 @@ func (f *fleet) endAll() {
 	}
 }
 
-// exclude records that servers are leaving a chunk's configuration. Call it before the commit.
-func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for _, id := range servers {
-		m := f.excluded[id]
-		if m == nil {
-			m = map[dfs.ChunkID]exclusionState{}
-			f.excluded[id] = m
-		}
-		e := exclusionState{since: now}
-		if earlier, ok := m[chunk]; ok {
-			e.since = earlier.since
-		}
-		m[chunk] = e
-		addSorted(f.excludedFrom, chunk, id)
-	}
-}
-
-// committed records that exclusions are in the metadata. From now on, a server that has had a gap
-// in its serving lease discovers them by itself.
-func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for _, id := range servers {
-		if e, ok := f.excluded[id][chunk]; ok {
-			e.committed = true
-			f.excluded[id][chunk] = e
-			f.pruneLocked(id, now)
-		}
-	}
-}
-
-// fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
-// configuration after all.
-func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.excluded[id]
-	if _, ok := m[chunk]; !ok {
-		return
-	}
-	delete(m, chunk)
-	removeSorted(f.excludedFrom, chunk, id)
-	if len(m) == 0 {
-		delete(f.excluded, id)
-		f.kickLocked(id)
-	}
-	f.announceLocked()
-}
-
-// exclusion is a replica that may still be served although it has left its chunk's configuration.
-type exclusion struct {
-	chunk  dfs.ChunkID
-	server dfs.ServerID
-	// unsure means that it is unknown whether the exclusion was committed.
-	unsure bool
-}
-
-// exclusions returns at most limit unresolved exclusions.
-func (f *fleet) exclusions(limit int) []exclusion {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var list []exclusion
-	for id, chunks := range f.excluded {
-		for c, e := range chunks {
-			if len(list) == limit {
-				return list
-			}
-			list = append(list, exclusion{c, id, !e.committed})
-		}
-	}
-	return list
-}
-
-// awaitFence waits until no replica outside the chunk's configuration can be served. For every
-// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
-// inherited it also waits out the previous leader's leases, because that leader may have made
-// exclusions that this one does not know.
-func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
-	for {
-		f.mu.Lock()
-		now, until := time.Now(), time.Time{}
-		for _, id := range f.excludedFrom[chunk] {
-			if at := f.state.ReadFenceAt(id, now); at.After(until) {
-				until = at
-			}
-		}
-		if inherited {
-			if at := f.state.FormerFenceAt(); at.After(until) {
-				until = at
-			}
-		}
-		changed := f.changed
-		f.mu.Unlock()
-		wait := until.Sub(now)
-		if wait <= 0 {
-			return nil
-		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-changed:
-			timer.Stop()
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
-		}
-	}
-}
-
 // recentFor is how long after its last heartbeat a connected server counts as alive for new work. A
 // stalled process keeps its stream for longer than that.
 const recentFor = dfs.ServingLease
@@ -501,6 +348,22 @@ func aliveNow(s cluster.Server, now time.Time) bool {
 func (f *fleet) alive(id dfs.ServerID) bool {
 	s, ok := f.lookup(id)
 	return ok && aliveNow(s, time.Now())
+}
+
+func (rs *Replicas) dead(id dfs.ServerID) bool {
+	s, ok := rs.fleet.lookup(id)
+	return !ok || s.State == cluster.Dead
+}
+
+// liveReplicas counts the servers that are alive.
+func (rs *Replicas) liveReplicas(replicas []dfs.ServerID) int {
+	n := 0
+	for _, s := range replicas {
+		if rs.fleet.alive(s) {
+			n++
+		}
+	}
+	return n
 }
 
 // returning reports whether the term is younger than age and one of the servers has not registered
@@ -544,9 +407,88 @@ func (f *fleet) allKeepDeleted() bool {
 	return f.notKeeping == 0
 }
 
+// Fill adds addresses to configurations that have only server ids.
+func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
+	rs.fleet.mu.Lock()
+	defer rs.fleet.mu.Unlock()
+	now := time.Now()
+	for _, c := range configs {
+		for _, r := range c.GetReplicas() {
+			rs.fleet.addressLocked(r, now)
+		}
+	}
+}
+
 // addressLocked fills in a server's address, rack and liveness.
 func (f *fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
 	if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
 		r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, aliveNow(s, now)
 	}
+}
+
+// setLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
+// server's registration.
+func (reg *registration) setLoad(l *dfsv1.Load) {
+	if !meter.Valid(l) {
+		l = nil
+	}
+	reg.load.Store(l)
+}
+
+// Loads returns the last load that each connected chunkserver reported, or nil for one that
+// reported none. The values are shared and must not be modified.
+func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
+	f := rs.fleet
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	loads := make(map[dfs.ServerID]*dfsv1.Load, len(f.registrations))
+	for id, reg := range f.registrations {
+		loads[id] = reg.load.Load()
+	}
+	return loads
+}
+
+// liveness returns a server's state, and whether it is gone or silent with an expired serving
+// lease. changed is closed when either may have changed, except through a heartbeat or the passing
+// of time.
+func (f *fleet) liveness(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	s, _ = f.state.Lookup(id, now)
+	mayBeLate := s.State == cluster.Live && now.Sub(s.HeardAt) < 3*f.gapLocked(id) // it is connected, and often late
+	return s, !aliveNow(s, now) && !mayBeLate && !now.Before(f.state.ReadFenceAt(id, now)), f.changed
+}
+
+// frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
+// Such a gap says nothing about how busy it is.
+const frozenGap = 3 * time.Second
+
+// recordGapLocked records the interval between the last two heartbeats of a current registration.
+func (f *fleet) recordGapLocked(s *registration) {
+	f.gapSum -= s.gap
+	s.gap -= s.gap / 32
+	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
+		s.gap = max(s.gap, gap)
+	}
+	f.gapSum += s.gap
+}
+
+// gapLocked returns how long a server may be silent because its machine or the master is busy. That
+// is its longest recent heartbeat interval, or the mean of these over all servers. The maximum
+// would let one slow server among a thousand delay the detection of every failure.
+func (f *fleet) gapLocked(id dfs.ServerID) time.Duration {
+	gap := f.gapSum / time.Duration(max(1, len(f.registrations)))
+	if s := f.registrations[id]; s != nil {
+		gap = max(gap, s.gap)
+	}
+	return gap
+}
+
+// busy reports whether the heartbeats of either server have been so late that a timeout between
+// them is weak evidence of a failure.
+func (f *fleet) busy(a, b dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return max(f.gapLocked(a), f.gapLocked(b)) >= recentFor/2
 }

@@ -169,6 +169,9 @@ func sameStanding(a, b *cluster.Server) bool {
 		len(a.Disks) == len(b.Disks) && a.FailedDisks == b.FailedDisks && (a.State == cluster.Live || a.HeardAt.Equal(b.HeardAt))
 }
 
+// serverStates is the state of all servers, by id.
+type serverStates map[dfs.ServerID]cluster.Server
+
 // states returns all servers by id, in a map that callers share and must not modify. The space,
 // load and HeardAt of a live server may be one tick old. Everything else is current.
 func (f *fleet) states() map[dfs.ServerID]cluster.Server {

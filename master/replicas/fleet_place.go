@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -221,16 +220,6 @@ func (f *fleet) newChunkNodeLocked(id dfs.ServerID, now time.Time) placement.Nod
 		n.Busy = f.placing.turns.Busy(id, s.WriteRate, now)
 	}
 	return n
-}
-
-// chain orders the servers of a configuration so that those that are alive come first. The sort is
-// stable, so a primary that is alive stays primary.
-func chain(replicas []dfs.ServerID, alive func(dfs.ServerID) bool) []dfs.ServerID {
-	ordered := slices.Clone(replicas)
-	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
-		return cmp.Compare(btoi(alive(b)), btoi(alive(a)))
-	})
-	return ordered
 }
 
 func btoi(b bool) int {

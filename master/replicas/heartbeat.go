@@ -167,16 +167,6 @@ func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) e
 	return err
 }
 
-// index returns the index of the last applied command.
-func (rs *Replicas) index() (dfs.Index, error) {
-	v, err := rs.meta.View()
-	if err != nil {
-		return 0, err
-	}
-	defer v.Close()
-	return v.Index(), nil
-}
-
 // recordServer commits a server's address and rack if they are new or changed, and returns its
 // previous record. It refuses an unknown server that has data of this cluster. Such a server joined
 // after the backup that the master was restored from, and was away during the restore. Its replicas
@@ -216,9 +206,6 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 // cloneTimeout is how long a silent chunkserver's id is protected from clones at other addresses.
 // It is long enough for an upgrade.
 const cloneTimeout = 10 * time.Minute
-
-// reregisterGrace is how long a new leader reserves a chunkserver's id for the recorded machine.
-const reregisterGrace = 5 * time.Second
 
 // checkClone refuses a chunkserver that may be a clone of the one at the recorded address: either
 // its disks are out of date, or the recorded server has had no time to register with this leader.

@@ -42,6 +42,19 @@ func (f *fleet) unsyncedReported(id dfs.ServerID) bool {
 	return unreported
 }
 
+// settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
+func (f *fleet) settling() dfs.ServerID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	for id := range f.inherited.unreported {
+		if s, ok := f.state.Lookup(id, now); ok && s.State == cluster.Live && aliveNow(s, now) {
+			return id
+		}
+	}
+	return 0
+}
+
 // switched records that a server has given up any serving lease from earlier leaders, and has
 // reported the write leases that it holds.
 func (f *fleet) switched(s *registration) {
@@ -87,18 +100,5 @@ func (f *fleet) keepInherited(id dfs.ChunkID, r *chunks.Record) {
 	defer f.mu.Unlock()
 	if _, unreported := f.inherited.unreported[r.Replicas[0]]; unreported || f.inherited.incomplete {
 		f.recordUnsyncedLocked(id, r.Inode, r.Replicas[0])
-	}
-}
-
-// recordUnsynced records that a chunk may have unsynced data.
-func (f *fleet) recordUnsynced(id dfs.ChunkID, inode dfs.InodeID, primary dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.recordUnsyncedLocked(id, inode, primary)
-}
-
-func (f *fleet) recordUnsyncedLocked(id dfs.ChunkID, inode dfs.InodeID, primary dfs.ServerID) {
-	if _, known := f.unsynced.chunks[id]; !known {
-		f.unsynced.add(id, inode, primary)
 	}
 }

@@ -172,3 +172,10 @@ func (rs *Replicas) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.In
 	slices.SortFunc(configs, func(a, b *dfsv1.ChunkConfig) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
 	return configs[:min(count, len(configs))], nil
 }
+
+// Reachable reports whether a chunk has a replica on a server that is alive. It is true for a
+// deleted chunk.
+func (rs *Replicas) Reachable(id dfs.ChunkID) bool {
+	r, err := rs.chunkRecord(id)
+	return err != nil || rs.liveReplicas(r.Replicas) > 0
+}

@@ -3,7 +3,6 @@ package replicas
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"dfs/internal/async"
@@ -113,14 +112,4 @@ func (rs *Replicas) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.R
 	ctx, cancel := context.WithTimeout(ctx, statTimeout+rs.cfg.ServingLease+rs.cfg.ServingLease/4)
 	defer cancel()
 	return call(ctx, c, id, r.Version)
-}
-
-// LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as
-// after a power failure before the first sync. The chunk's length is then unknown, and the recorded
-// file length stands.
-func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
-	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, err := rs.statReplica(ctx, s, id)
-		return !errors.Is(err, dfserr.ErrNotExist)
-	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
-	"dfs/master/cluster"
 )
 
 // This file decides whether a chunkserver that is reported as unreachable has stopped
@@ -118,57 +117,3 @@ func (rs *Replicas) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool
 
 // pingRetryDelay is the delay after a failed ping.
 const pingRetryDelay = 50 * time.Millisecond
-
-// ping pings a server by id. The failure detector uses it too.
-func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
-	conn, err := rs.chunkConn(id)
-	if err != nil {
-		return err
-	}
-	return ping(ctx, conn)
-}
-
-// liveness returns a server's state, and whether it is gone or silent with an expired serving
-// lease. changed is closed when either may have changed, except through a heartbeat or the passing
-// of time.
-func (f *fleet) liveness(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	s, _ = f.state.Lookup(id, now)
-	mayBeLate := s.State == cluster.Live && now.Sub(s.HeardAt) < 3*f.gapLocked(id) // it is connected, and often late
-	return s, !aliveNow(s, now) && !mayBeLate && !now.Before(f.state.ReadFenceAt(id, now)), f.changed
-}
-
-// frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
-// Such a gap says nothing about how busy it is.
-const frozenGap = 3 * time.Second
-
-// recordGapLocked records the interval between the last two heartbeats of a current registration.
-func (f *fleet) recordGapLocked(s *registration) {
-	f.gapSum -= s.gap
-	s.gap -= s.gap / 32
-	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
-		s.gap = max(s.gap, gap)
-	}
-	f.gapSum += s.gap
-}
-
-// gapLocked returns how long a server may be silent because its machine or the master is busy. That
-// is its longest recent heartbeat interval, or the mean of these over all servers. The maximum
-// would let one slow server among a thousand delay the detection of every failure.
-func (f *fleet) gapLocked(id dfs.ServerID) time.Duration {
-	gap := f.gapSum / time.Duration(max(1, len(f.registrations)))
-	if s := f.registrations[id]; s != nil {
-		gap = max(gap, s.gap)
-	}
-	return gap
-}
-
-// busy reports whether the heartbeats of either server have been so late that a timeout between
-// them is weak evidence of a failure.
-func (f *fleet) busy(a, b dfs.ServerID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return max(f.gapLocked(a), f.gapLocked(b)) >= recentFor/2
-}

@@ -2,60 +2,22 @@ package replicas
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"dfs/internal/async"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/fsm"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // The jobs that a scan starts walk the chunks with problems themselves, and handle every chunk that
 // needs them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does
 // not block the others.
-
-// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
-// returns the number of successes and failures. An error of the walk itself is only logged, because
-// another walk will follow.
-func (rs *Replicas) maintain(
-	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
-	do func(ctx context.Context, id dfs.ChunkID) error,
-) (done, failed int64) {
-	var page []dfs.ChunkID
-	var successes, failures atomic.Int64
-	err := rs.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
-		if wants(id, r, states) {
-			page = append(page, id)
-		}
-	}, func() {
-		var g errgroup.Group
-		g.SetLimit(parallelism)
-		for _, id := range page {
-			g.Go(func() error {
-				if err := do(ctx, id); err == nil || isGone(err) {
-					successes.Add(1)
-				} else {
-					failures.Add(1)
-					rs.cfg.Log.Debug("chunk maintenance is incomplete", "chunk", id.String(), "error", err)
-				}
-				return ctx.Err()
-			})
-		}
-		_ = g.Wait() // the only possible error is the context's
-		page = page[:0]
-	})
-	if err != nil && ctx.Err() == nil {
-		rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
-	}
-	return successes.Load(), failures.Load()
-}
 
 // The parallelism of maintain. Concurrent reconfigurations share the Raft log's fsyncs.
 const (
@@ -189,11 +151,48 @@ func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
-func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	if r.Born {
-		return nil
+// release removes a dead server from the configurations of its chunks, or with Plan only checks
+// whether it could. It returns the number of chunks that must keep the server because no live
+// replica is as good.
+func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
+	var kept atomic.Int64
+	_, failed := rs.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
+		return slices.Contains(r.Replicas, server)
+	}, func(ctx context.Context, id dfs.ChunkID) error {
+		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
+		if err == nil && !gone {
+			kept.Add(1)
+		}
+		return err
+	})
+	if failed > 0 {
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "%d chunks of chunkserver %s could not be reconfigured", failed, server)
 	}
-	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
-	return err
+	return kept.Load(), errors.Join(err, ctx.Err())
+}
+
+// releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
+// replica has. It reports whether the server is out or, with Plan, could be removed.
+func (rs *Replicas) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
+	unlock, err := rs.locks.Lock(ctx, id)
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+	r, err := rs.chunkRecord(id)
+	if isGone(err) {
+		return true, nil
+	}
+	if err != nil || !slices.Contains(r.Replicas, server) {
+		return err == nil, err
+	}
+	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == server })
+	if !rs.mayReduceTo(id, &r, left) {
+		return false, nil
+	}
+	if change == Plan {
+		return true, nil
+	}
+	_, err = rs.reconfigure(ctx, id, r, left, why)
+	return err == nil, err
 }

@@ -7,35 +7,11 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/meter"
 	"dfs/master/repair"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // This file has metrics on chunkserver load and pending copies. They are for display only, and no
 // decision depends on them.
-
-// setLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
-// server's registration.
-func (reg *registration) setLoad(l *dfsv1.Load) {
-	if !meter.Valid(l) {
-		l = nil
-	}
-	reg.load.Store(l)
-}
-
-// Loads returns the last load that each connected chunkserver reported, or nil for one that
-// reported none. The values are shared and must not be modified.
-func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
-	f := rs.fleet
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	loads := make(map[dfs.ServerID]*dfsv1.Load, len(f.registrations))
-	for id, reg := range f.registrations {
-		loads[id] = reg.load.Load()
-	}
-	return loads
-}
 
 // toCopy holds the bytes that a scan found to need copying.
 type toCopy struct {

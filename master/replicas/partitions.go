@@ -1,15 +1,12 @@
 package replicas
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/cluster"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Two working chunkservers can be partitioned from each other by a cable, a switch or a firewall
@@ -87,36 +84,6 @@ func (a *partitions) remove(x, y dfs.ServerID) {
 	}
 }
 
-// watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
-// as partitioned until both can reach each other or one of them is dead.
-func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
-	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
-		return
-	}
-	rs.fleet.partitionChanged(pair)
-	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
-		"server", pair.accuser.String(), "peer", pair.accused.String())
-	rs.background(func(ctx context.Context) {
-		tick := time.NewTicker(partitionProbeInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return
-			}
-			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
-			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
-			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
-				rs.fleet.partitions.remove(pair.accuser, pair.accused)
-				rs.fleet.partitionChanged(pair)
-				rs.repairs.wake()
-				return
-			}
-		}
-	})
-}
-
 // partitionChanged tells the placers that a pair was added or removed.
 func (f *fleet) partitionChanged(pair serverPair) {
 	f.mu.Lock()
@@ -124,21 +91,4 @@ func (f *fleet) partitionChanged(pair serverPair) {
 	now := time.Now()
 	f.syncServerLocked(pair.accuser, now)
 	f.syncServerLocked(pair.accused, now)
-}
-
-func (rs *Replicas) dead(id dfs.ServerID) bool {
-	s, ok := rs.fleet.lookup(id)
-	return !ok || s.State == cluster.Dead
-}
-
-// reaches asks one chunkserver whether it can reach another.
-func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
-	defer cancel()
-	c, err := rs.chunkClient(from)
-	if err != nil {
-		return false, err
-	}
-	reply, err := c.Probe(ctx, &dfsv1.ProbeRequest{Server: uint64(to)})
-	return reply.GetReached(), err
 }

@@ -16,7 +16,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
-	"dfs/master/cluster"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -99,19 +98,6 @@ func (rs *Replicas) awaitUnsyncedKnown(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-// settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
-func (f *fleet) settling() dfs.ServerID {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for id := range f.inherited.unreported {
-		if s, ok := f.state.Lookup(id, now); ok && s.State == cluster.Live && aliveNow(s, now) {
-			return id
-		}
-	}
-	return 0
 }
 
 // chunksBelow returns those of the chunks whose files are below a directory, with their files.

@@ -1,13 +1,11 @@
 package replicas
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/fsm"
 )
 
 // A machine may have lost power before this term. Only chunkservers that have been running since
@@ -48,6 +46,19 @@ func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
 	}
 }
 
+// rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
+// none for a chunk with a single replica.
+func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range servers {
+		if s := f.registrations[id]; s != nil && s.rebooted && len(servers) > 1 {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
 // mayLackUnsynced reports whether a server's replica may lack unsynced writes although
 // defectUnsynced is not recorded yet. That is so if the server lost power before this term, and no
 // witness with an up-to-date replica has reported. It is false if the chunk has no other replica,
@@ -63,26 +74,6 @@ func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 		arrived := f.inherited.arrivals[s]
 		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && upToDate(s, r))
 	})
-}
-
-// markPowerLoss records defectUnsynced for every replica for which mayLackUnsynced holds, once no
-// more witnesses are expected.
-func (rs *Replicas) markPowerLoss(ctx context.Context) error {
-	servers := rs.fleet.beginMarking()
-	if len(servers) == 0 {
-		return nil
-	}
-	err := rs.walk(ctx, onServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
-		for _, s := range r.Replicas {
-			if slices.Contains(servers, s) && rs.fleet.mayLackUnsynced(s, r) {
-				rs.repairs.updateDefects(id, s, defectUnsynced, 0)
-			}
-		}
-	}, func() {})
-	if err == nil {
-		rs.fleet.endMarking(servers)
-	}
-	return err
 }
 
 // beginMarking returns the servers that markPowerLoss should handle now.

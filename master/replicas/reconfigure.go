@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -27,26 +26,6 @@ func (rs *Replicas) config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig 
 	c := fsm.ConfigOf(id, r)
 	rs.Fill(c)
 	return c
-}
-
-// sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
-func (rs *Replicas) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
-	if rs.cfg.Permits != nil {
-		rs.cfg.Permits.Seal(c)
-	}
-	return c
-}
-
-// Fill adds addresses to configurations that have only server ids.
-func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
-	rs.fleet.mu.Lock()
-	defer rs.fleet.mu.Unlock()
-	now := time.Now()
-	for _, c := range configs {
-		for _, r := range c.GetReplicas() {
-			rs.fleet.addressLocked(r, now)
-		}
-	}
 }
 
 // reasonRepair begins the reason for a configuration that the repair planner has asked for.
@@ -109,24 +88,15 @@ func (rs *Replicas) reconfigureLosing(
 	return now, nil
 }
 
-// upToDate reports whether a server's replica is a member that is not joining, and so by the record
-// has all acknowledged writes.
-func upToDate(s dfs.ServerID, r *chunks.Record) bool {
-	return slices.Contains(r.Replicas, s) && !slices.Contains(r.Joining, s)
-}
-
-// upToDateFirst orders the servers of the configuration that follows r so that the primary is up to
-// date.
-func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
+// chain orders the servers of a configuration so that those that are alive come first. The sort is
+// stable, so a primary that is alive stays primary.
+func chain(replicas []dfs.ServerID, alive func(dfs.ServerID) bool) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
-		return cmp.Compare(btoi(upToDate(b, r)), btoi(upToDate(a, r)))
+		return cmp.Compare(btoi(alive(b)), btoi(alive(a)))
 	})
 	return ordered
 }
-
-// reconfigureTimeout bounds the wait for a configuration to be committed.
-const reconfigureTimeout = 30 * time.Second
 
 // resolveSoon resolves the exclusions of the dropped servers in the background.
 func (rs *Replicas) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
@@ -174,136 +144,6 @@ func (rs *Replicas) resolveExclusion(ctx context.Context, e exclusion) {
 		rs.fleet.fenced(e.chunk, e.server)
 		rs.repairs.recordStray(e.chunk, repair.Stray{Server: e.server, Version: item.version})
 	}
-}
-
-// liveReplicas counts the servers that are alive.
-func (rs *Replicas) liveReplicas(replicas []dfs.ServerID) int {
-	n := 0
-	for _, s := range replicas {
-		if rs.fleet.alive(s) {
-			n++
-		}
-	}
-	return n
-}
-
-// complaint is a report that a replica could not be used.
-type complaint struct {
-	chunk    dfs.ChunkID
-	version  dfs.Version
-	server   dfs.ServerID
-	reporter dfs.ServerID // 0 for a client
-	reader   bool         // the client may only read the chunk
-	full     bool         // the replica is healthy, but has no space to grow
-	reason   string
-}
-
-// about reports whether the complaint concerns a member of the chunk's current configuration.
-func (c *complaint) about(r *chunks.Record) bool {
-	return r.Version == c.version && slices.Contains(r.Replicas, c.server)
-}
-
-// How long a complaint about a primary that the leader can reach must recur before it is accepted,
-// from a chunkserver and from a client. The path between the two may really be broken, but a client
-// may also be one of many on a busy machine.
-const (
-	repeatFor       = 3 * time.Second
-	clientRepeatFor = 10 * time.Second
-)
-
-// handleComplaint acts on a complaint and returns the chunk's resulting record, which may be
-// unchanged.
-func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
-	r, err := rs.chunkRecord(c.chunk)
-	if err != nil || !c.about(&r) {
-		return r, err
-	}
-	// Check before taking the lock, because this may last until the server's serving lease expires.
-	outcome := responsive
-	if c.reporter != c.server {
-		outcome = rs.checkLiveness(ctx, c.server)
-	}
-	if outcome == resumed { // the reporter can retry
-		return rs.chunkRecord(c.chunk)
-	}
-	unlock, err := rs.locks.Lock(ctx, c.chunk)
-	if err != nil {
-		return chunks.Record{}, err
-	}
-	defer unlock()
-	if r, err = rs.chunkRecord(c.chunk); err != nil || !c.about(&r) {
-		return r, err
-	}
-	if outcome != stopped && !rs.acceptComplaint(c, &r) {
-		rs.repairs.observe(c.chunk)
-		return r, nil
-	}
-	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy(c.reporter, c.server) &&
-		!rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
-		return r, nil // the reporter may have timed out only because machines are busy
-	}
-	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
-		other := c
-		other.server, other.reason = c.reporter, "partitioned: other servers can reach "+c.server.String()+", which it reported as: "+c.reason
-		now, err := rs.excludeReplica(ctx, other, r)
-		if err != nil || now.Version != r.Version {
-			return now, err
-		}
-	}
-	return rs.excludeReplica(ctx, c, r)
-}
-
-// acceptComplaint decides whether a complaint about a server that has not stopped should drop its
-// replica from the configuration.
-//
-// It accepts a member's complaint about itself, and the primary's complaint about a secondary,
-// because the chain must work together. (handleComplaint asks witnesses which of the two to drop.)
-// Only a replica's own server can establish that it is corrupt (verifyReplica). A client needs only
-// the primary: if a secondary does not answer, the client reads elsewhere and the replica stays. A
-// complaint about the primary counts only if the reporter may write and has repeated it for a
-// while, because both sides may just be very busy.
-func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
-	switch {
-	case c.full:
-		return c.reporter == c.server && rs.repairs.growsWithout(r, c.server)
-	case c.reporter == c.server:
-		return true
-	case c.reporter == r.Replicas[0]:
-		return true
-	case c.server != r.Replicas[0], c.reader:
-		return false
-	}
-	timeout := repeatFor
-	if c.reporter == 0 {
-		timeout = clientRepeatFor
-	}
-	return rs.complaints.repeated(c.chunk, c.server, c.version, timeout)
-}
-
-// excludeReplica commits a configuration without the reported replica and without those on servers
-// that are not alive, if mayReduceTo allows it. The caller holds the chunk's lock.
-func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
-	// Early in a term, do not drop servers that have not registered yet along with the reported
-	// one. The reported server is awaited only until its serving lease expires.
-	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.servingLeaseExpired(s) })
-	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
-		return r, nil
-	}
-	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
-	if !rs.mayReduceTo(c.chunk, &r, left) && !rs.mayReduceGiven(c.chunk, &r, left, rs.askUnreported(ctx, c.chunk, &r, left)) {
-		if rs.keptLogThrottle.allow(c.chunk, c.server) {
-			rs.cfg.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
-				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
-		}
-		rs.repairs.observe(c.chunk)
-		return r, nil
-	}
-	now, err := rs.reconfigure(ctx, c.chunk, r, left, c.reason)
-	if err != nil {
-		return r, err
-	}
-	rs.complaints.forget(c.chunk)
-	return now, nil
 }
 
 // activateChunk makes the primary activate the chunk's configuration, and commits the result: the

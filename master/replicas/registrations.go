@@ -3,7 +3,14 @@ package replicas
 import (
 	"context"
 	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/cluster"
 )
+
+// reregisterGrace is how long a new leader reserves a chunkserver's id for the recorded machine.
+const reregisterGrace = 5 * time.Second
 
 // AwaitRegistrations waits until Totals is complete: every chunkserver in the metadata has
 // registered with this leader, or has had reregisterGrace to do so.
@@ -28,4 +35,99 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// MayJoin returns ErrServerConflict if a machine wants to join under the id of a chunkserver that
+// runs on another machine. The running server would be locked out, along with any data that only it
+// has. This happens when a replaced machine returns, or a data directory was copied. host is the
+// newcomer's host, or "" for this machine.
+func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
+	f := rs.fleet
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	if reg == nil || reg.host == host || reg.host == "" || host == "" {
+		return nil
+	}
+	s, _ := f.state.Lookup(id, time.Now())
+	return dfserr.Errorf(dfserr.ErrServerConflict,
+		"chunkserver %s is running at %s. If that machine has replaced this one, "+
+			"or this one's data was copied from it, empty the data directory here and join as a new chunkserver. "+
+			"If it is the same machine, stop the chunkserver first",
+		id, s.Addr)
+}
+
+// beginForget blocks a dead server from registering until endForget. It returns false if the server
+// is no longer dead, or another call is already forgetting it.
+func (f *fleet) beginForget(id dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.leaving[id] || f.state.Liveness(id, time.Now()) != cluster.Dead {
+		return false
+	}
+	f.leaving[id] = true
+	return true
+}
+
+// endForget ends beginForget, and drops the server's state if it was forgotten.
+func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.endLeavingLocked(id, forgotten)
+	if !forgotten {
+		return
+	}
+	f.state.Forget(id)
+	delete(f.inherited.unreported, id)
+	delete(f.inherited.arrivals, id)
+	delete(f.inherited.marks, id)
+	f.announceLocked()
+}
+
+// endLeavingLocked ends beginForget. With gone, forgottenLocked refuses one more registration,
+// which may already have been in progress.
+func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
+	if gone {
+		f.leaving[id] = false
+	} else {
+		delete(f.leaving, id)
+	}
+}
+
+// forgottenLocked refuses a server that is being forgotten. It also refuses the first registration
+// afterwards, which may have read the server's record before it was removed.
+func (f *fleet) forgottenLocked(id dfs.ServerID) error {
+	going, ok := f.leaving[id]
+	if !ok {
+		return nil
+	}
+	if !going {
+		delete(f.leaving, id)
+	}
+	return dfserr.Errorf(dfserr.ErrUnavailable, "register chunkserver %s: it was being forgotten", id)
+}
+
+func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if supports {
+		delete(f.noSnapshots, id)
+	} else {
+		f.noSnapshots[id] = struct{}{}
+	}
+}
+
+// CheckSnapshotSupport returns ErrUnsupported if a chunkserver that is not dead runs a release
+// without snapshots.
+func (rs *Replicas) CheckSnapshotSupport() error {
+	f := rs.fleet
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	for id := range f.noSnapshots {
+		if s, ok := f.state.Lookup(id, now); ok && s.State != cluster.Dead {
+			return dfserr.Errorf(dfserr.ErrUnsupported, "chunkserver %s at %s runs a release without snapshots: upgrade it", id, s.Addr)
+		}
+	}
+	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/repair"
 )
 
 // This file describes what remains of a chunk, so that an administrator can decide whether to
@@ -103,16 +102,4 @@ func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, re
 		return cmp.Or(cmp.Compare(btoi(b.available()), btoi(a.available())), cmp.Compare(a.defect, b.defect))
 	})
 	return all, rs.needsRevert(id, r, all)
-}
-
-// Count returns the number of good and of corrupt members of a chunk's configuration, by the same
-// rule as Standing.
-func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
-	for _, m := range rs.repairs.membersLocked(id, r, states) {
-		good += btoi(m.Health == repair.Good || m.Health == repair.Draining)
-		corrupt += btoi(m.Health == repair.Corrupt)
-	}
-	return good, corrupt
 }

@@ -8,7 +8,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/chunks"
 	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -303,15 +302,6 @@ func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.Serve
 		rs.repairs.changed(id)
 	})
 	return nil
-}
-
-// commitActivated commits that all replicas of the chunk's configuration are up to date.
-func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
-		Chunk:         uint64(id),
-		InStepVersion: uint64(r.Version),
-	}}})
-	return err
 }
 
 func (r *repairs) endCopy(id dfs.ChunkID, target dfs.ServerID, failed bool) {

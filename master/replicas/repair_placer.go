@@ -3,29 +3,12 @@ package replicas
 import (
 	"time"
 
-	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/master/cluster"
 	"dfs/master/placement"
 )
 
 // This file gives repair its view of the servers. The planner has a placer of its own, because it
 // must not hold fleet.mu while it plans. That placer shares the fleet's ring.
-
-// servers returns the state of all servers, by id (see fleet.states). The caller must not modify
-// the map.
-func (rs *Replicas) servers() map[dfs.ServerID]cluster.Server { return rs.fleet.states() }
-
-// updatePlacerLocked updates the placer with the servers that have changed. If the eligible servers
-// have changed it triggers a scan, because the planner does not keep tasks that had no target.
-func (r *repairs) updatePlacerLocked() {
-	before := r.placer.Changes()
-	r.rs.fleet.updateRepairPlacer(r.placer, r.freed)
-	if r.placer.Changes() != before {
-		r.changes++
-		async.Wake(r.trigger)
-	}
-}
 
 // updateRepairPlacer brings the planner's placer up to date. It shows the servers as they will be
 // once the strays recently chosen for deletion, which freed counts, are gone.
@@ -70,4 +53,9 @@ func (f *fleet) noteForRepairLocked(e *censusEntry) {
 		e.forRepair = true
 		f.placing.forRepair = append(f.placing.forRepair, e.ID)
 	}
+}
+
+// shareOf returns bytes as a fraction of a server's capacity.
+func shareOf(bytes int64, n *placement.Node) float64 {
+	return float64(bytes) / float64(max(1, n.Weight))
 }

@@ -2,17 +2,14 @@ package replicas
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/chunks"
 	"dfs/master/cluster"
 )
 
@@ -87,26 +84,6 @@ func (s *Replacement) End(taken bool) {
 	f.endLeavingLocked(s.ID, taken)
 }
 
-// MayJoin returns ErrServerConflict if a machine wants to join under the id of a chunkserver that
-// runs on another machine. The running server would be locked out, along with any data that only it
-// has. This happens when a replaced machine returns, or a data directory was copied. host is the
-// newcomer's host, or "" for this machine.
-func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
-	f := rs.fleet
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	reg := f.registrations[id]
-	if reg == nil || reg.host == host || reg.host == "" || host == "" {
-		return nil
-	}
-	s, _ := f.state.Lookup(id, time.Now())
-	return dfserr.Errorf(dfserr.ErrServerConflict,
-		"chunkserver %s is running at %s. If that machine has replaced this one, "+
-			"or this one's data was copied from it, empty the data directory here and join as a new chunkserver. "+
-			"If it is the same machine, stop the chunkserver first",
-		id, s.Addr)
-}
-
 // find returns the chunkserver named by an id, with or without leading zeros, or by an address,
 // with or without its port. Among servers with the same address it prefers the dead one.
 func find(all []cluster.Server, node string) (found cluster.Server, refusal string) {
@@ -137,50 +114,4 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 	}
 	return found, fmt.Sprintf("%d chunkservers have had the address %s: specify one by its id (%s)",
 		len(some), node, strings.Join(ids, ", "))
-}
-
-// release removes a dead server from the configurations of its chunks, or with Plan only checks
-// whether it could. It returns the number of chunks that must keep the server because no live
-// replica is as good.
-func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
-	var kept atomic.Int64
-	_, failed := rs.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
-		return slices.Contains(r.Replicas, server)
-	}, func(ctx context.Context, id dfs.ChunkID) error {
-		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
-		if err == nil && !gone {
-			kept.Add(1)
-		}
-		return err
-	})
-	if failed > 0 {
-		err = dfserr.Errorf(dfserr.ErrUnavailable, "%d chunks of chunkserver %s could not be reconfigured", failed, server)
-	}
-	return kept.Load(), errors.Join(err, ctx.Err())
-}
-
-// releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
-// replica has. It reports whether the server is out or, with Plan, could be removed.
-func (rs *Replicas) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
-	unlock, err := rs.locks.Lock(ctx, id)
-	if err != nil {
-		return false, err
-	}
-	defer unlock()
-	r, err := rs.chunkRecord(id)
-	if isGone(err) {
-		return true, nil
-	}
-	if err != nil || !slices.Contains(r.Replicas, server) {
-		return err == nil, err
-	}
-	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == server })
-	if !rs.mayReduceTo(id, &r, left) {
-		return false, nil
-	}
-	if change == Plan {
-		return true, nil
-	}
-	_, err = rs.reconfigure(ctx, id, r, left, why)
-	return err == nil, err
 }

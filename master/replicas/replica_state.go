@@ -9,6 +9,7 @@ import (
 	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/repair"
 )
 
 // defect is the set of known defects of a replica that its chunk's record lists. A replica without
@@ -64,6 +65,12 @@ func (r *repairs) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.defectsOfLocked(id, server)
+}
+
+// isCorrupt reports whether some of a replica's bytes may be permanently lost: it is corrupt,
+// read-only or missing.
+func (r *repairs) isCorrupt(id dfs.ChunkID, server dfs.ServerID) bool {
+	return r.defectsOf(id, server)&(defectCorrupt|defectReadOnly|defectMissing) != 0
 }
 
 // updateDefects adds and removes defects of a replica, and reports whether anything changed.
@@ -145,6 +152,86 @@ func (rs *Replicas) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
 	return n
 }
 
+// healthLocked maps a replica's defects and its server's state to the planner's Health.
+func (r *repairs) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[dfs.ServerID]cluster.Server) repair.Health {
+	s, ok := states[server]
+	switch {
+	case !ok || s.State == cluster.Dead:
+		return repair.Dead
+	case s.State != cluster.Live || !s.Reported:
+		return repair.Away
+	}
+	switch d := r.defectsOfLocked(id, server); d.worst() {
+	case defectMissing:
+		return repair.Dead
+	case defectStale, defectUnsynced: // until an activation has compared it
+		return repair.Away
+	case defectReadOnly, defectCorrupt:
+		if d&defectCorrupt != 0 {
+			return repair.Corrupt
+		}
+		return repair.Failed
+	}
+	if s.Draining {
+		return repair.Draining
+	}
+	return repair.Good
+}
+
+// membersLocked returns the health of each member of a configuration.
+func (r *repairs) membersLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) []repair.Replica {
+	members := make([]repair.Replica, len(rec.Replicas))
+	for i, s := range rec.Replicas {
+		members[i] = repair.Replica{Server: s, Health: r.healthLocked(id, s, states)}
+		if members[i].Health == repair.Failed && !upToDate(s, rec) {
+			members[i].Health = repair.Away // it may lack the last writes, so it cannot be a source
+		}
+	}
+	usable := func(m repair.Replica) bool { return m.Health == repair.Good || m.Health == repair.Draining }
+	if !slices.ContainsFunc(members, func(m repair.Replica) bool { return usable(m) && upToDate(m.Server, rec) }) {
+		for i, m := range members { // joining replicas must first be compared with an up-to-date one
+			if usable(m) {
+				members[i].Health = repair.Away
+			}
+		}
+	}
+	return members
+}
+
+// Count returns the number of good and of corrupt members of a chunk's configuration, by the same
+// rule as Standing.
+func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	for _, m := range rs.repairs.membersLocked(id, r, states) {
+		good += btoi(m.Health == repair.Good || m.Health == repair.Draining)
+		corrupt += btoi(m.Health == repair.Corrupt)
+	}
+	return good, corrupt
+}
+
+func (rs *Replicas) hasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
+	return slices.ContainsFunc(r.Replicas[1:], func(s dfs.ServerID) bool {
+		return rs.fleet.alive(s) && upToDate(s, r) && rs.repairs.defectsOf(id, s)&^defectUnsynced == 0
+	})
+}
+
+// onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
+// apart from those on dead servers. There must be at least one.
+func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
+	some := false
+	for _, s := range r.Replicas {
+		switch {
+		case !upToDate(s, r) || rs.dead(s):
+		case rs.stateOf(id, s, r) == defectReadOnly:
+			some = true
+		default:
+			return false
+		}
+	}
+	return some
+}
+
 // unsyncedTimeout is how long a chunk waits for servers that may have acknowledged but unsynced
 // writes, when all its available replicas have lost power.
 const unsyncedTimeout = 15 * time.Minute
@@ -198,12 +285,6 @@ func (rs *Replicas) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.
 		}
 	}
 	return true
-}
-
-// process identifies one incarnation of a chunkserver.
-type process struct {
-	server      dfs.ServerID
-	incarnation uint64
 }
 
 // suspects returns the processes whose replica of a chunk must be compared with the others.

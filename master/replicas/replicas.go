@@ -52,79 +52,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/fsm"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-// Metadata gives access to the replicated state.
-type Metadata interface {
-	// View returns the applied state. On a leader it includes everything that the leader has
-	// acknowledged.
-	View() (*fsm.View, error)
-	// Propose commits a command and returns its result. A refused command returns its own error.
-	// After any other error the command may or may not be applied.
-	Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error)
-	// ReadBarrier waits until a View reflects everything that any master acknowledged before the
-	// call.
-	ReadBarrier(ctx context.Context) (dfs.Index, error)
-	// AwaitCheck returns nil once a check of the state's hash that began after the call has passed.
-	AwaitCheck(ctx context.Context) error
-}
-
-// Permits issues signed proofs for chunkservers, and the keys that verify them.
-type Permits interface {
-	// Keys adds a chunkserver's verification keys to its heartbeat reply.
-	Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply)
-	// Seal signs a configuration, so that chunkservers trust it whichever member forwards it.
-	Seal(config *dfsv1.ChunkConfig)
-	// Copy returns a permit for target to read a chunk from source, which does not know of the
-	// copy.
-	Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte
-}
-
-// Config configures a Replicas. Every field must be set; package master has the defaults.
-type Config struct {
-	cluster.Config // liveness and serving leases
-
-	ClusterID         dfs.ClusterID
-	Addr              string // this master's address, for messages
-	Pool              *rpc.Pool
-	Log               hclog.Logger
-	WriteLease        time.Duration // how long a chunk's primary may order writes without renewal
-	HeartbeatInterval time.Duration
-	Device            string          // the file system of this master's directory, as vfs.Device names it
-	MinFreeBytes      int64           // free bytes that this master needs on Device
-	Settings          settings.Values // initial values; Adopt changes them
-	PartialScans      bool            // treat the cluster as large, and never prefer a full scan for its cost
-	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
-	// another pointer whenever the list has changed.
-	Admissions func() *[]*dfsv1.Admission
-	// Permits signs this master's statements for chunkservers. It is nil in a cluster without
-	// certificates.
-	Permits Permits
-	// Masters returns the addresses of all masters, or nil if there is only one.
-	Masters func() []string
-	// CheckCaller returns an error if the caller has authenticated as anything but chunkserver id.
-	CheckCaller func(ctx context.Context, id dfs.ServerID) error
-	// Superseded, if not nil, stops this master because another has replaced it. It may be called
-	// from any goroutine.
-	Superseded func(error)
-	// WrongCluster, if not nil, is called likewise when a chunkserver has data of another cluster
-	// while this one is still empty. The master has then lost its data, and must not start a new
-	// cluster.
-	WrongCluster func(error)
-	// Repaired counts the bytes of completed copies. It outlives the term.
-	Repaired *atomic.Int64
-}
 
 // Replicas manages the chunkservers and their replicas for one term. Its methods are safe for
 // concurrent use.
@@ -213,15 +147,12 @@ func (rs *Replicas) Close() {
 	rs.detector.Close()
 }
 
-// background runs f in a goroutine that Close waits for. It does nothing once Close has been
-// called.
-func (rs *Replicas) background(f func(ctx context.Context)) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	if rs.end {
-		return
-	}
-	rs.wg.Go(func() { f(rs.ctx) })
+// Adopt applies new settings.
+func (rs *Replicas) Adopt(v settings.Values) {
+	rs.settings.Store(&v)
+	rs.fleet.adopt(clusterConfig(rs.cfg.Config, &v), v.MinReplicas)
+	rs.repairs.updateLimits()
+	async.Wake(rs.repairs.act)
 }
 
 // tickLoop detects dead servers and the end of safe mode, expires leases, updates the ring and
@@ -262,10 +193,6 @@ const maxResolve = 64
 // briefly.
 func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.fleet.chunksMade(made) }
 
-// Check requests a scan of all chunks, because the actual or wanted replication of some has
-// changed.
-func (rs *Replicas) Check() { rs.repairs.wakeFull() }
-
 // SafeMode returns whether chunks must not be changed yet because too few servers have registered
 // in this term.
 func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.fleet.safeMode() }
@@ -279,53 +206,8 @@ func (rs *Replicas) Totals() cluster.Totals { return rs.fleet.totals() }
 // On returns the chunkserver that runs on the given host, or 0.
 func (rs *Replicas) On(host string) dfs.ServerID { return rs.fleet.serverOn(host) }
 
-// Rack returns the rack of a chunkserver, or "" if it is unknown.
-func (rs *Replicas) Rack(id dfs.ServerID) string {
-	s, _ := rs.fleet.lookup(id)
-	return s.Rack
-}
-
 // InRack returns the chunkservers in a rack, including those that are away.
 func (rs *Replicas) InRack(rack string) []uint64 { return rs.fleet.inRack(rack) }
 
 // RepairStatus returns the repair status.
 func (rs *Replicas) RepairStatus() RepairStatus { return rs.repairs.status() }
-
-// Reachable reports whether a chunk has a replica on a server that is alive. It is true for a
-// deleted chunk.
-func (rs *Replicas) Reachable(id dfs.ChunkID) bool {
-	r, err := rs.chunkRecord(id)
-	return err != nil || rs.liveReplicas(r.Replicas) > 0
-}
-
-// read returns the state after a read barrier. The view must be closed.
-func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
-	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
-		return nil, err
-	}
-	return rs.meta.View()
-}
-
-// ownedRecord is chunkRecord for a caller that works on a live file. For it, a chunk that only
-// snapshots need does not exist.
-func (rs *Replicas) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
-	r, err := rs.chunkRecord(id)
-	if err == nil && r.Inode == 0 {
-		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
-	}
-	return r, err
-}
-
-// chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
-func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
-	v, err := rs.meta.View()
-	if err != nil {
-		return chunks.Record{}, err
-	}
-	defer v.Close()
-	r, ok, err := v.Chunk(id)
-	if err == nil && !ok {
-		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
-	}
-	return r, err
-}

@@ -12,9 +12,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
-	"dfs/master/chunks"
-	"dfs/master/cluster"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -72,13 +69,6 @@ func (rs *Replicas) ReportChunks(stream reportStream) error {
 		"server", id.String(), "chunks", j.seen, "strays", j.strays, "suspect", len(j.found), "newer", j.pass.newer)
 	rs.repairs.wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
-}
-
-// reporter is a chunkserver that says which replicas it has.
-type reporter struct {
-	server   dfs.ServerID
-	complete bool      // the server's disks have everything ever written to them
-	since    dfs.Index // the first index that the process got from a master; 0 if unknown
 }
 
 // reportJoin is the merge join of one report with the chunks that list its server.
@@ -260,42 +250,6 @@ func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts replicaFacts) er
 	return nil
 }
 
-// replicaFacts is what a chunkserver says about one replica.
-type replicaFacts struct {
-	held     bool // it has the replica
-	stale    bool // the replica's disk has missed writes
-	readOnly bool // the replica's disk has failed
-}
-
-// judge returns the defects of a replica that a record lists. A chunk's only replica is never
-// stale, because no other can be newer.
-func (rs *Replicas) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
-	onlyReplica := len(r.Replicas) == 1
-	if facts.held {
-		var d defect
-		if facts.readOnly && !planted.Bug("a condemned disk counts") {
-			d |= defectReadOnly
-		}
-		if facts.stale && !onlyReplica {
-			d |= defectStale
-		}
-		return d
-	}
-	switch fresh, unsynced := rs.fleet.used(id); {
-	case fresh:
-		return 0
-	case r.Born || unsynced && !from.complete:
-		return defectMissing
-	case onlyReplica:
-		return 0
-	case from.complete && from.since != 0 && r.Birth > from.since:
-		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
-		// acknowledged write.
-		return 0
-	}
-	return defectStale // the replica may never have existed; comparing the others will show
-}
-
 // flush makes the server delete or fence the pending strays.
 func (j *reportJoin) flush(ctx context.Context) error {
 	for _, list := range []struct {
@@ -310,30 +264,4 @@ func (j *reportJoin) flush(ctx context.Context) error {
 	}
 	j.pending, j.garbage = nil, nil
 	return nil
-}
-
-// complete reports whether a server's disks have everything ever written to them: no disk has
-// missed writes or is new, and the machine has not lost power.
-func (f *fleet) complete(id dfs.ServerID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.registrations[id]
-	return s != nil && !s.mayLackWrites
-}
-
-// reportProgressed keeps a report from being requested again while it makes progress.
-func (f *fleet) reportProgressed(id dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.state.ReportProgressed(id, time.Now())
-}
-
-// reportFailed makes the server's report due again after reportRetry.
-func (f *fleet) reportFailed(id dfs.ServerID, stream cluster.StreamID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if s := f.registrations[id]; s != nil && s.stream == stream {
-		s.reportAfter = time.Now().Add(reportRetry)
-		f.state.ReportFailed(id)
-	}
 }

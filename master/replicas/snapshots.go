@@ -2,10 +2,6 @@ package replicas
 
 import (
 	"context"
-	"errors"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -85,45 +81,6 @@ func (rs *Replicas) keep(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// Changed handles chunks that a command has given new versions without a writer that would activate
-// them. The background activation then tells their replicas.
-func (rs *Replicas) Changed(configs []*dfsv1.ChunkConfig) {
-	for _, c := range configs {
-		rs.repairs.changed(dfs.ChunkID(c.GetChunk()))
-	}
-}
-
-// fenceOwnerless waits until the chunks that a truncation has left to snapshots accept no writes,
-// and serve no reads of the live file.
-func (rs *Replicas) fenceOwnerless(ctx context.Context, ids []dfs.ChunkID) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(fenceParallel)
-	for _, id := range ids {
-		g.Go(func() error {
-			if err := rs.retireOldVersions(ctx, id); err != nil {
-				return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
-			}
-			return nil
-		})
-	}
-	return g.Wait()
-}
-
-// CheckSnapshotSupport returns ErrUnsupported if a chunkserver that is not dead runs a release
-// without snapshots.
-func (rs *Replicas) CheckSnapshotSupport() error {
-	f := rs.fleet
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for id := range f.noSnapshots {
-		if s, ok := f.state.Lookup(id, now); ok && s.State != cluster.Dead {
-			return dfserr.Errorf(dfserr.ErrUnsupported, "chunkserver %s at %s runs a release without snapshots: upgrade it", id, s.Addr)
-		}
-	}
-	return nil
-}
-
 // admitRelease records whether a registering chunkserver supports snapshots. It refuses one that
 // does not while a snapshot exists or is being taken, because that server would return present
 // bytes for a snapshot and overwrite what it needs.
@@ -153,33 +110,4 @@ func (rs *Replicas) admitRelease(h cluster.Hello, keepsSnapshots bool) error {
 	}
 	rs.fleet.setSnapshotSupport(h.Server, false)
 	return nil
-}
-
-func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if supports {
-		delete(f.noSnapshots, id)
-	} else {
-		f.noSnapshots[id] = struct{}{}
-	}
-}
-
-// HasLost reports whether the replicas of a chunk that answer all lack its state in a snapshot, or
-// a part of it. The record does not show that if a repair has given up corrupt bytes, or if the
-// master was restored from a backup and the snapshot had been deleted after the backup.
-func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
-	ctx, cancel := context.WithTimeout(ctx, statTimeout)
-	defer cancel()
-	for _, server := range r.Replicas {
-		c, err := rs.chunkClient(server)
-		if err != nil || !rs.fleet.alive(server) {
-			continue
-		}
-		if _, err = c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), AsOf: uint64(snapshot)}); err == nil {
-			return false
-		}
-		lost = lost || errors.Is(err, dfserr.ErrStateLost)
-	}
-	return lost
 }

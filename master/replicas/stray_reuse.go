@@ -7,7 +7,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/placement"
 	"dfs/master/repair"
 )
 
@@ -40,11 +39,6 @@ func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.R
 		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-shareOf(c.Size, &n))
 	}
 	return false
-}
-
-// shareOf returns bytes as a fraction of a server's capacity.
-func shareOf(bytes int64, n *placement.Node) float64 {
-	return float64(bytes) / float64(max(1, n.Weight))
 }
 
 // sizeOf estimates the size of a copy of a chunk (see bytesOf).

@@ -2,8 +2,6 @@ package replicas
 
 import (
 	"errors"
-	"slices"
-	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -31,18 +29,4 @@ func (rs *Replicas) damaged(id dfs.ChunkID, err error) bool {
 	}
 	r, err := rs.chunkRecord(id)
 	return err == nil && !rs.hasUsableSecondary(id, &r)
-}
-
-func (rs *Replicas) hasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
-	return slices.ContainsFunc(r.Replicas[1:], func(s dfs.ServerID) bool {
-		return rs.fleet.alive(s) && upToDate(s, r) && rs.repairs.defectsOf(id, s)&^defectUnsynced == 0
-	})
-}
-
-// leasesExpired reports whether every write lease of a chunk has run out. That includes revoked
-// ones, of which their holders may not know.
-func (f *fleet) leasesExpired(id dfs.ChunkID, duration time.Duration) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return time.Since(f.unsynced.chunks[id].renewedAt) >= duration
 }

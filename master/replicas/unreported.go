@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"dfs/internal/dfs"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 )
 
@@ -40,11 +41,45 @@ func (rs *Replicas) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks
 	return answers
 }
 
-// knowsStaleDisks reports whether a chunkserver process knows which of its disks have missed
-// writes. It learns that from the first reply to its heartbeats.
-func (f *fleet) knowsStaleDisks(id dfs.ServerID, incarnation uint64) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.registrations[id]
-	return s != nil && s.incarnation == incarnation && (!s.mayLackWrites || s.hasReply.Load())
+// reporter is a chunkserver that says which replicas it has.
+type reporter struct {
+	server   dfs.ServerID
+	complete bool      // the server's disks have everything ever written to them
+	since    dfs.Index // the first index that the process got from a master; 0 if unknown
+}
+
+// replicaFacts is what a chunkserver says about one replica.
+type replicaFacts struct {
+	held     bool // it has the replica
+	stale    bool // the replica's disk has missed writes
+	readOnly bool // the replica's disk has failed
+}
+
+// judge returns the defects of a replica that a record lists. A chunk's only replica is never
+// stale, because no other can be newer.
+func (rs *Replicas) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
+	onlyReplica := len(r.Replicas) == 1
+	if facts.held {
+		var d defect
+		if facts.readOnly && !planted.Bug("a condemned disk counts") {
+			d |= defectReadOnly
+		}
+		if facts.stale && !onlyReplica {
+			d |= defectStale
+		}
+		return d
+	}
+	switch fresh, unsynced := rs.fleet.used(id); {
+	case fresh:
+		return 0
+	case r.Born || unsynced && !from.complete:
+		return defectMissing
+	case onlyReplica:
+		return 0
+	case from.complete && from.since != 0 && r.Birth > from.since:
+		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
+		// acknowledged write.
+		return 0
+	}
+	return defectStale // the replica may never have existed; comparing the others will show
 }

@@ -2,13 +2,14 @@ package replicas
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
 )
 
 // A chunk's primary is responsible for syncing it, and forgets this if it dies or loses power. The
@@ -47,6 +48,26 @@ func (rs *Replicas) recordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) 
 	for _, s := range rs.fleet.rebooted(r.Replicas) {
 		rs.repairs.updateDefects(id, s, defectUnsynced, 0)
 	}
+}
+
+// markPowerLoss records defectUnsynced for every replica for which mayLackUnsynced holds, once no
+// more witnesses are expected.
+func (rs *Replicas) markPowerLoss(ctx context.Context) error {
+	servers := rs.fleet.beginMarking()
+	if len(servers) == 0 {
+		return nil
+	}
+	err := rs.walk(ctx, onServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+		for _, s := range r.Replicas {
+			if slices.Contains(servers, s) && rs.fleet.mayLackUnsynced(s, r) {
+				rs.repairs.updateDefects(id, s, defectUnsynced, 0)
+			}
+		}
+	}, func() {})
+	if err == nil {
+		rs.fleet.endMarking(servers)
+	}
+	return err
 }
 
 // recoveryStatus returns two flags for a heartbeat reply. sound means that the server has sent its
@@ -118,42 +139,4 @@ func (r *repairs) powerLossChunks() (ids []dfs.ChunkID) {
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
-}
-
-// unsyncedChunks returns the chunks that may have unsynced data.
-func (f *fleet) unsyncedChunks() []dfs.ChunkID {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.Sorted(maps.Keys(f.unsynced.chunks))
-}
-
-// rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
-// none for a chunk with a single replica.
-func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, id := range servers {
-		if s := f.registrations[id]; s != nil && s.rebooted && len(servers) > 1 {
-			list = append(list, id)
-		}
-	}
-	return list
-}
-
-// withoutPrimary returns the chunks with unsynced data that have no primary and are due for an
-// activation, and records the attempt.
-func (f *fleet) withoutPrimary() (ids []dfs.ChunkID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for id, u := range f.unsynced.chunks {
-		if _, held := f.leases.Holder(id, now); held || now.Sub(u.at) < noPrimaryTimeout || now.Sub(u.triedAt) < noPrimaryTimeout {
-			continue
-		}
-		u.triedAt = now
-		f.unsynced.chunks[id] = u
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
 }

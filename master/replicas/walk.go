@@ -3,18 +3,17 @@ package replicas
 import (
 	"context"
 	"slices"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/cluster"
 	"dfs/master/fsm"
 )
 
 // scanPage is about the number of chunks that a walk reads under one view.
 const scanPage = 1024
-
-// serverStates is the state of all servers, by id.
-type serverStates map[dfs.ServerID]cluster.Server
 
 // scope selects chunks: all of them, or those that list one of servers together with those in ids.
 type scope struct {
@@ -105,4 +104,40 @@ func readRecords(v *fsm.View, ids []dfs.ChunkID, each func(dfs.ChunkID, *chunks.
 		}
 	}
 	return nil
+}
+
+// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
+// returns the number of successes and failures. An error of the walk itself is only logged, because
+// another walk will follow.
+func (rs *Replicas) maintain(
+	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
+	do func(ctx context.Context, id dfs.ChunkID) error,
+) (done, failed int64) {
+	var page []dfs.ChunkID
+	var successes, failures atomic.Int64
+	err := rs.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
+		if wants(id, r, states) {
+			page = append(page, id)
+		}
+	}, func() {
+		var g errgroup.Group
+		g.SetLimit(parallelism)
+		for _, id := range page {
+			g.Go(func() error {
+				if err := do(ctx, id); err == nil || isGone(err) {
+					successes.Add(1)
+				} else {
+					failures.Add(1)
+					rs.cfg.Log.Debug("chunk maintenance is incomplete", "chunk", id.String(), "error", err)
+				}
+				return ctx.Err()
+			})
+		}
+		_ = g.Wait() // the only possible error is the context's
+		page = page[:0]
+	})
+	if err != nil && ctx.Err() == nil {
+		rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
+	}
+	return successes.Load(), failures.Load()
 }

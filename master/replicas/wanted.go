@@ -54,12 +54,3 @@ func (rs *Replicas) ChunksLowered(index dfs.Index, ids []dfs.ChunkID) {
 		}
 	})
 }
-
-func (rs *Replicas) hasApplied(index dfs.Index) bool {
-	v, err := rs.meta.View()
-	if err != nil {
-		return false
-	}
-	defer v.Close()
-	return v.Index() >= index
-}

@@ -127,3 +127,33 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 	}
 	return accuser < accused
 }
+
+// watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
+// as partitioned until both can reach each other or one of them is dead.
+func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
+	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
+		return
+	}
+	rs.fleet.partitionChanged(pair)
+	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
+		"server", pair.accuser.String(), "peer", pair.accused.String())
+	rs.background(func(ctx context.Context) {
+		tick := time.NewTicker(partitionProbeInterval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
+			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
+			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
+				rs.fleet.partitions.remove(pair.accuser, pair.accused)
+				rs.fleet.partitionChanged(pair)
+				rs.repairs.wake()
+				return
+			}
+		}
+	})
+}

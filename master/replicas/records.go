@@ -1,0 +1,126 @@
+package replicas
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Metadata gives access to the replicated state.
+type Metadata interface {
+	// View returns the applied state. On a leader it includes everything that the leader has
+	// acknowledged.
+	View() (*fsm.View, error)
+	// Propose commits a command and returns its result. A refused command returns its own error.
+	// After any other error the command may or may not be applied.
+	Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error)
+	// ReadBarrier waits until a View reflects everything that any master acknowledged before the
+	// call.
+	ReadBarrier(ctx context.Context) (dfs.Index, error)
+	// AwaitCheck returns nil once a check of the state's hash that began after the call has passed.
+	AwaitCheck(ctx context.Context) error
+}
+
+// read returns the state after a read barrier. The view must be closed.
+func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
+	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
+		return nil, err
+	}
+	return rs.meta.View()
+}
+
+// index returns the index of the last applied command.
+func (rs *Replicas) index() (dfs.Index, error) {
+	v, err := rs.meta.View()
+	if err != nil {
+		return 0, err
+	}
+	defer v.Close()
+	return v.Index(), nil
+}
+
+func (rs *Replicas) hasApplied(index dfs.Index) bool {
+	v, err := rs.meta.View()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	return v.Index() >= index
+}
+
+// chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
+func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
+	v, err := rs.meta.View()
+	if err != nil {
+		return chunks.Record{}, err
+	}
+	defer v.Close()
+	r, ok, err := v.Chunk(id)
+	if err == nil && !ok {
+		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
+	}
+	return r, err
+}
+
+// ownedRecord is chunkRecord for a caller that works on a live file. For it, a chunk that only
+// snapshots need does not exist.
+func (rs *Replicas) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
+	r, err := rs.chunkRecord(id)
+	if err == nil && r.Inode == 0 {
+		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
+	}
+	return r, err
+}
+
+func (rs *Replicas) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
+	r, err := rs.chunkRecord(id)
+	return err == nil && slices.Contains(r.Replicas, server)
+}
+
+// isGone reports whether an error means that the chunk no longer exists.
+func isGone(err error) bool { return errors.Is(err, dfserr.ErrNotExist) }
+
+// upToDate reports whether a server's replica is a member that is not joining, and so by the record
+// has all acknowledged writes.
+func upToDate(s dfs.ServerID, r *chunks.Record) bool {
+	return slices.Contains(r.Replicas, s) && !slices.Contains(r.Joining, s)
+}
+
+// upToDateFirst orders the servers of the configuration that follows r so that the primary is up to
+// date.
+func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
+	ordered := slices.Clone(replicas)
+	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
+		return cmp.Compare(btoi(upToDate(b, r)), btoi(upToDate(a, r)))
+	})
+	return ordered
+}
+
+// reconfigureTimeout bounds the wait for a configuration to be committed.
+const reconfigureTimeout = 30 * time.Second
+
+// commitActivated commits that all replicas of the chunk's configuration are up to date.
+func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
+		Chunk:         uint64(id),
+		InStepVersion: uint64(r.Version),
+	}}})
+	return err
+}
+
+// markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
+func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+	if r.Born {
+		return nil
+	}
+	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
+	return err
+}
