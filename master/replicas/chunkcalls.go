@@ -124,10 +124,7 @@ func (rs *Replicas) statReplicaWithin(ctx context.Context, timeout time.Duration
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
-	if err != nil {
-		return nil, err
-	}
-	return reply.GetReplica(), nil
+	return reply.GetReplica(), err
 }
 
 // statVerified makes a server read and verify its replica, and repair it in place if requested. It
@@ -148,10 +145,7 @@ func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: repairInPlace})
-	if err != nil {
-		return nil, err
-	}
-	return reply.GetReplica(), nil
+	return reply.GetReplica(), err
 }
 
 // retentionTimeout bounds Measure, so that a client's call does not time out.
@@ -220,10 +214,7 @@ func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, sus
 		req.Restarted = append(req.Restarted, uint64(p.server))
 	}
 	reply, err := c.Activate(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return reply.GetReplica(), nil
+	return reply.GetReplica(), err
 }
 
 // copyReplica orders target to copy a chunk from source.

@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -49,7 +50,7 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 			c.open = map[complaintKey]complaintTimes{}
 		}
 		if len(c.open) >= maxComplaints {
-			c.expireLocked(now)
+			maps.DeleteFunc(c.open, func(_ complaintKey, t complaintTimes) bool { return now.Sub(t.last) > complaintTTL })
 		}
 		if len(c.open) < maxComplaints {
 			c.open[k] = complaintTimes{version, now, now}
@@ -65,19 +66,7 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 func (c *complaints) forget(chunk dfs.ChunkID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k := range c.open {
-		if k.chunk == chunk {
-			delete(c.open, k)
-		}
-	}
-}
-
-func (c *complaints) expireLocked(now time.Time) {
-	for k, t := range c.open {
-		if now.Sub(t.last) > complaintTTL {
-			delete(c.open, k)
-		}
-	}
+	maps.DeleteFunc(c.open, func(k complaintKey, _ complaintTimes) bool { return k.chunk == chunk })
 }
 
 // ReportFailure handles a complaint about a replica and returns the chunk's resulting

@@ -60,14 +60,7 @@ func (n *diskIndexes) command() *dfsv1.NotedCommand {
 }
 
 func (rs *Replicas) diskIndexLoop(ctx context.Context) {
-	tick := time.NewTicker(diskIndexInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range ticks(ctx, diskIndexInterval) {
 		for cmd := rs.diskIndexes.command(); cmd != nil; cmd = rs.diskIndexes.command() {
 			if _, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: cmd}}); err != nil {
 				rs.cfg.Log.Debug("cannot commit the indexes that chunkservers have recorded", "error", err)

@@ -68,11 +68,7 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 
 // setDraining commits whether a server is draining, and updates the soft state to match.
 func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
-	// Wait for the result even if the caller gives up, because the soft state must match the
-	// metadata.
-	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
-	defer cancel()
-	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
+	err := rs.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
 	if err != nil {
 		return err
 	}

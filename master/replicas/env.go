@@ -65,6 +65,25 @@ func (rs *Replicas) background(f func(ctx context.Context)) {
 	rs.wg.Go(func() { f(rs.ctx) })
 }
 
+// ticks yields at every interval until ctx ends. Like a ticker, it drops the ticks that a slow loop
+// misses.
+func ticks(ctx context.Context, interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				if !yield() {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
 // throttle limits an action to once per replica and throttleInterval. It keeps at most
 // maxComplaints entries.
 type throttle struct {

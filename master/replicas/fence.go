@@ -86,7 +86,7 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 	if err != nil || r.Version > version {
 		return err
 	}
-	_, err = rs.reconfigure(ctx, id, r, chain(r.Replicas, rs.fleet.alive), "its writers are gone")
+	_, err = rs.reconfigure(ctx, id, r, preferring(r.Replicas, rs.fleet.alive), "its writers are gone")
 	if errors.Is(err, dfserr.ErrStaleVersion) {
 		return nil // a truncation has already given it a new version
 	}
@@ -175,9 +175,7 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 // fenceAt makes one server fence its replicas of deleted chunks. Replicas that it does not confirm
 // remain exclusions.
 func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
-	for len(items) > 0 {
-		batch := items[:min(len(items), fenceBatch)]
-		items = items[len(batch):]
+	for batch := range slices.Chunk(items, fenceBatch) {
 		done, err := rs.deleteReplicas(ctx, server, batch, fenceOnly)
 		if err != nil {
 			rs.cfg.Log.Debug("cannot fence truncated chunks yet", "server", server.String(), "chunks", len(batch), "error", err)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
@@ -318,10 +319,7 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 // kickLocked makes the server's stream send a reply soon.
 func (f *fleet) kickLocked(id dfs.ServerID) {
 	if s := f.registrations[id]; s != nil {
-		select {
-		case s.kick <- struct{}{}:
-		default:
-		}
+		async.Wake(s.kick)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -147,14 +148,8 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 		if wait <= 0 {
 			return nil
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-changed:
-			timer.Stop()
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
+		if _, err := async.WaitFor(ctx, changed, wait); err != nil {
+			return err
 		}
 	}
 }

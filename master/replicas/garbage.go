@@ -62,15 +62,8 @@ func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration
 // garbageLoop hands deleted chunks over. It ignores their deletion times, so a clock that was wrong
 // cannot delay it.
 func (rs *Replicas) garbageLoop(ctx context.Context) {
-	every := time.NewTicker(max(time.Millisecond, min(garbageEvery, rs.Settings().GarbageGrace)))
-	defer every.Stop()
 	var w garbageWalk
-	for {
-		select {
-		case <-every.C:
-		case <-ctx.Done():
-			return
-		}
+	for range ticks(ctx, max(time.Millisecond, min(garbageEvery, rs.Settings().GarbageGrace))) {
 		if rs.fleet.safeMode().On {
 			continue
 		}

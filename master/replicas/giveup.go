@@ -56,10 +56,7 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 		return awaited, refusal, nil
 	}
 	cmd := &dfsv1.GiveUpCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version)}
-	// Wait for the result even if the caller gives up, so that the counts follow.
-	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
-	defer cancel()
-	if _, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_GiveUp{GiveUp: cmd}}); err != nil {
+	if err := rs.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_GiveUp{GiveUp: cmd}}); err != nil {
 		return nil, "", err
 	}
 	rs.cfg.Log.Warn("an administrator has given up a chunk of snapshots", "chunk", id.String())

@@ -110,14 +110,8 @@ const (
 // awaitUnreachable returns an error once a server that still sends heartbeats can no longer be
 // reached, for example because its port was closed. It returns nil when ctx ends.
 func awaitUnreachable(ctx context.Context, reach func(context.Context) error) error {
-	tick := time.NewTicker(reachEvery)
-	defer tick.Stop()
-	for failed := 0; ; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
+	failed := 0
+	for range ticks(ctx, reachEvery) {
 		err := reach(ctx)
 		if failed++; err == nil {
 			failed = 0
@@ -126,6 +120,7 @@ func awaitUnreachable(ctx context.Context, reach func(context.Context) error) er
 			return err
 		}
 	}
+	return nil
 }
 
 // checkAccidentalBootstrap stops this master if a chunkserver has data of another cluster while

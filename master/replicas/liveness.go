@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 )
@@ -104,11 +105,7 @@ func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) check
 // pingUntilAnswered pings a server until it answers or ctx ends.
 func (rs *Replicas) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool {
 	for !rpc.Answers(rs.ping(ctx, id)) {
-		pause := time.NewTimer(pingRetryDelay)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if async.Sleep(ctx, pingRetryDelay) != nil {
 			return false
 		}
 	}

@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -297,10 +298,7 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
 	r.mu.Lock()
 	running = r.rebalancingLocked(run)
-	var moving []repair.Move
-	for _, m := range r.balance.moving {
-		moving = append(moving, m)
-	}
+	moving := slices.Collect(maps.Values(r.balance.moving))
 	r.mu.Unlock()
 	if !running {
 		return 0, 0, false

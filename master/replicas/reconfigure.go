@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -52,11 +51,7 @@ func (rs *Replicas) reconfigureLosing(
 	rs.fleet.exclude(id, dropped)
 	rs.fleet.keepInherited(id, &r)
 	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas), RevertedTo: revertedTo}
-	// Wait for the result even if the caller gives up.
-	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
-	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}})
-	cancel()
-	if err != nil {
+	if err := rs.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}}); err != nil {
 		if errors.Is(err, dfserr.ErrStaleVersion) || isGone(err) {
 			// The command was definitely refused, so its outcome is no longer in doubt.
 			rs.fleet.committed(id, dropped)
@@ -88,16 +83,6 @@ func (rs *Replicas) reconfigureLosing(
 	return now, nil
 }
 
-// chain orders the servers of a configuration so that those that are alive come first. The sort is
-// stable, so a primary that is alive stays primary.
-func chain(replicas []dfs.ServerID, alive func(dfs.ServerID) bool) []dfs.ServerID {
-	ordered := slices.Clone(replicas)
-	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
-		return cmp.Compare(btoi(alive(b)), btoi(alive(a)))
-	})
-	return ordered
-}
-
 // resolveSoon resolves the exclusions of the dropped servers in the background.
 func (rs *Replicas) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
 	for _, s := range dropped {
@@ -123,12 +108,11 @@ func (rs *Replicas) resolveExclusion(ctx context.Context, e exclusion) {
 	item := replicaItem{chunk: e.chunk, version: r.Version - 1}
 	switch {
 	case isGone(err):
-		v, err := rs.meta.View()
+		index, err := rs.index()
 		if err != nil {
 			return
 		}
-		item.version = dfs.Version(v.Index())
-		v.Close()
+		item.version = dfs.Version(index)
 	case err != nil:
 		return
 	case slices.Contains(r.Replicas, e.server):

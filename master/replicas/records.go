@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -48,12 +47,8 @@ func (rs *Replicas) index() (dfs.Index, error) {
 }
 
 func (rs *Replicas) hasApplied(index dfs.Index) bool {
-	v, err := rs.meta.View()
-	if err != nil {
-		return false
-	}
-	defer v.Close()
-	return v.Index() >= index
+	at, err := rs.index()
+	return err == nil && at >= index
 }
 
 // chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
@@ -97,15 +92,34 @@ func upToDate(s dfs.ServerID, r *chunks.Record) bool {
 // upToDateFirst orders the servers of the configuration that follows r so that the primary is up to
 // date.
 func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
-	ordered := slices.Clone(replicas)
-	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
-		return cmp.Compare(btoi(upToDate(b, r)), btoi(upToDate(a, r)))
-	})
-	return ordered
+	return preferring(replicas, func(s dfs.ServerID) bool { return upToDate(s, r) })
 }
 
-// reconfigureTimeout bounds the wait for a configuration to be committed.
-const reconfigureTimeout = 30 * time.Second
+// preferring returns a list with the preferred elements first, and otherwise in the same order. A
+// primary that is preferred thus stays primary.
+func preferring[T any](list []T, preferred func(T) bool) []T {
+	var first, rest []T
+	for _, e := range list {
+		if preferred(e) {
+			first = append(first, e)
+		} else {
+			rest = append(rest, e)
+		}
+	}
+	return append(first, rest...)
+}
+
+// commitTimeout bounds the wait of commit.
+const commitTimeout = 30 * time.Second
+
+// commit proposes a command and waits for the result even if ctx ends, for a caller that must make
+// the soft state match the metadata.
+func (rs *Replicas) commit(ctx context.Context, cmd *dfsv1.Command) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
+	defer cancel()
+	_, err := rs.meta.Propose(ctx, cmd)
+	return err
+}
 
 // commitActivated commits that all replicas of the chunk's configuration are up to date.
 func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {

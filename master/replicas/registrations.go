@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/cluster"
@@ -28,11 +29,8 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 		if absent == 0 {
 			return nil
 		}
-		select {
-		case <-changed:
-		case <-time.After(left):
-		case <-ctx.Done():
-			return ctx.Err()
+		if _, err := async.WaitFor(ctx, changed, left); err != nil {
+			return err
 		}
 	}
 }

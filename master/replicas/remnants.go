@@ -98,8 +98,7 @@ func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 // means that Revert could make the chunk continue with one of them.
 func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, revertible bool) {
 	all = rs.remnants(id, r)
-	slices.SortStableFunc(all, func(a, b Remnant) int {
-		return cmp.Or(cmp.Compare(btoi(b.available()), btoi(a.available())), cmp.Compare(a.defect, b.defect))
-	})
+	slices.SortStableFunc(all, func(a, b Remnant) int { return cmp.Compare(a.defect, b.defect) })
+	all = preferring(all, Remnant.available)
 	return all, rs.needsRevert(id, r, all)
 }

@@ -164,10 +164,7 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 		r.rs.cfg.Log.Debug("repair step failed", "command", c.String(), "error", err)
 	}
 	if err != nil || kept { // without the delay, two kept strays would trigger each other's retry at once
-		select {
-		case <-time.After(stepRetryDelay):
-		case <-ctx.Done():
-		}
+		_ = async.Sleep(ctx, stepRetryDelay) // the context is checked below
 	}
 	r.mu.Lock()
 	again := r.steps[stepOf(c)]

@@ -158,15 +158,8 @@ func (rs *Replicas) Adopt(v settings.Values) {
 // tickLoop detects dead servers and the end of safe mode, expires leases, updates the ring and
 // retries exclusions.
 func (rs *Replicas) tickLoop(ctx context.Context) {
-	tick := time.NewTicker(max(time.Millisecond, rs.cfg.ServingLease/8))
-	defer tick.Stop()
 	safe := rs.fleet.safeMode().On
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range ticks(ctx, max(time.Millisecond, rs.cfg.ServingLease/8)) {
 		for _, id := range rs.fleet.tick() {
 			rs.cfg.Log.Warn("chunkserver is dead", "server", id.String(), "silent_for", rs.Settings().DeadAfter)
 			rs.repairs.serverLost(id)

@@ -54,7 +54,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 		unlocks = append(unlocks, unlock)
 		r, err := rs.chunkRecord(it.chunk)
 		switch {
-		case errors.Is(err, dfserr.ErrNotExist):
+		case isGone(err):
 			if absent == knownDeleted {
 				deleted = append(deleted, it)
 			} else {
@@ -109,7 +109,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 // replica is then kept, and an error is logged.
 func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
 	state, err := rs.statReplica(ctx, server, it.chunk)
-	if errors.Is(err, dfserr.ErrNotExist) {
+	if isGone(err) {
 		return nil
 	}
 	if err != nil {

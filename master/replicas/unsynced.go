@@ -92,14 +92,7 @@ func (rs *Replicas) recoveryStatus(id dfs.ServerID, s *registration) (sound, may
 // unsyncedLoop activates the chunks that have unsynced data and either no primary or a replica with
 // defectUnsynced.
 func (rs *Replicas) unsyncedLoop(ctx context.Context) {
-	tick := time.NewTicker(unsyncedInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range ticks(ctx, unsyncedInterval) {
 		if rs.fleet.safeMode().On {
 			continue
 		}

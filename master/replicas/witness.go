@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -54,11 +55,7 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 	v := rs.verdicts.m[pair]
 	if v == nil || v.expired(now) {
 		if len(rs.verdicts.m) >= maxVerdicts {
-			for p, old := range rs.verdicts.m {
-				if old.expired(now) {
-					delete(rs.verdicts.m, p)
-				}
-			}
+			maps.DeleteFunc(rs.verdicts.m, func(_ serverPair, old *verdict) bool { return old.expired(now) })
 		}
 		if len(rs.verdicts.m) >= maxVerdicts {
 			rs.verdicts.mu.Unlock()
@@ -138,14 +135,7 @@ func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
 	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
 		"server", pair.accuser.String(), "peer", pair.accused.String())
 	rs.background(func(ctx context.Context) {
-		tick := time.NewTicker(partitionProbeInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return
-			}
+		for range ticks(ctx, partitionProbeInterval) {
 			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
 			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
 			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
