@@ -34,7 +34,7 @@ func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.Heartbea
 		err = l.group.LearnFromChunkserver(ctx, all)
 	}
 	if err == nil {
-		err = l.replicas.Heartbeat(stream)
+		err = l.replicas.Reports.Heartbeat(stream)
 	}
 	return l.confirmRefusal(ctx, err)
 }
@@ -44,7 +44,7 @@ func (s clusterService) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chu
 	if err != nil {
 		return err
 	}
-	return l.confirmRefusal(stream.Context(), l.replicas.ReportChunks(stream))
+	return l.confirmRefusal(stream.Context(), l.replicas.Reports.ReportChunks(stream))
 }
 
 func (s clusterService) ReplicaCopied(ctx context.Context, r *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
@@ -52,7 +52,7 @@ func (s clusterService) ReplicaCopied(ctx context.Context, r *dfsv1.ReplicaCopie
 	if err != nil {
 		return nil, err
 	}
-	reply, err := l.replicas.ReplicaCopied(ctx, r)
+	reply, err := l.replicas.Repairer.ReplicaCopied(ctx, r)
 	return reply, l.confirmRefusal(ctx, err)
 }
 
@@ -83,7 +83,7 @@ func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) 
 	}
 	reply := &dfsv1.AcquireLeaseReply{}
 	for _, chunk := range group {
-		if !l.replicas.Unused(dfs.ChunkID(chunk)) {
+		if !l.replicas.Configs.Unused(dfs.ChunkID(chunk)) {
 			continue
 		}
 		if lease, err := l.grantLease(ctx, server, dfs.ChunkID(chunk), false); err == nil { // the server gets the error when it asks alone
@@ -95,7 +95,7 @@ func (l *leader) grantLeases(ctx context.Context, r *dfsv1.AcquireLeaseRequest) 
 
 // grantLease grants a chunk's write lease, and says where appends may go.
 func (l *leader) grantLease(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, forWrite bool) (*dfsv1.AcquireLeaseReply, error) {
-	reply, record, err := l.replicas.AcquireLease(ctx, server, chunk, forWrite)
+	reply, record, err := l.replicas.Configs.AcquireLease(ctx, server, chunk, forWrite)
 	if err != nil {
 		return nil, err
 	}

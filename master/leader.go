@@ -128,7 +128,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
 		l.replicas.ChunksMade(c.NewChunks)
-		l.replicas.ChunksLowered(c.Index, c.Lowered)
+		l.replicas.Repairer.ChunksLowered(c.Index, c.Lowered)
 		l.meta.Changed(c)
 	})
 	l.Log.Info("leading", "cluster", l.Cluster.String(), "index", uint64(v.Index()), "sessions", len(owners),
@@ -174,7 +174,7 @@ func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions
 			// default.
 			LeaderOverlap: time.Nanosecond,
 		},
-		ClusterID: t.Cluster, Addr: t.Addr, Pool: m.pool, Log: t.Log, Settings: values, WriteLease: c.WriteLease,
+		ClusterID: t.Cluster, Addr: t.Addr, Pool: m.pool, Log: t.Log, InitialSettings: values, WriteLease: c.WriteLease,
 		HeartbeatInterval: c.HeartbeatInterval, PartialScans: c.PartialScans,
 		Device: vfs.Device(c.Dir), MinFreeBytes: m.space.RequiredFree(), Admissions: admissions,
 		Masters: t.MasterAddrs, Permits: permits, CheckCaller: pki.CheckServerIdentity,

@@ -179,7 +179,7 @@ func TestLeaseReturnedLate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		inUse := func() bool { return len(l.replicas.Unsynced(dfs.InodeID(ino))) > 0 }
+		inUse := func() bool { return len(l.replicas.Configs.Unsynced(dfs.InodeID(ino))) > 0 }
 		time.Sleep(10 * time.Second)
 		primary := w.server(ids(c)[0])
 		primary.release(c.GetChunk())

@@ -231,7 +231,7 @@ func (p *fsckPage) countReplicas() error {
 		c := &p.chunks[i]
 		c.want, c.ownerless = replicas.Wanted(r, p.states), r.Inode == 0
 		if c.lost = r.Lost(p.snapshot); !c.lost {
-			c.live, c.corrupt = p.replicas.Count(c.id, r, p.states)
+			c.live, c.corrupt = p.replicas.Repairer.Defects.Count(c.id, r, p.states)
 		}
 		if r.LostBefore != 0 {
 			c.lostBySome = new(*r)

@@ -157,7 +157,7 @@ func (p *fsckPage) recordsOf(ctx context.Context, kept []fsm.KeptChunk) ([]*chun
 			continue
 		}
 		g.Go(func() error {
-			if p.replicas.HasLost(ctx, k.Chunk, &rec, k.Last) {
+			if p.replicas.Calls.HasLost(ctx, k.Chunk, &rec, k.Last) {
 				rec.LostAfter, rec.LostBefore = max(1, k.First)-1, k.Last+1
 			}
 			return nil
@@ -195,7 +195,7 @@ func (p *snapshotPage) examine(k *fsm.KeptChunk, rec *chunks.Record, later []fsm
 	}
 	c, err := p.chunkIn(s, k.Chunk, rec, k.FileIndex)
 	if err == nil {
-		c.live, c.corrupt = p.replicas.Count(c.id, rec, p.states)
+		c.live, c.corrupt = p.replicas.Repairer.Defects.Count(c.id, rec, p.states)
 	}
 	return c, err
 }

@@ -51,7 +51,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if full := a.CheckSpace(); full != nil {
 		reply.Refuses = full.Error()
 	}
-	if b := a.cfg.Replicas.Balance(); b.Begun {
+	if b := a.cfg.Replicas.Repairer.Mover.Balance(); b.Begun {
 		reply.Rebalance = &dfsv1.RebalanceReport{Running: b.Running, Moved: b.Moved, Left: b.Left}
 	}
 	for _, p := range a.cfg.Replicas.Partitions() {
@@ -97,7 +97,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 			Server: uint64(s.ID), Addr: s.Addr, Rack: s.Rack, State: state, CapacityBytes: s.Capacity, UsedBytes: s.Used, FreeBytes: s.Free,
 			Chunks: s.Chunks, LastHeartbeatMsAgo: now.Sub(s.HeardAt).Milliseconds(), Version: s.Software,
 			ReadOnly: s.State == cluster.Live && s.Full(dfs.MinChunkSize), FailedDisks: uint32(s.FailedDisks),
-			Draining: s.Draining, ChunksLeft: a.cfg.Replicas.ChunksLeft(s.ID),
+			Draining: s.Draining, ChunksLeft: a.cfg.Replicas.Repairer.Mover.ChunksLeft(s.ID),
 			SlowDisks: slow,
 		})
 	}
@@ -125,7 +125,7 @@ const (
 // reportLoad adds the load of the master and the chunkservers, and the replica moves, to a report.
 // servers must be in the order of reply.Servers.
 func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
-	loads, moving := a.cfg.Replicas.Loads(), a.cfg.Replicas.Moving(reportedCopies)
+	loads, moving := a.cfg.Replicas.Fleet.Loads(), a.cfg.Replicas.Repairer.Moving(reportedCopies)
 	all := []*dfsv1.Load{a.cfg.Meter.Load(now, 0)}
 	reply.Moves = &dfsv1.Moves{RepairBytes: moving.Repair, RebalanceBytes: moving.Rebalance}
 	for i, s := range servers {
@@ -160,7 +160,7 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 // StatFs returns the cluster's capacity and usage.
 func (a *Service) StatFs(ctx context.Context, r *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
 	if r.GetAwaitChunkservers() { // clients also use this call to find out whether a master answers
-		if err := a.cfg.Replicas.AwaitRegistrations(ctx); err != nil {
+		if err := a.cfg.Replicas.Fleet.AwaitRegistrations(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -17,13 +17,13 @@ func (a *Service) ForgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest
 
 // DrainServer moves every replica off a chunkserver, and places no new ones there.
 func (a *Service) DrainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (*dfsv1.DrainServerReply, error) {
-	plan, refusal, err := a.cfg.Replicas.Drain(ctx, dfs.ServerID(r.GetServer()), changeOf(r.GetPlan(), r.GetCancel()))
+	plan, refusal, err := a.cfg.Replicas.Repairer.Mover.Drain(ctx, dfs.ServerID(r.GetServer()), changeOf(r.GetPlan(), r.GetCancel()))
 	return &dfsv1.DrainServerReply{Refusal: refusal, Plan: movePlan(plan)}, err
 }
 
 // Rebalance moves replicas until the chunkservers are about equally full.
 func (a *Service) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*dfsv1.RebalanceReply, error) {
-	now, plan, err := a.cfg.Replicas.Rebalance(ctx, changeOf(r.GetPlan(), r.GetCancel()))
+	now, plan, err := a.cfg.Replicas.Repairer.Mover.Rebalance(ctx, changeOf(r.GetPlan(), r.GetCancel()))
 	reply := &dfsv1.RebalanceReply{Plan: movePlan(plan)}
 	if now != nil {
 		fullest, emptiest := now.Fill()

@@ -74,7 +74,7 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 		}
 	}
 	if id != 0 {
-		if err := s.replicas.MayJoin(id, rpc.CallerHost(ctx)); err != nil {
+		if err := s.replicas.Fleet.MayJoin(id, rpc.CallerHost(ctx)); err != nil {
 			return nil, err
 		}
 	}

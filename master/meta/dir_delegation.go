@@ -287,7 +287,7 @@ func (s *Service) createdChunk(ctx context.Context, session dfs.SessionID, id df
 		made.Behind = uint64(grant.end(true))
 	}
 	s.letWrite(ctx, session, id)
-	s.replicas.Fill(config)
+	s.replicas.Fleet.Fill(config)
 	if len(config.GetReplicas()) < int(config.GetReplication()) {
 		s.replicas.Check()
 	}

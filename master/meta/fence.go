@@ -72,14 +72,14 @@ func (s *Service) retireFenced(ctx context.Context, id dfs.InodeID) error {
 	if n, err := s.Inode(id); errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
 		return nil
 	}
-	if err := s.replicas.AwaitFormerLeases(ctx); err != nil { // until then the chunks in use are not known
+	if err := s.replicas.Fleet.AwaitFormerLeases(ctx); err != nil { // until then the chunks in use are not known
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(FinalizeParallel)
-	for _, c := range s.replicas.Unsynced(id) {
+	for _, c := range s.replicas.Configs.Unsynced(id) {
 		g.Go(func() error {
-			if err := s.replicas.Retire(ctx, c); err != nil && !isGone(err) {
+			if err := s.replicas.Configs.Retire(ctx, c); err != nil && !isGone(err) {
 				return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s may still be written under an old version (%v)", id, c, err)
 			}
 			return nil

@@ -61,7 +61,7 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 	if !r.GetForWrite() {
 		reply, _, err := s.readChunks(ctx, r)
 		if err == nil {
-			s.replicas.Fill(reply.GetChunks()...)
+			s.replicas.Fleet.Fill(reply.GetChunks()...)
 		}
 		if err == nil && !r.GetUnsynced() {
 			reply.Attr, err = s.completeResult(ctx, reply.GetAttr())
@@ -118,7 +118,7 @@ func (s *Service) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksReques
 	if reply.WriteLimit, err = s.writeLimit(session, id); err != nil {
 		return nil, err
 	}
-	s.replicas.Fill(reply.GetChunks()...)
+	s.replicas.Fleet.Fill(reply.GetChunks()...)
 	reply.Behind = uint64(grant.end(true))
 	return reply, nil
 }
@@ -145,7 +145,7 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (re
 	}
 	reply = &dfsv1.GetChunksReply{Attr: fsm.AttrOf(id, &n), InlineData: n.Inline, Index: uint64(v.Index())}
 	if r.GetUnsynced() {
-		reply.Chunks, err = s.replicas.UnsyncedConfigs(v, id, &n, first, int(count))
+		reply.Chunks, err = s.replicas.Configs.UnsyncedConfigs(v, id, &n, first, int(count))
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
@@ -256,7 +256,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	}
 	s.letWrite(ctx, session, id)
 	config := res.GetChunks()[0]
-	s.replicas.Fill(config)
+	s.replicas.Fleet.Fill(config)
 	if res.GetCreated() && len(config.GetReplicas()) < int(config.GetReplication()) {
 		s.replicas.Check()
 	}
@@ -326,5 +326,5 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 
 // ReportFailure handles a report about a failed replica.
 func (s *Service) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest) (*dfsv1.ReportFailureReply, error) {
-	return s.replicas.ReportFailure(ctx, r, s.authz.OnlyReads(ctx, r))
+	return s.replicas.Configs.ReportFailure(ctx, r, s.authz.OnlyReads(ctx, r))
 }

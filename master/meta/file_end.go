@@ -97,7 +97,7 @@ func (s *Service) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespa
 	if err != nil || !s.replicas.MayOrder(last) {
 		return err
 	}
-	_, err = s.replicas.Length(ctx, last, true)
+	_, err = s.replicas.Configs.Length(ctx, last, true)
 	if isGone(err) {
 		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: chunk %s no longer exists", id, last)
 	}
@@ -122,7 +122,7 @@ func (s *Service) trimTail(ctx context.Context, id dfs.InodeID) error {
 		last, ok, err := s.fileChunk(id, n.Chunks-1)
 		if err == nil && ok {
 			var length int64
-			length, err = s.replicas.Length(ctx, last, false)
+			length, err = s.replicas.Configs.Length(ctx, last, false)
 			switch {
 			case length > 0:
 				return nil
@@ -165,7 +165,7 @@ func (s *Service) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID
 	defer done()
 	version := dfs.Version(0)
 	if chunk != 0 {
-		r, length, err := s.replicas.Fence(ctx, chunk)
+		r, length, err := s.replicas.Configs.Fence(ctx, chunk)
 		if err != nil || length > 0 {
 			return err
 		}

@@ -156,7 +156,7 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 			if chunk, _, err = s.fileChunk(in.Inode, 0); err != nil {
 				return err
 			}
-			if length, err := s.replicas.Length(ctx, chunk, false); length > 0 || err != nil && !isGone(err) {
+			if length, err := s.replicas.Configs.Length(ctx, chunk, false); length > 0 || err != nil && !isGone(err) {
 				return err // the bytes are there
 			}
 		}

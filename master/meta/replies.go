@@ -94,7 +94,7 @@ func (s *Service) EndTruncations(d *term.Deps, failed bool) {
 // waitOutOldTruncations ends the truncations that the previous leader left unfinished. Once that
 // leader's serving leases have expired, each chunkserver asks before it serves truncated bytes.
 func (s *Service) waitOutOldTruncations(ctx context.Context) {
-	if s.replicas.AwaitFormerLeases(ctx) == nil {
+	if s.replicas.Fleet.AwaitFormerLeases(ctx) == nil {
 		s.Coherence.EndTruncations(s.truncations, false)
 	}
 }

@@ -140,7 +140,7 @@ func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.
 // lengthUpTo returns the length of a file that has no data after the given chunk, or 0 if that
 // chunk is empty too.
 func (s *Service) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
-	length, err := s.replicas.Length(ctx, chunk, hold)
+	length, err := s.replicas.Configs.Length(ctx, chunk, hold)
 	switch {
 	case isGone(err):
 		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, at index %d of the file, no longer exists", chunk, index)
@@ -360,7 +360,7 @@ func (s *Service) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 		return err
 	}
 	for _, c := range list {
-		if !s.replicas.Reachable(c) {
+		if !s.replicas.Configs.Reachable(c) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s of inode %d", c, id)
 		}
 	}
@@ -370,7 +370,7 @@ func (s *Service) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 // chunksInUse returns the chunks of a file whose primaries may accept writes without asking the
 // master. It also returns the last chunk, or 0 if there is none.
 func (s *Service) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.ChunkID, last dfs.ChunkID, err error) {
-	list = s.replicas.Unsynced(id)
+	list = s.replicas.Configs.Unsynced(id)
 	last, ok, err := s.fileChunk(id, n.Chunks-1)
 	if err == nil && ok && !slices.Contains(list, last) {
 		list = append(list, last)
@@ -392,7 +392,7 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 		_, err = s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
 	}
 	if err == nil {
-		err = s.replicas.AwaitFormerLeases(ctx) // until then primaries may use the previous leader's leases
+		err = s.replicas.Fleet.AwaitFormerLeases(ctx) // until then primaries may use the previous leader's leases
 	}
 	if err != nil {
 		return nil, err
@@ -406,11 +406,11 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 	g.SetLimit(FinalizeParallel)
 	for _, c := range list {
 		g.Go(func() error {
-			r, length, err := s.replicas.Fence(ctx, c)
+			r, length, err := s.replicas.Configs.Fence(ctx, c)
 			if isGone(err) {
 				return nil
 			}
-			if err != nil && !s.replicas.LostByAll(ctx, c, &r, err) {
+			if err != nil && !s.replicas.Calls.LostByAll(ctx, c, &r, err) {
 				return err
 			}
 			mu.Lock()

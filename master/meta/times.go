@@ -37,7 +37,7 @@ func (s *Service) watchingWrites(
 	ctx context.Context, sets bool, propose func(context.Context, *dfsv1.Command) (*dfsv1.Result, error), cmd *dfsv1.Command,
 ) (*dfsv1.Result, error) {
 	// A chunkserver without snapshots knows no read-only leases.
-	if !sets || s.Level < fsm.LevelTimes || s.replicas.CheckSnapshotSupport() != nil {
+	if !sets || s.Level < fsm.LevelTimes || s.replicas.Fleet.CheckSnapshotSupport() != nil {
 		return propose(ctx, cmd)
 	}
 	ctx, release := s.Detach(ctx) // if it stopped halfway, later writes would go unnoticed
@@ -45,7 +45,7 @@ func (s *Service) watchingWrites(
 	cmd.WatchesWrites = true
 	res, err := propose(ctx, cmd)
 	for _, id := range res.GetWatched() {
-		if err := s.replicas.HoldWrites(ctx, dfs.InodeID(id)); err != nil {
+		if err := s.replicas.Configs.HoldWrites(ctx, dfs.InodeID(id)); err != nil {
 			return nil, dfserr.Errorf(dfserr.ErrBusy, "inode %d has its new time, but a primary of its chunks does not answer (%v)", id, err)
 		}
 	}

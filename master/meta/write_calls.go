@@ -24,7 +24,7 @@ func (s *Service) proposeAll(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Re
 		if err == nil && res.GetDropped() > 0 {
 			// For a session from an earlier term this may be a retry, which the previous leader has
 			// partly executed.
-			err = s.replicas.FenceDropped(ctx, dfs.Index(res.GetIndex()), dfs.Index(cmd.GetHeader().GetSession()) <= s.BeganAt)
+			err = s.replicas.Configs.FenceDropped(ctx, dfs.Index(res.GetIndex()), dfs.Index(cmd.GetHeader().GetSession()) <= s.BeganAt)
 		}
 		if err != nil || !res.GetMore() {
 			return res, err
@@ -192,7 +192,7 @@ func (s *Service) createReply(ctx context.Context, session dfs.SessionID, res *d
 			return nil, err
 		}
 	}
-	s.replicas.Fill(res.GetChunks()...)
+	s.replicas.Fleet.Fill(res.GetChunks()...)
 	attr := res.GetAttr()
 	if !res.GetCreated() {
 		var err error
@@ -231,7 +231,7 @@ func (s *Service) openReply(ctx context.Context, id dfs.InodeID, n *namespace.In
 		if err != nil {
 			return nil, err
 		}
-		s.replicas.Fill(reply.GetChunks()...)
+		s.replicas.Fleet.Fill(reply.GetChunks()...)
 	}
 	return reply, nil
 }
@@ -492,7 +492,7 @@ func (s *Service) applyTruncation(ctx context.Context, id dfs.InodeID, length in
 	if err != nil || !ok {
 		return err
 	}
-	if err := s.replicas.ApplyTruncation(ctx, chunk); err != nil && !isGone(err) {
+	if err := s.replicas.Configs.ApplyTruncation(ctx, chunk); err != nil && !isGone(err) {
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
 	}
 	return nil

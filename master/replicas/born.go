@@ -58,20 +58,20 @@ func (b *births) take() (all []birth) {
 }
 
 // birthsLoop marks the reported chunks born.
-func (rs *Replicas) birthsLoop(ctx context.Context) {
+func (rc *Receiver) birthsLoop(ctx context.Context) {
 	for {
 		select {
-		case <-rs.births.wake:
+		case <-rc.births.wake:
 		case <-ctx.Done():
 			return
 		}
-		for batch := range slices.Chunk(rs.births.take(), chunks.MaxPerCommand) {
-			ids, err := rs.unborn(batch)
+		for batch := range slices.Chunk(rc.births.take(), chunks.MaxPerCommand) {
+			ids, err := rc.unborn(batch)
 			if err == nil && len(ids) > 0 {
-				_, err = rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Born{Born: &dfsv1.BornCommand{Chunks: ids}}})
+				_, err = rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Born{Born: &dfsv1.BornCommand{Chunks: ids}}})
 			}
 			if err != nil {
-				rs.cfg.Log.Debug("cannot mark chunks born; leaving them to a scan", "chunks", len(batch), "error", err)
+				rc.Log.Debug("cannot mark chunks born; leaving them to a scan", "chunks", len(batch), "error", err)
 			}
 		}
 		if async.Sleep(ctx, birthsPause) != nil {
@@ -82,8 +82,8 @@ func (rs *Replicas) birthsLoop(ctx context.Context) {
 
 // unborn returns the chunks that one of their own servers has reported, and that are not born yet.
 // It returns none while some master does not know BornCommand.
-func (rs *Replicas) unborn(reports []birth) (ids []uint64, err error) {
-	v, err := rs.meta.View()
+func (rc *Receiver) unborn(reports []birth) (ids []uint64, err error) {
+	v, err := rc.Meta.View()
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
+	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -24,6 +25,7 @@ const (
 	deleteTimeout   = 10 * time.Second
 	fenceTimeout    = 2 * time.Second
 	probeTimeout    = time.Second
+	witnessTimeout  = 2 * time.Second // longer than a chunkserver's own probe takes
 	measureTimeout  = time.Minute     // the server may have to recover a long log first
 	verifyTimeout   = 2 * time.Minute // for each dfs.MaxChunkSize of a log, on a slow disk
 )
@@ -39,39 +41,59 @@ type Permits interface {
 	Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte
 }
 
+// Caller makes the leader's calls to chunkservers. It is safe for concurrent use.
+type Caller struct {
+	pool     *rpc.Pool
+	permits  Permits // nil in a cluster without certificates
+	fleet    *fleet
+	records  *Store
+	settings func() *settings.Values
+	detector *rpc.FailureDetector
+}
+
+// newCaller returns a Caller, which must be closed.
+func newCaller(pool *rpc.Pool, permits Permits, f *fleet, st *Store, current func() *settings.Values) *Caller {
+	ca := &Caller{pool: pool, permits: permits, fleet: f, records: st, settings: current}
+	ca.detector = rpc.NewFailureDetector(ca.ping)
+	return ca
+}
+
+// Close stops the failure detector.
+func (ca *Caller) Close() { ca.detector.Close() }
+
 // sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
-func (rs *Replicas) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
-	if rs.cfg.Permits != nil {
-		rs.cfg.Permits.Seal(c)
+func (ca *Caller) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
+	if ca.permits != nil {
+		ca.permits.Seal(c)
 	}
 	return c
 }
 
 // chunkClient returns a client for a chunkserver whose calls fail once the failure detector decides
 // that the server has stopped. It returns ErrUnavailable if the address is unknown.
-func (rs *Replicas) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
-	conn, err := rs.chunkConn(id)
+func (ca *Caller) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
+	conn, err := ca.chunkConn(id)
 	if err != nil {
 		return nil, err
 	}
-	return dfsv1.NewChunkClient(rs.detector.Over(conn, id)), nil
+	return dfsv1.NewChunkClient(ca.detector.Over(conn, id)), nil
 }
 
-func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
-	s, ok := rs.fleet.lookup(id)
+func (ca *Caller) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
+	s, ok := ca.fleet.lookup(id)
 	if !ok || s.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunkserver %s has not registered", id)
 	}
-	return rs.cfg.Pool.GetCalls(s.Addr, id)
+	return ca.pool.GetCalls(s.Addr, id)
 }
 
 // probe opens a new connection to a chunkserver. If rpc.IsRefused holds for the error, the process
 // is gone: nothing listens at its address, or another server does.
-func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) error {
-	if err := rs.cfg.Pool.Probe(ctx, addr); err != nil {
+func (ca *Caller) probe(ctx context.Context, id dfs.ServerID, addr string) error {
+	if err := ca.pool.Probe(ctx, addr); err != nil {
 		return err
 	}
-	conn, err := rs.cfg.Pool.GetServer(addr, id)
+	conn, err := ca.pool.GetServer(addr, id)
 	if err != nil {
 		return err
 	}
@@ -91,8 +113,8 @@ func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 }
 
 // ping pings a server by id. The failure detector uses it too.
-func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
-	conn, err := rs.chunkConn(id)
+func (ca *Caller) ping(ctx context.Context, id dfs.ServerID) error {
+	conn, err := ca.chunkConn(id)
 	if err != nil {
 		return err
 	}
@@ -100,10 +122,10 @@ func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
 }
 
 // reaches asks one chunkserver whether it can reach another.
-func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
+func (ca *Caller) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	c, err := rs.chunkClient(from)
+	c, err := ca.chunkClient(from)
 	if err != nil {
 		return false, err
 	}
@@ -112,12 +134,12 @@ func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, e
 }
 
 // statReplica asks a server for the state of its replica.
-func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
-	return rs.statReplicaWithin(ctx, probeTimeout, server, chunk)
+func (ca *Caller) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+	return ca.statReplicaWithin(ctx, probeTimeout, server, chunk)
 }
 
-func (rs *Replicas) statReplicaWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
-	c, err := rs.chunkClient(server)
+func (ca *Caller) statReplicaWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+	c, err := ca.chunkClient(server)
 	if err != nil {
 		return nil, err
 	}
@@ -129,14 +151,14 @@ func (rs *Replicas) statReplicaWithin(ctx context.Context, timeout time.Duration
 
 // statVerified makes a server read and verify its replica, and repair it in place if requested. It
 // returns the resulting state.
-func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
-	c, err := rs.chunkClient(server)
+func (ca *Caller) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
+	c, err := ca.chunkClient(server)
 	if err != nil {
 		return nil, err
 	}
 	timeout := verifyTimeout
-	if rec, err := rs.chunkRecord(chunk); err == nil && len(rec.Pins) > 0 {
-		state, err := rs.statReplicaWithin(ctx, measureTimeout, server, chunk)
+	if rec, err := ca.records.chunkRecord(chunk); err == nil && len(rec.Pins) > 0 {
+		state, err := ca.statReplicaWithin(ctx, measureTimeout, server, chunk)
 		if err != nil {
 			return nil, err
 		}
@@ -153,12 +175,12 @@ const retentionTimeout = 6 * time.Second
 
 // Measure asks a chunk's replicas in turn what they keep for its pins. It returns nil if none that
 // has the record's version answers in time.
-func (rs *Replicas) Measure(ctx context.Context, id dfs.ChunkID, r *chunks.Record) *dfsv1.MeasureReplicaReply {
+func (ca *Caller) Measure(ctx context.Context, id dfs.ChunkID, r *chunks.Record) *dfsv1.MeasureReplicaReply {
 	ctx, cancel := context.WithTimeout(ctx, retentionTimeout)
 	defer cancel()
 	for _, server := range r.Replicas {
-		c, err := rs.chunkClient(server)
-		if err != nil || !rs.fleet.alive(server) || slices.Contains(r.Joining, server) {
+		c, err := ca.chunkClient(server)
+		if err != nil || !ca.fleet.alive(server) || slices.Contains(r.Joining, server) {
 			continue
 		}
 		if reply, err := c.MeasureReplica(ctx, &dfsv1.MeasureReplicaRequest{Chunk: uint64(id), Version: uint64(r.Version)}); err == nil {
@@ -171,12 +193,12 @@ func (rs *Replicas) Measure(ctx context.Context, id dfs.ChunkID, r *chunks.Recor
 // HasLost reports whether the replicas of a chunk that answer all lack its state in a snapshot, or
 // a part of it. The record does not show that if a repair has given up corrupt bytes, or if the
 // master was restored from a backup and the snapshot had been deleted after the backup.
-func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
+func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record, snapshot dfs.Index) (lost bool) {
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()
 	for _, server := range r.Replicas {
-		c, err := rs.chunkClient(server)
-		if err != nil || !rs.fleet.alive(server) {
+		c, err := ca.chunkClient(server)
+		if err != nil || !ca.fleet.alive(server) {
 			continue
 		}
 		if _, err = c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), AsOf: uint64(snapshot)}); err == nil {
@@ -190,26 +212,26 @@ func (rs *Replicas) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Recor
 // LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as
 // after a power failure before the first sync. The chunk's length is then unknown, and the recorded
 // file length stands.
-func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
+func (ca *Caller) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, err := rs.statReplica(ctx, s, id)
+		_, err := ca.statReplica(ctx, s, id)
 		return !errors.Is(err, dfserr.ErrNotExist)
 	})
 }
 
 // activate asks the primary of a configuration to make all its replicas equal. The primary always
 // compares the suspects.
-func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
+func (ca *Caller) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
 	if len(config.GetReplicas()) == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "activate chunk %s", dfs.ChunkID(config.GetChunk()))
 	}
-	c, err := rs.chunkClient(dfs.ServerID(config.GetReplicas()[0].GetServer()))
+	c, err := ca.chunkClient(dfs.ServerID(config.GetReplicas()[0].GetServer()))
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, activateTimeout)
 	defer cancel()
-	req := &dfsv1.ActivateRequest{Config: rs.sealed(config)}
+	req := &dfsv1.ActivateRequest{Config: ca.sealed(config)}
 	for _, p := range suspects {
 		req.Restarted = append(req.Restarted, uint64(p.server))
 	}
@@ -218,16 +240,16 @@ func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, sus
 }
 
 // copyReplica orders target to copy a chunk from source.
-func (rs *Replicas) copyReplica(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID) error {
-	c, err := rs.chunkClient(target)
+func (ca *Caller) copyReplica(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID) error {
+	c, err := ca.chunkClient(target)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	req := &dfsv1.CopyReplicaRequest{Config: config, Source: uint64(source)}
-	if rs.cfg.Permits != nil {
-		req.Permit = rs.cfg.Permits.Copy(dfs.ChunkID(config.GetChunk()), target, source)
+	if ca.permits != nil {
+		req.Permit = ca.permits.Copy(dfs.ChunkID(config.GetChunk()), target, source)
 	}
 	_, err = c.CopyReplica(ctx, req)
 	return err
@@ -249,7 +271,7 @@ const (
 )
 
 // deleteReplicas makes a server delete or fence replicas, and returns the chunks that it confirms.
-func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
+func (ca *Caller) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
 	timeout := deleteTimeout
 	if how == fenceOnly {
 		timeout = fenceTimeout
@@ -259,16 +281,22 @@ func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, ite
 		req.Items[i] = &dfsv1.DeleteReplicasRequest_Item{Chunk: uint64(it.chunk), Version: uint64(it.version)}
 	}
 	if how == deleteLazily {
-		req.KeepMs = rs.Settings().GarbageGrace.Milliseconds()
+		req.KeepMs = ca.settings().GarbageGrace.Milliseconds()
 	}
-	return rs.callDeleteReplicas(ctx, server, timeout, req)
+	return ca.callDeleteReplicas(ctx, server, timeout, req)
+}
+
+// releasePins makes a server release the pins of strays that the items do not list, and returns the
+// chunks that it confirms.
+func (ca *Caller) releasePins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) (map[dfs.ChunkID]bool, error) {
+	return ca.callDeleteReplicas(ctx, server, deleteTimeout, &dfsv1.DeleteReplicasRequest{Items: items, FenceOnly: true, ReleasePins: true})
 }
 
 // callDeleteReplicas sends a request, and returns the chunks that the server confirms.
-func (rs *Replicas) callDeleteReplicas(
+func (ca *Caller) callDeleteReplicas(
 	ctx context.Context, server dfs.ServerID, timeout time.Duration, req *dfsv1.DeleteReplicasRequest,
 ) (map[dfs.ChunkID]bool, error) {
-	c, err := rs.chunkClient(server)
+	c, err := ca.chunkClient(server)
 	if err != nil {
 		return nil, err
 	}

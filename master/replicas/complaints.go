@@ -34,8 +34,9 @@ type complaintTimes struct {
 }
 
 const (
-	maxComplaints = 10_000
-	complaintTTL  = 10 * time.Second
+	maxComplaints  = 10_000
+	complaintTTL   = 10 * time.Second
+	maxReasonBytes = 256
 )
 
 // repeated records a complaint, and reports whether it has been recurring for at least timeout.
@@ -72,52 +73,49 @@ func (c *complaints) forget(chunk dfs.ChunkID) {
 // ReportFailure handles a complaint about a replica and returns the chunk's resulting
 // configuration. It only returns the configuration if the request names no server, or comes from a
 // chunkserver that is not a member. reader means that the caller may only read the chunk.
-func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest, reader bool) (*dfsv1.ReportFailureReply, error) {
+func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest, reader bool) (*dfsv1.ReportFailureReply, error) {
 	// The caller must be able to rely on a reply that shows no change.
-	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
+	if _, err := co.Meta.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}
 	id, reporter := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetReporter())
 	if reporter != 0 {
-		if err := rs.cfg.CheckCaller(ctx, reporter); err != nil {
+		if err := co.CheckCaller(ctx, reporter); err != nil {
 			return nil, err
 		}
 	}
 	if r.GetServer() == 0 && reporter != 0 {
-		return rs.lookupReply(id, r.GetPrefetch(), reporter)
+		return co.lookupReply(id, r.GetPrefetch(), reporter)
 	}
-	if r.GetServer() == 0 || reporter != 0 && !rs.hasReplica(id, reporter) {
-		return rs.failureReply(id, reporter)
+	if r.GetServer() == 0 || reporter != 0 && !co.Records.hasReplica(id, reporter) {
+		return co.failureReply(id, reporter)
 	}
-	reason := r.GetReason()
-	if len(reason) > maxTextBytes {
-		reason = reason[:maxTextBytes]
-	}
+	reason := r.GetReason()[:min(len(r.GetReason()), maxReasonBytes)]
 	if r.GetCorrupt() {
-		rs.verifyReplica(id, dfs.ServerID(r.GetServer()), reason)
+		co.repairs.verifyReplica(id, dfs.ServerID(r.GetServer()), reason)
 		if reporter == 0 { // a client, which reads from another replica
-			return rs.failureReply(id, reporter)
+			return co.failureReply(id, reporter)
 		}
 	}
-	_, err := rs.handleComplaint(ctx, complaint{
+	_, err := co.handleComplaint(ctx, complaint{
 		chunk: id, version: dfs.Version(r.GetVersion()), server: dfs.ServerID(r.GetServer()),
 		reporter: reporter, reader: reader, full: r.GetFull(), reason: reason,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return rs.failureReply(id, reporter)
+	return co.failureReply(id, reporter)
 }
 
 // lookupReply is failureReply with the configurations of further chunks.
-func (rs *Replicas) lookupReply(id dfs.ChunkID, prefetch []uint64, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
-	reply, err := rs.failureReply(id, reporter)
+func (co *Coordinator) lookupReply(id dfs.ChunkID, prefetch []uint64, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
+	reply, err := co.failureReply(id, reporter)
 	if err != nil {
 		return nil, err
 	}
 	free := dfs.PrefetchBytes
 	for _, other := range prefetch[:min(len(prefetch), dfs.PrefetchMax)] {
-		found, err := rs.failureReply(dfs.ChunkID(other), reporter)
+		found, err := co.failureReply(dfs.ChunkID(other), reporter)
 		if size := proto.Size(found); err == nil && size <= free {
 			free -= size
 			reply.Prefetched = append(reply.Prefetched, found.GetConfig())
@@ -126,8 +124,8 @@ func (rs *Replicas) lookupReply(id dfs.ChunkID, prefetch []uint64, reporter dfs.
 	return reply, nil
 }
 
-func (rs *Replicas) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
-	v, err := rs.meta.View()
+func (co *Coordinator) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.ReportFailureReply, error) {
+	v, err := co.Meta.View()
 	if err != nil {
 		return nil, err
 	}
@@ -139,11 +137,11 @@ func (rs *Replicas) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.
 	if config == nil {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
 	}
-	rs.Fill(config)
+	co.Fleet.Fill(config)
 	switch has := func(r *dfsv1.ServerAddr) bool { return dfs.ServerID(r.GetServer()) == reporter }; {
 	case reporter == 0:
 	case slices.ContainsFunc(config.GetReplicas(), has):
-		rs.sealed(config)
+		co.Calls.sealed(config)
 	default:
 		config.Seed = nil // the seed is file data, and the reporter is not a member
 	}
@@ -176,44 +174,44 @@ const (
 
 // handleComplaint acts on a complaint and returns the chunk's resulting record, which may be
 // unchanged.
-func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
-	r, err := rs.chunkRecord(c.chunk)
+func (co *Coordinator) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
+	r, err := co.Records.chunkRecord(c.chunk)
 	if err != nil || !c.about(&r) {
 		return r, err
 	}
 	// Check before taking the lock, because this may last until the server's serving lease expires.
 	outcome := responsive
 	if c.reporter != c.server {
-		outcome = rs.checkLiveness(ctx, c.server)
+		outcome = co.checkLiveness(ctx, c.server)
 	}
 	if outcome == resumed { // the reporter can retry
-		return rs.chunkRecord(c.chunk)
+		return co.Records.chunkRecord(c.chunk)
 	}
-	unlock, err := rs.locks.Lock(ctx, c.chunk)
+	unlock, err := co.locks.Lock(ctx, c.chunk)
 	if err != nil {
 		return chunks.Record{}, err
 	}
 	defer unlock()
-	if r, err = rs.chunkRecord(c.chunk); err != nil || !c.about(&r) {
+	if r, err = co.Records.chunkRecord(c.chunk); err != nil || !c.about(&r) {
 		return r, err
 	}
-	if outcome != stopped && !rs.acceptComplaint(c, &r) {
-		rs.repairs.observe(c.chunk)
+	if outcome != stopped && !co.acceptComplaint(c, &r) {
+		co.repairs.observe(c.chunk)
 		return r, nil
 	}
-	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy(c.reporter, c.server) &&
-		!rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && co.Fleet.busy(c.reporter, c.server) &&
+		!co.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
 		return r, nil // the reporter may have timed out only because machines are busy
 	}
-	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
+	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && co.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
 		other := c
 		other.server, other.reason = c.reporter, "partitioned: other servers can reach "+c.server.String()+", which it reported as: "+c.reason
-		now, err := rs.excludeReplica(ctx, other, r)
+		now, err := co.excludeReplica(ctx, other, r)
 		if err != nil || now.Version != r.Version {
 			return now, err
 		}
 	}
-	return rs.excludeReplica(ctx, c, r)
+	return co.excludeReplica(ctx, c, r)
 }
 
 // acceptComplaint decides whether a complaint about a server that has not stopped should drop its
@@ -225,10 +223,10 @@ func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Re
 // the primary: if a secondary does not answer, the client reads elsewhere and the replica stays. A
 // complaint about the primary counts only if the reporter may write and has repeated it for a
 // while, because both sides may just be very busy.
-func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
+func (co *Coordinator) acceptComplaint(c complaint, r *chunks.Record) bool {
 	switch {
 	case c.full:
-		return c.reporter == c.server && rs.repairs.growsWithout(r, c.server)
+		return c.reporter == c.server && co.repairs.growsWithout(r, c.server)
 	case c.reporter == c.server:
 		return true
 	case c.reporter == r.Replicas[0]:
@@ -240,31 +238,31 @@ func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
 	if c.reporter == 0 {
 		timeout = clientRepeatFor
 	}
-	return rs.complaints.repeated(c.chunk, c.server, c.version, timeout)
+	return co.complaints.repeated(c.chunk, c.server, c.version, timeout)
 }
 
 // excludeReplica commits a configuration without the reported replica and without those on servers
 // that are not alive, if mayReduceTo allows it. The caller holds the chunk's lock.
-func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
+func (co *Coordinator) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
 	// Early in a term, do not drop servers that have not registered yet along with the reported
 	// one. The reported server is awaited only until its serving lease expires.
-	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.servingLeaseExpired(s) })
-	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
+	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && co.Fleet.servingLeaseExpired(s) })
+	if co.Fleet.returning(awaited, 3*co.ServingLease) {
 		return r, nil
 	}
-	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
-	if !rs.mayReduceTo(c.chunk, &r, left) && !rs.mayReduceGiven(c.chunk, &r, left, rs.askUnreported(ctx, c.chunk, &r, left)) {
-		if rs.keptLogThrottle.allow(c.chunk, c.server) {
-			rs.cfg.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
+	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !co.Fleet.alive(s) })
+	if !co.defects.mayReduceAsking(ctx, c.chunk, &r, left) {
+		if co.keptLogThrottle.allow(c.chunk, c.server) {
+			co.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
 		}
-		rs.repairs.observe(c.chunk)
+		co.repairs.observe(c.chunk)
 		return r, nil
 	}
-	now, err := rs.reconfigure(ctx, c.chunk, r, left, c.reason)
+	now, err := co.reconfigure(ctx, c.chunk, r, left, c.reason)
 	if err != nil {
 		return r, err
 	}
-	rs.complaints.forget(c.chunk)
+	co.complaints.forget(c.chunk)
 	return now, nil
 }

@@ -19,31 +19,31 @@ import (
 // been read for a long time. So before a corrupt replica is dropped, one of the remaining ones is
 // verified.
 func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
-	rec, err := r.rs.chunkRecord(c.Chunk)
+	rec, err := r.Records.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
 	}
 	takesCorrupt := func() bool {
-		return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && r.isCorrupt(c.Chunk, s) })
+		return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && r.Defects.isCorrupt(c.Chunk, s) })
 	}
 	if !takesCorrupt() {
 		return nil
 	}
 	err = dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.Chunk)
 	for _, s := range c.Replicas {
-		if !upToDate(s, &rec) || !r.rs.fleet.alive(s) || r.defectsOf(c.Chunk, s)&defectReadOnly != 0 {
+		if !upToDate(s, &rec) || !r.Fleet.alive(s) || r.Defects.defectsOf(c.Chunk, s)&defectReadOnly != 0 {
 			continue
 		}
-		state, verifyErr := r.rs.statVerified(ctx, s, c.Chunk, false)
+		state, verifyErr := r.Calls.statVerified(ctx, s, c.Chunk, false)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
-		case state.GetState() == "valid" && (r.isCorrupt(c.Chunk, s) || !takesCorrupt()):
+		case state.GetState() == "valid" && (r.Defects.isCorrupt(c.Chunk, s) || !takesCorrupt()):
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being repaired", c.Chunk)
 		case state.GetState() == "valid":
 			return nil
 		case state.GetState() == "corrupt":
-			r.updateDefects(c.Chunk, s, defectCorrupt, 0)
+			r.Defects.updateDefects(c.Chunk, s, defectCorrupt, 0)
 		}
 	}
 	return err
@@ -56,12 +56,12 @@ const inPlaceParallelism = 2
 // from the intact blocks of the others.
 func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 	in, _ := r.problemScope()
-	_, failed = r.rs.maintain(ctx, in, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	_, failed = r.Records.maintain(ctx, in, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		some := false
 		for _, s := range rec.Replicas {
-			switch r.healthLocked(id, s, states) {
+			switch r.Defects.healthLocked(id, s, states) {
 			case repair.Good, repair.Draining:
 				return false
 			case repair.Corrupt:
@@ -75,16 +75,16 @@ func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 
 // repairInPlace repairs the corrupt replicas of one chunk.
 func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
-	rec, err := r.rs.chunkRecord(id)
+	rec, err := r.Records.chunkRecord(id)
 	if err != nil {
 		return err
 	}
 	var whole []dfs.ServerID
 	for _, s := range rec.Replicas {
-		if r.defectsOf(id, s)&defectCorrupt == 0 || !r.rs.fleet.alive(s) {
+		if r.Defects.defectsOf(id, s)&defectCorrupt == 0 || !r.Fleet.alive(s) {
 			continue
 		}
-		state, verifyErr := r.rs.statVerified(ctx, s, id, true)
+		state, verifyErr := r.Calls.statVerified(ctx, s, id, true)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
@@ -96,7 +96,7 @@ func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 	}
 	r.mu.Lock()
 	for _, s := range whole { // clear all together, or the planner would replace the later ones
-		r.updateDefectsLocked(id, s, 0, defectCorrupt)
+		r.Defects.updateDefectsLocked(id, s, 0, defectCorrupt)
 	}
 	r.mu.Unlock()
 	r.changed(id)
@@ -106,22 +106,22 @@ func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 // verifyReplica makes a server verify its whole replica after a report that it is corrupt. The
 // report has no other effect, because the reporter may have faulty memory or be malicious.
 // Corruption that the server confirms is handled as if its scrubber had found it.
-func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
-	r, err := rs.chunkRecord(chunk)
-	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifyThrottle.allow(chunk, server) {
+func (r *repairs) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
+	rec, err := r.Records.chunkRecord(chunk)
+	if err != nil || !slices.Contains(rec.Replicas, server) || r.Defects.isCorrupt(chunk, server) || !r.verifyThrottle.allow(chunk, server) {
 		return
 	}
-	rs.background(func(ctx context.Context) {
-		state, err := rs.statVerified(ctx, server, chunk, false)
+	r.background(func(ctx context.Context) {
+		state, err := r.Calls.statVerified(ctx, server, chunk, false)
 		if err != nil {
-			rs.cfg.Log.Warn("cannot verify replica that was reported as corrupt",
+			r.Log.Warn("cannot verify replica that was reported as corrupt",
 				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
 			return
 		}
-		rs.cfg.Log.Warn("verified replica that was reported as corrupt",
+		r.Log.Warn("verified replica that was reported as corrupt",
 			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
 		if state.GetState() == "corrupt" {
-			rs.repairs.corrupt(chunk, server)
+			r.corrupt(chunk, server)
 		}
 	})
 }

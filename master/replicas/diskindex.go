@@ -59,11 +59,11 @@ func (n *diskIndexes) command() *dfsv1.NotedCommand {
 	return cmd
 }
 
-func (rs *Replicas) diskIndexLoop(ctx context.Context) {
+func (rc *Receiver) diskIndexLoop(ctx context.Context) {
 	for range ticks(ctx, diskIndexInterval) {
-		for cmd := rs.diskIndexes.command(); cmd != nil; cmd = rs.diskIndexes.command() {
-			if _, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: cmd}}); err != nil {
-				rs.cfg.Log.Debug("cannot commit the indexes that chunkservers have recorded", "error", err)
+		for cmd := rc.diskIndexes.command(); cmd != nil; cmd = rc.diskIndexes.command() {
+			if _, err := rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: cmd}}); err != nil {
+				rc.Log.Debug("cannot commit the indexes that chunkservers have recorded", "error", err)
 				break
 			}
 		}

@@ -17,6 +17,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// Mover carries out an administrator's orders to drain a chunkserver or to rebalance. It only
+// presents replicas to the planner as draining, and the repairs then move them.
+type Mover struct {
+	*Env
+	repairer *repairs
+	balance  balance // guarded by repairer.mu
+}
+
 // Draining moves every replica off a chunkserver. The metadata records that a server is draining,
 // and the repair planner does the rest. Replicas on the server remain sources for copies, and are
 // dropped only when there are enough others.
@@ -40,15 +48,15 @@ const (
 // Drain moves every replica off a chunkserver and keeps new ones away, until the drain is cancelled
 // or the server is forgotten. refusal explains why the drain was not started. Errors: ErrSafeMode,
 // which is temporary; ErrNotExist for an unknown server.
-func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (plan *repair.Sketch, refusal string, err error) {
-	s, ok := rs.fleet.lookup(id)
+func (mv *Mover) Drain(ctx context.Context, id dfs.ServerID, change Change) (plan *repair.Sketch, refusal string, err error) {
+	s, ok := mv.Fleet.lookup(id)
 	if !ok {
 		return nil, "", dfserr.Errorf(dfserr.ErrNotExist, "drain chunkserver %s", id)
 	}
 	if change == Cancel {
-		return nil, "", rs.setDraining(ctx, id, false)
+		return nil, "", mv.setDraining(ctx, id, false)
 	}
-	if safe := rs.fleet.safeMode(); safe.On {
+	if safe := mv.Fleet.safeMode(); safe.On {
 		return nil, "", dfserr.Errorf(dfserr.ErrSafeMode, "drain chunkserver %s: %s", id, safe)
 	}
 	switch {
@@ -57,36 +65,36 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 	case s.State != cluster.Live:
 		return nil, "the master receives no heartbeats from it. Start it again, or wait until it is declared dead and its chunks are re-replicated", nil
 	}
-	if plan, err = rs.sketchDrain(ctx, id); err != nil {
+	if plan, err = mv.sketchDrain(ctx, id); err != nil {
 		return nil, "", err
 	}
-	if refusal := rs.refuseDrain(plan, id); refusal != "" || change == Plan {
+	if refusal := mv.refuseDrain(plan, id); refusal != "" || change == Plan {
 		return plan, refusal, nil
 	}
-	return plan, "", rs.setDraining(ctx, id, true)
+	return plan, "", mv.setDraining(ctx, id, true)
 }
 
 // setDraining commits whether a server is draining, and updates the soft state to match.
-func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
-	err := rs.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
+func (mv *Mover) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
+	err := mv.Records.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
 	if err != nil {
 		return err
 	}
-	rs.fleet.setDraining(id, draining)
-	rs.repairs.mu.Lock()
-	delete(rs.repairs.left, id)
-	delete(rs.repairs.toCopy.drain, id)
-	rs.repairs.mu.Unlock()
-	rs.cfg.Log.Info("chunkserver drain state changed", "server", id.String(), "draining", draining)
-	rs.repairs.wake()
+	mv.Fleet.setDraining(id, draining)
+	mv.repairer.mu.Lock()
+	delete(mv.repairer.left, id)
+	delete(mv.repairer.toCopy.drain, id)
+	mv.repairer.mu.Unlock()
+	mv.Log.Info("chunkserver drain state changed", "server", id.String(), "draining", draining)
+	mv.repairer.wake()
 	return nil
 }
 
 // spaces describes the chunkservers to a sketch.
-func (rs *Replicas) spaces() []repair.Space {
+func (mv *Mover) spaces() []repair.Space {
 	var list []repair.Space
 	now := time.Now()
-	for _, s := range rs.fleet.snapshot() {
+	for _, s := range mv.Fleet.snapshot() {
 		if s.Full(dfs.MinChunkSize) {
 			s.Free = 0 // it gets nothing any more
 		}
@@ -99,17 +107,17 @@ func (rs *Replicas) spaces() []repair.Space {
 
 // sketchDrain works out where a server's replicas would go, together with those of servers that are
 // already draining.
-func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sketch, error) {
-	spaces := rs.spaces()
+func (mv *Mover) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sketch, error) {
+	spaces := mv.spaces()
 	for i := range spaces {
 		spaces[i].Open = spaces[i].Open && spaces[i].Server != id
 	}
 	sketch := repair.NewSketch(spaces)
-	states := maps.Clone(rs.servers())
+	states := maps.Clone(mv.Fleet.states())
 	leaving := states[id]
 	leaving.Draining = true
 	states[id] = leaving
-	err := rs.eachChunk(ctx, onServers(slices.Collect(maps.Keys(drainingIn(states)))...), func(c *repair.Chunk) {
+	err := mv.eachChunk(ctx, onServers(slices.Collect(maps.Keys(drainingIn(states)))...), func(c *repair.Chunk) {
 		if slices.ContainsFunc(c.Members, func(m repair.Replica) bool { return m.Health == repair.Draining }) {
 			sketch.Replace(c)
 		}
@@ -119,19 +127,19 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 
 // eachChunk calls fn for every chunk in the scope, as the planner would see it with the servers in
 // the given states. fn runs under repairs.mu and must not block.
-func (rs *Replicas) eachChunk(ctx context.Context, in scope, fn func(c *repair.Chunk), states serverStates) error {
-	return rs.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
-		rs.repairs.mu.Lock()
-		defer rs.repairs.mu.Unlock()
-		c := rs.repairs.chunkLocked(id, r, bytesOf(v, r), states)
+func (mv *Mover) eachChunk(ctx context.Context, in scope, fn func(c *repair.Chunk), states serverStates) error {
+	return mv.Records.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+		mv.repairer.mu.Lock()
+		defer mv.repairer.mu.Unlock()
+		c := mv.repairer.chunkLocked(id, r, bytesOf(v, r), states)
 		fn(&c)
 	}, func() {})
 }
 
 // refuseDrain returns the reason why a server cannot be drained, or "" if it can.
-func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
+func (mv *Mover) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	others := 0
-	for _, s := range rs.spaces() {
+	for _, s := range mv.spaces() {
 		if s.Open && s.Server != id {
 			others++
 		}
@@ -140,7 +148,7 @@ func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	switch {
 	case plan.Lack == repair.LackServers && others >= dfs.DefaultReplication:
 		return fmt.Sprintf("too few other chunkservers accept replicas: there are %d, and %d are needed for %s. "+
-			"Start another chunkserver first, or lower the file's replication with 'dfs setrep'", others, need, rs.fileOf(plan.Chunk))
+			"Start another chunkserver first, or lower the file's replication with 'dfs setrep'", others, need, mv.fileOf(plan.Chunk))
 	case plan.Lack == repair.LackServers, others < need:
 		return fmt.Sprintf("too few other chunkservers accept replicas: there are %d, and %d are needed. Start another chunkserver first",
 			others, need)
@@ -153,8 +161,8 @@ func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 }
 
 // fileOf names the file of a chunk for an administrator.
-func (rs *Replicas) fileOf(id dfs.ChunkID) string {
-	v, err := rs.meta.View()
+func (mv *Mover) fileOf(id dfs.ChunkID) string {
+	v, err := mv.Meta.View()
 	if err != nil {
 		return "chunk " + id.String()
 	}
@@ -193,10 +201,10 @@ func (l chunksLeft) count(replicas []dfs.ServerID) {
 
 // ChunksLeft returns the number of chunks with a replica on a draining server as of the last scan,
 // or -1 if no scan has finished since the drain began.
-func (rs *Replicas) ChunksLeft(id dfs.ServerID) int64 {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
-	if n, ok := rs.repairs.left[id]; ok {
+func (mv *Mover) ChunksLeft(id dfs.ServerID) int64 {
+	mv.repairer.mu.Lock()
+	defer mv.repairer.mu.Unlock()
+	if n, ok := mv.repairer.left[id]; ok {
 		return n
 	}
 	return -1

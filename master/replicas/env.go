@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/master/cluster"
@@ -28,7 +29,7 @@ type Config struct {
 	HeartbeatInterval time.Duration
 	Device            string          // the file system of this master's directory, as vfs.Device names it
 	MinFreeBytes      int64           // free bytes that this master needs on Device
-	Settings          settings.Values // initial values; Adopt changes them
+	InitialSettings   settings.Values // Env.Settings has the current ones
 	PartialScans      bool            // treat the cluster as large, and never prefer a full scan for its cost
 	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
 	// another pointer whenever the list has changed.
@@ -51,18 +52,77 @@ type Config struct {
 	Repaired *atomic.Int64
 }
 
+// Env is what the parts of replica management share during one term. Each part embeds it.
+type Env struct {
+	Config
+	Meta    Metadata
+	Fleet   *fleet
+	Records *Store
+	Calls   *Caller
+	locks   async.KeyedLocks[dfs.ChunkID]
+	beganAt dfs.Index       // the applied index at the start of the term
+	ctx     context.Context // ends with the term
+
+	settings atomic.Pointer[settings.Values]
+	wg       sync.WaitGroup
+	mu       sync.Mutex
+	end      bool // guarded by mu; no new goroutines may start
+}
+
+// newEnv returns the Env of a term that ends with ctx. Its fleet knows the servers in the metadata.
+func newEnv(ctx context.Context, cfg Config, meta Metadata) (*Env, error) {
+	e := &Env{Config: cfg, Meta: meta, ctx: ctx}
+	e.settings.Store(&cfg.InitialSettings)
+	e.Fleet = newFleet(fleetConfig{Config: cfg.Config, WriteLease: cfg.WriteLease, Settings: cfg.InitialSettings}, time.Now())
+	v, err := meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	err = v.Servers(func(id dfs.ServerID, s *dfsv1.ServerRecord) bool {
+		e.Fleet.known(id, s)
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	if e.Records, err = newStore(meta, v, e.Fleet, cfg.Log); err != nil {
+		return nil, err
+	}
+	e.beganAt = v.Index()
+	e.Calls = newCaller(cfg.Pool, cfg.Permits, e.Fleet, e.Records, e.Settings)
+	return e, nil
+}
+
+// Close ends the heartbeat streams and waits for all background goroutines. The term's context must
+// already have ended.
+func (e *Env) Close() {
+	e.mu.Lock()
+	e.end = true
+	e.mu.Unlock()
+	e.Fleet.endAll()
+	e.wg.Wait()
+	e.Calls.Close()
+}
+
 // Settings returns the current settings, which the caller must not modify.
-func (rs *Replicas) Settings() *settings.Values { return rs.settings.Load() }
+func (e *Env) Settings() *settings.Values { return e.settings.Load() }
+
+// setSettings replaces the settings, and applies them to the fleet.
+func (e *Env) setSettings(v settings.Values) {
+	e.settings.Store(&v)
+	e.Fleet.adopt(clusterConfig(e.Config.Config, &v), v.MinReplicas)
+}
 
 // background runs f in a goroutine that Close waits for. It does nothing once Close has been
 // called.
-func (rs *Replicas) background(f func(ctx context.Context)) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	if rs.end {
+func (e *Env) background(f func(ctx context.Context)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.end {
 		return
 	}
-	rs.wg.Go(func() { f(rs.ctx) })
+	e.wg.Go(func() { f(e.ctx) })
 }
 
 // ticks yields at every interval until ctx ends. Like a ticker, it drops the ticks that a slow loop
@@ -85,11 +145,18 @@ func ticks(ctx context.Context, interval time.Duration) func(yield func() bool) 
 }
 
 // throttle limits an action to once per replica and throttleInterval. It keeps at most
-// maxComplaints entries.
+// maxThrottled entries.
 type throttle struct {
 	mu    sync.Mutex
-	begun map[complaintKey]time.Time // guarded by mu
+	begun map[throttleKey]time.Time // guarded by mu
 }
+
+type throttleKey struct {
+	chunk  dfs.ChunkID
+	server dfs.ServerID
+}
+
+const maxThrottled = 10_000
 
 // throttleInterval is the minimum time between two actions on one replica, however often it is
 // reported.
@@ -99,18 +166,18 @@ const throttleInterval = 10 * time.Second
 func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	now, k := time.Now(), complaintKey{chunk, server}
+	now, k := time.Now(), throttleKey{chunk, server}
 	if at, ok := v.begun[k]; ok && now.Sub(at) < throttleInterval {
 		return false
 	}
-	if len(v.begun) >= maxComplaints {
-		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
+	if len(v.begun) >= maxThrottled {
+		maps.DeleteFunc(v.begun, func(_ throttleKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
 	}
-	if len(v.begun) >= maxComplaints {
+	if len(v.begun) >= maxThrottled {
 		return false
 	}
 	if v.begun == nil {
-		v.begun = map[complaintKey]time.Time{}
+		v.begun = map[throttleKey]time.Time{}
 	}
 	v.begun[k] = now
 	return true

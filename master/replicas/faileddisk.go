@@ -17,48 +17,48 @@ import (
 // joining copy as up to date if its log ends at the same mutation as that of a replica on a failed
 // disk. It drops any other copy, which must predate the last writes. It needs no soft state about
 // the copy, so a new leader can finish what the previous one began.
-func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
-	unlock, err := rs.locks.Lock(ctx, id)
+func (r *repairs) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
+	unlock, err := r.locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	r, err := rs.chunkRecord(id)
-	if err != nil || len(r.Joining) == 0 || !rs.onFailedDisks(id, &r) {
+	rec, err := r.Records.chunkRecord(id)
+	if err != nil || len(rec.Joining) == 0 || !r.Defects.onFailedDisks(id, &rec) {
 		return err
 	}
-	keep, err := rs.completeReplicas(ctx, id, &r)
+	keep, err := r.completeReplicas(ctx, id, &rec)
 	if err != nil {
 		return err
 	}
-	if len(keep) < len(r.Replicas) {
-		if !rs.mayReduceTo(id, &r, keep) {
+	if len(keep) < len(rec.Replicas) {
+		if !r.Defects.mayReduceTo(id, &rec, keep) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the failed disk", id)
 		}
-		if r, err = rs.reconfigure(ctx, id, r, keep, "its last replica is on a failed disk"); err != nil {
+		if rec, err = r.configs.reconfigure(ctx, id, rec, keep, "its last replica is on a failed disk"); err != nil {
 			return err
 		}
 	}
-	err = rs.commitActivated(ctx, id, &r)
-	rs.repairs.changed(id)
+	err = r.Records.commitActivated(ctx, id, &rec)
+	r.changed(id)
 	return err
 }
 
 // completeReplicas returns the members that have all acknowledged writes, for a chunk for which
 // onFailedDisks holds: those on the failed disks, and the copies whose logs end at the same
 // mutation.
-func (rs *Replicas) completeReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Record) ([]dfs.ServerID, error) {
+func (r *repairs) completeReplicas(ctx context.Context, id dfs.ChunkID, rec *chunks.Record) ([]dfs.ServerID, error) {
 	type logEnd struct{ version, seq uint64 }
 	var complete []dfs.ServerID
 	var ends []logEnd
-	for _, s := range upToDateFirst(r.Replicas, r) {
-		if rs.dead(s) {
+	for _, s := range upToDateFirst(rec.Replicas, rec) {
+		if r.Fleet.dead(s) {
 			continue
 		}
-		state, err := rs.statReplica(ctx, s, id)
+		state, err := r.Calls.statReplica(ctx, s, id)
 		end := logEnd{state.GetLastVersion(), state.GetSeq()}
 		switch {
-		case upToDate(s, r):
+		case upToDate(s, rec):
 			complete = append(complete, s)
 			if err == nil && !state.GetUnusable() {
 				ends = append(ends, end)

@@ -20,37 +20,37 @@ import (
 
 // Fence gives a chunk a new version with the same replicas and activates it, so that no write under
 // the old version can succeed. It returns the new record and the committed length in bytes.
-func (rs *Replicas) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
-	r, err := rs.ownedRecord(id)
+func (co *Coordinator) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
+	r, err := co.Records.ownedRecord(id)
 	if err == nil {
-		err = rs.supersede(ctx, id, r.Version)
+		err = co.supersede(ctx, id, r.Version)
 	}
 	if err != nil {
 		return r, 0, err
 	}
-	return rs.activateChunk(ctx, id)
+	return co.activateChunk(ctx, id)
 }
 
 // Retire is Fence for a caller that does not need the chunk and must not wait until it is usable
 // again. If the activation fails, Retire returns once no replica can accept a write without first
 // asking the leader for the new version. It returns ErrNotExist if the chunk was deleted.
-func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
-	r, err := rs.chunkRecord(id)
+func (co *Coordinator) Retire(ctx context.Context, id dfs.ChunkID) error {
+	r, err := co.Records.chunkRecord(id)
 	if err == nil {
-		err = rs.supersede(ctx, id, r.Version)
+		err = co.supersede(ctx, id, r.Version)
 	}
 	if err != nil {
 		return err
 	}
-	return rs.retireOldVersions(ctx, id)
+	return co.retireOldVersions(ctx, id)
 }
 
 // retireOldVersions is the part of Retire that follows the new version.
-func (rs *Replicas) retireOldVersions(ctx context.Context, id dfs.ChunkID) error {
+func (co *Coordinator) retireOldVersions(ctx context.Context, id dfs.ChunkID) error {
 	pause := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
-		r, _, err := rs.activateChunk(ctx, id)
-		if err == nil || isGone(err) || rs.oldVersionsFenced(ctx, id, &r) {
+		r, _, err := co.activateChunk(ctx, id)
+		if err == nil || isGone(err) || co.oldVersionsFenced(ctx, id, &r) {
 			return nil
 		}
 		if pause.Wait(ctx) != nil {
@@ -61,32 +61,32 @@ func (rs *Replicas) retireOldVersions(ctx context.Context, id dfs.ChunkID) error
 
 // oldVersionsFenced fences a chunk's replicas below the version of r. It reports whether every
 // member has confirmed this or has no serving lease.
-func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
+func (co *Coordinator) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
 	if r.Version == 0 { // the record could not be read
 		return false
 	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		if rs.fleet.servingLeaseExpired(s) {
+		if co.Fleet.servingLeaseExpired(s) {
 			return false
 		}
-		done, err := rs.deleteReplicas(ctx, s, []replicaItem{{id, r.Version - 1}}, fenceOnly)
+		done, err := co.Calls.deleteReplicas(ctx, s, []replicaItem{{id, r.Version - 1}}, fenceOnly)
 		return err != nil || !done[id]
 	})
 }
 
 // supersede gives a chunk a new version with the same replicas, unless its version is already
 // higher than the given one.
-func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
-	unlock, err := rs.locks.Lock(ctx, id)
+func (co *Coordinator) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
+	unlock, err := co.locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	r, err := rs.chunkRecord(id)
+	r, err := co.Records.chunkRecord(id)
 	if err != nil || r.Version > version {
 		return err
 	}
-	_, err = rs.reconfigure(ctx, id, r, preferring(r.Replicas, rs.fleet.alive), "its writers are gone")
+	_, err = co.reconfigure(ctx, id, r, preferring(r.Replicas, co.Fleet.alive), "its writers are gone")
 	if errors.Is(err, dfserr.ErrStaleVersion) {
 		return nil // a truncation has already given it a new version
 	}
@@ -95,21 +95,21 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 
 // ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns
 // ErrNotExist if the chunk was deleted.
-func (rs *Replicas) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
-	r, err := rs.chunkRecord(id)
+func (co *Coordinator) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
+	r, err := co.Records.chunkRecord(id)
 	if err != nil || r.TruncateVersion == 0 {
 		return err
 	}
-	rs.fleet.revokeLease(id)
-	_, _, err = rs.activateChunk(ctx, id)
+	co.Fleet.Leases.revokeLease(id)
+	_, _, err = co.activateChunk(ctx, id)
 	return err
 }
 
 // awaitFence waits until no replica outside a chunk's configuration can be served
 // (fleet.awaitFence). A chunk can have exclusions unknown to this leader only if it predates this
 // term and has been reconfigured.
-func (rs *Replicas) awaitFence(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	return rs.fleet.awaitFence(ctx, id, r.Birth <= rs.beganAt && r.Version != dfs.Version(r.Birth))
+func (co *Coordinator) awaitFence(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+	return co.Fleet.Exclusions.awaitFence(ctx, id, r.Birth <= co.beganAt && r.Version != dfs.Version(r.Birth))
 }
 
 // fenceBatch bounds the replicas in one call, and fenceParallel the servers called at a time.
@@ -123,8 +123,8 @@ const (
 // not complete before that. Removing a name needs no fence, because it does not affect clients that
 // have the file open. inherited means that the previous leader may have deleted other chunks for
 // the same request.
-func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited bool) error {
-	v, err := rs.meta.View()
+func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inherited bool) error {
+	v, err := co.Meta.View()
 	if err != nil {
 		return err
 	}
@@ -140,8 +140,8 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 		}
 		// A server that has had a gap in its serving lease looks the chunk up and learns that it is
 		// gone. Any other server gets no further lease until it confirms the fence.
-		rs.fleet.exclude(id.Chunk, g.Replicas)
-		rs.fleet.committed(id.Chunk, g.Replicas)
+		co.Fleet.Exclusions.exclude(id.Chunk, g.Replicas)
+		co.Fleet.Exclusions.committed(id.Chunk, g.Replicas)
 		return true
 	})
 	var ownerless []dfs.ChunkID
@@ -152,38 +152,38 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 	if err != nil || len(dropped)+len(ownerless) == 0 {
 		return err
 	}
-	rs.background(func(ctx context.Context) {
+	co.background(func(ctx context.Context) {
 		var g errgroup.Group
 		g.SetLimit(fenceParallel)
 		for server, items := range perServer {
 			g.Go(func() error {
-				rs.fenceAt(ctx, server, items)
+				co.fenceAt(ctx, server, items)
 				return nil
 			})
 		}
 		_ = g.Wait() // the functions return no errors
 	})
 	for _, id := range dropped {
-		rs.fleet.forgetLeases(id)
-		if err := rs.fleet.awaitFence(ctx, id, inherited); err != nil {
+		co.Fleet.Leases.forgetLeases(id)
+		if err := co.Fleet.Exclusions.awaitFence(ctx, id, inherited); err != nil {
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 		}
 	}
-	return rs.fenceOwnerless(ctx, ownerless)
+	return co.fenceOwnerless(ctx, ownerless)
 }
 
 // fenceAt makes one server fence its replicas of deleted chunks. Replicas that it does not confirm
 // remain exclusions.
-func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
+func (co *Coordinator) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
 	for batch := range slices.Chunk(items, fenceBatch) {
-		done, err := rs.deleteReplicas(ctx, server, batch, fenceOnly)
+		done, err := co.Calls.deleteReplicas(ctx, server, batch, fenceOnly)
 		if err != nil {
-			rs.cfg.Log.Debug("cannot fence truncated chunks yet", "server", server.String(), "chunks", len(batch), "error", err)
+			co.Log.Debug("cannot fence truncated chunks yet", "server", server.String(), "chunks", len(batch), "error", err)
 			return
 		}
 		for _, it := range batch {
 			if done[it.chunk] {
-				rs.fleet.fenced(it.chunk, server)
+				co.Fleet.Exclusions.fenced(it.chunk, server)
 			}
 		}
 	}
@@ -191,12 +191,12 @@ func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []re
 
 // fenceOwnerless waits until the chunks that a truncation has left to snapshots accept no writes,
 // and serve no reads of the live file.
-func (rs *Replicas) fenceOwnerless(ctx context.Context, ids []dfs.ChunkID) error {
+func (co *Coordinator) fenceOwnerless(ctx context.Context, ids []dfs.ChunkID) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(fenceParallel)
 	for _, id := range ids {
 		g.Go(func() error {
-			if err := rs.retireOldVersions(ctx, id); err != nil {
+			if err := co.retireOldVersions(ctx, id); err != nil {
 				return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 			}
 			return nil

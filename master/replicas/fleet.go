@@ -31,24 +31,22 @@ import (
 //
 // No disk I/O, network call or callback runs under mu.
 type fleet struct {
+	Leases     Leases
+	Exclusions Exclusions
+	Inherited  Inherited
+
 	mu            sync.Mutex
-	state         *cluster.State                                  // guarded by mu
-	leases        *lease.Table                                    // guarded by mu
-	census        census                                          // guarded by mu; read it only after syncLocked
-	placing       placing                                         // guarded by mu
-	members       memberList                                      // guarded by mu; likewise
-	unsynced      unsynced                                        // guarded by mu
-	inherited     inheritedState                                  // guarded by mu
-	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks created in this term and never leased; at most maxFresh
-	registrations map[dfs.ServerID]*registration                  // guarded by mu
-	onHost        map[string][]dfs.ServerID                       // guarded by mu; the registered servers of each host, ascending
-	gapSum        time.Duration                                   // guarded by mu; of all registrations
-	notKeeping    int                                             // guarded by mu; registrations without keepsDeleted
-	noSnapshots   map[dfs.ServerID]struct{}                       // guarded by mu; servers whose last registration did not support snapshots
-	excludedFrom  map[dfs.ChunkID][]dfs.ServerID                  // guarded by mu; the keys of excluded, by chunk
-	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
-	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
-	leaving       map[dfs.ServerID]bool                           // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
+	state         *cluster.State                 // guarded by mu
+	census        census                         // guarded by mu; read it only after syncLocked
+	placing       placing                        // guarded by mu
+	members       memberList                     // guarded by mu; likewise
+	registrations map[dfs.ServerID]*registration // guarded by mu
+	onHost        map[string][]dfs.ServerID      // guarded by mu; the registered servers of each host, ascending
+	gapSum        time.Duration                  // guarded by mu; of all registrations
+	notKeeping    int                            // guarded by mu; registrations without keepsDeleted
+	noSnapshots   map[dfs.ServerID]struct{}      // guarded by mu; servers whose last registration did not support snapshots
+	changed       chan struct{}                  // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
+	leaving       map[dfs.ServerID]bool          // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
 	partitions    partitions
 	ringMu        sync.Mutex // held while a ring is built; comes before mu
@@ -86,31 +84,40 @@ type process struct {
 	incarnation uint64
 }
 
-func newFleet(cfg Config, now time.Time) *fleet {
-	return &fleet{
+// fleetConfig configures a fleet.
+type fleetConfig struct {
+	cluster.Config
+	WriteLease time.Duration
+	Settings   settings.Values // the initial ones
+}
+
+// newFleet returns the fleet of a term that began at now. It knows no servers yet.
+func newFleet(cfg fleetConfig, now time.Time) *fleet {
+	f := &fleet{
 		// Backdate the start by LeaderOverlap. No previous leader is still active, so everything
 		// observed from now on counts as after the overlap.
-		state:    cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
-		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
-		census:   newCensus(),
-		placing:  newPlacing(),
-		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
-		inherited: inheritedState{
-			unreported: map[dfs.ServerID]struct{}{}, incomplete: true,
-			arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{},
-		},
-		fresh:         map[dfs.ChunkID]struct{}{},
+		state:         cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
+		census:        newCensus(),
+		placing:       newPlacing(),
 		registrations: map[dfs.ServerID]*registration{},
 		onHost:        map[string][]dfs.ServerID{},
 		noSnapshots:   map[dfs.ServerID]struct{}{},
-		excludedFrom:  map[dfs.ChunkID][]dfs.ServerID{},
-		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
 		changed:       make(chan struct{}),
 		leaving:       map[dfs.ServerID]bool{},
 		startAt:       now,
 
 		minReplicas: cfg.Settings.MinReplicas,
 	}
+	f.Leases = Leases{
+		fleet: f, table: lease.New(lease.Config{Duration: cfg.WriteLease}), fresh: map[dfs.ChunkID]struct{}{},
+		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
+	}
+	f.Exclusions = Exclusions{fleet: f, excluded: map[dfs.ServerID]map[dfs.ChunkID]exclusionState{}, excludedFrom: map[dfs.ChunkID][]dfs.ServerID{}}
+	f.Inherited = Inherited{
+		fleet: f, unreported: map[dfs.ServerID]struct{}{}, incomplete: true,
+		arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{},
+	}
+	return f
 }
 
 // known adds a server from the metadata at the start of the term.
@@ -122,7 +129,7 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	defer f.mu.Unlock()
 	f.state.Known(id, s.GetAddr(), s.GetRack())
 	f.state.SetDraining(id, s.GetDraining())
-	f.inherited.unreported[id] = struct{}{}
+	f.Inherited.unreported[id] = struct{}{}
 }
 
 func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
@@ -175,7 +182,7 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 	f.registrations[h.Server] = s
 	addSorted(f.onHost, s.host, h.Server)
 	f.notKeeping += btoi(!s.keepsDeleted)
-	f.arrivedLocked(h.Server, s)
+	f.Inherited.arrivedLocked(h.Server, s)
 	f.announceLocked()
 	before := f.members.version
 	f.syncLocked(s.heardAt)
@@ -206,8 +213,8 @@ func (f *fleet) serverOn(host string) dfs.ServerID {
 }
 
 // Rack returns the rack of a chunkserver, or "" if it is unknown.
-func (rs *Replicas) Rack(id dfs.ServerID) string {
-	s, _ := rs.fleet.lookup(id)
+func (f *fleet) Rack(id dfs.ServerID) string {
+	s, _ := f.lookup(id)
 	return s.Rack
 }
 
@@ -259,8 +266,8 @@ func (f *fleet) grant(id dfs.ServerID, s *registration) (serving time.Duration, 
 	defer f.mu.Unlock()
 	now := time.Now()
 	report = !now.Before(s.reportAfter) && f.state.AskReport(s.stream, now)
-	f.pruneLocked(id, now)
-	if !f.withheldLocked(id, now) {
+	f.Exclusions.pruneLocked(id, now)
+	if !f.Exclusions.withheldLocked(id, now) {
 		serving = f.state.Grant(s.stream)
 	}
 	return serving, report
@@ -301,12 +308,12 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 			close(s.end)
 		}
 	}
-	for id := range f.excluded {
-		f.pruneLocked(id, now)
+	for id := range f.Exclusions.excluded {
+		f.Exclusions.pruneLocked(id, now)
 	}
 	const batch = 1024
 	for {
-		if len(f.leases.Expire(now, batch)) < batch {
+		if len(f.Leases.table.Expire(now, batch)) < batch {
 			break
 		}
 	}
@@ -348,16 +355,16 @@ func (f *fleet) alive(id dfs.ServerID) bool {
 	return ok && aliveNow(s, time.Now())
 }
 
-func (rs *Replicas) dead(id dfs.ServerID) bool {
-	s, ok := rs.fleet.lookup(id)
+func (f *fleet) dead(id dfs.ServerID) bool {
+	s, ok := f.lookup(id)
 	return !ok || s.State == cluster.Dead
 }
 
 // liveReplicas counts the servers that are alive.
-func (rs *Replicas) liveReplicas(replicas []dfs.ServerID) int {
+func (f *fleet) liveReplicas(replicas []dfs.ServerID) int {
 	n := 0
 	for _, s := range replicas {
-		if rs.fleet.alive(s) {
+		if f.alive(s) {
 			n++
 		}
 	}
@@ -378,6 +385,9 @@ func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
 		return ok && s.Incarnation == 0
 	})
 }
+
+// age returns the time since the term began.
+func (f *fleet) age() time.Duration { return time.Since(f.startAt) }
 
 func (f *fleet) lookup(id dfs.ServerID) (cluster.Server, bool) {
 	f.mu.Lock()
@@ -406,13 +416,13 @@ func (f *fleet) allKeepDeleted() bool {
 }
 
 // Fill adds addresses to configurations that have only server ids.
-func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
-	rs.fleet.mu.Lock()
-	defer rs.fleet.mu.Unlock()
+func (f *fleet) Fill(configs ...*dfsv1.ChunkConfig) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	now := time.Now()
 	for _, c := range configs {
 		for _, r := range c.GetReplicas() {
-			rs.fleet.addressLocked(r, now)
+			f.addressLocked(r, now)
 		}
 	}
 }
@@ -435,8 +445,7 @@ func (reg *registration) setLoad(l *dfsv1.Load) {
 
 // Loads returns the last load that each connected chunkserver reported, or nil for one that
 // reported none. The values are shared and must not be modified.
-func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
-	f := rs.fleet
+func (f *fleet) Loads() map[dfs.ServerID]*dfsv1.Load {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	loads := make(map[dfs.ServerID]*dfsv1.Load, len(f.registrations))

@@ -44,7 +44,7 @@ func TestCensusEqualsRecount(t *testing.T) {
 	for seed := range uint64(10) {
 		bubble.Test(t, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 1))
-			f := newFleet(Config{Settings: settings.Default()}, time.Now())
+			f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 			for id := range dfs.ServerID(4) {
 				f.known(id+1, &dfsv1.ServerRecord{Addr: "recorded"})
 			}

@@ -8,6 +8,14 @@ import (
 	"dfs/internal/dfs"
 )
 
+// Exclusions holds the replicas that have left their configurations and may still be served. The
+// fleet's lock guards the fields.
+type Exclusions struct {
+	fleet        *fleet
+	excluded     map[dfs.ServerID]map[dfs.ChunkID]exclusionState
+	excludedFrom map[dfs.ChunkID][]dfs.ServerID // the keys of excluded, by chunk
+}
+
 // exclusionState is the state of one exclusion.
 type exclusionState struct {
 	since     time.Time
@@ -19,8 +27,8 @@ type exclusionState struct {
 const exclusionGrace = 500 * time.Millisecond
 
 // withheldLocked reports whether the server must not get a serving lease.
-func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
-	for _, e := range f.excluded[id] {
+func (ex *Exclusions) withheldLocked(id dfs.ServerID, now time.Time) bool {
+	for _, e := range ex.excluded[id] {
 		if now.Sub(e.since) >= exclusionGrace {
 			return true
 		}
@@ -31,73 +39,73 @@ func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
 // pruneLocked drops the committed exclusions of a server whose serving lease has expired.
 // Uncommitted ones stay, because before the commit the server could get a new lease and look up the
 // old configuration.
-func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
-	if len(f.excluded[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
+func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
+	if len(ex.excluded[id]) == 0 || now.Before(ex.fleet.state.ReadFenceAt(id, now)) {
 		return
 	}
-	for c, e := range f.excluded[id] {
+	for c, e := range ex.excluded[id] {
 		if e.committed {
-			delete(f.excluded[id], c)
-			removeSorted(f.excludedFrom, c, id)
+			delete(ex.excluded[id], c)
+			removeSorted(ex.excludedFrom, c, id)
 		}
 	}
-	if len(f.excluded[id]) == 0 {
-		delete(f.excluded, id)
+	if len(ex.excluded[id]) == 0 {
+		delete(ex.excluded, id)
 	}
-	f.announceLocked()
+	ex.fleet.announceLocked()
 }
 
 // exclude records that servers are leaving a chunk's configuration. Call it before the commit.
-func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (ex *Exclusions) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		m := f.excluded[id]
+		m := ex.excluded[id]
 		if m == nil {
 			m = map[dfs.ChunkID]exclusionState{}
-			f.excluded[id] = m
+			ex.excluded[id] = m
 		}
 		e := exclusionState{since: now}
 		if earlier, ok := m[chunk]; ok {
 			e.since = earlier.since
 		}
 		m[chunk] = e
-		addSorted(f.excludedFrom, chunk, id)
+		addSorted(ex.excludedFrom, chunk, id)
 	}
 }
 
 // committed records that exclusions are in the metadata. From now on, a server that has had a gap
 // in its serving lease discovers them by itself.
-func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (ex *Exclusions) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		if e, ok := f.excluded[id][chunk]; ok {
+		if e, ok := ex.excluded[id][chunk]; ok {
 			e.committed = true
-			f.excluded[id][chunk] = e
-			f.pruneLocked(id, now)
+			ex.excluded[id][chunk] = e
+			ex.pruneLocked(id, now)
 		}
 	}
 }
 
 // fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
 // configuration after all.
-func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.excluded[id]
+func (ex *Exclusions) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
+	m := ex.excluded[id]
 	if _, ok := m[chunk]; !ok {
 		return
 	}
 	delete(m, chunk)
-	removeSorted(f.excludedFrom, chunk, id)
+	removeSorted(ex.excludedFrom, chunk, id)
 	if len(m) == 0 {
-		delete(f.excluded, id)
-		f.kickLocked(id)
+		delete(ex.excluded, id)
+		ex.fleet.kickLocked(id)
 	}
-	f.announceLocked()
+	ex.fleet.announceLocked()
 }
 
 // exclusion is a replica that may still be served although it has left its chunk's configuration.
@@ -109,11 +117,11 @@ type exclusion struct {
 }
 
 // exclusions returns at most limit unresolved exclusions.
-func (f *fleet) exclusions(limit int) []exclusion {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (ex *Exclusions) exclusions(limit int) []exclusion {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
 	var list []exclusion
-	for id, chunks := range f.excluded {
+	for id, chunks := range ex.excluded {
 		for c, e := range chunks {
 			if len(list) == limit {
 				return list
@@ -128,22 +136,22 @@ func (f *fleet) exclusions(limit int) []exclusion {
 // exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
 // inherited it also waits out the previous leader's leases, because that leader may have made
 // exclusions that this one does not know.
-func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
+func (ex *Exclusions) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
-		f.mu.Lock()
+		ex.fleet.mu.Lock()
 		now, until := time.Now(), time.Time{}
-		for _, id := range f.excludedFrom[chunk] {
-			if at := f.state.ReadFenceAt(id, now); at.After(until) {
+		for _, id := range ex.excludedFrom[chunk] {
+			if at := ex.fleet.state.ReadFenceAt(id, now); at.After(until) {
 				until = at
 			}
 		}
 		if inherited {
-			if at := f.state.FormerFenceAt(); at.After(until) {
+			if at := ex.fleet.state.FormerFenceAt(); at.After(until) {
 				until = at
 			}
 		}
-		changed := f.changed
-		f.mu.Unlock()
+		changed := ex.fleet.changed
+		ex.fleet.mu.Unlock()
 		wait := until.Sub(now)
 		if wait <= 0 {
 			return nil
@@ -156,8 +164,8 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 
 // AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from
 // the previous leader.
-func (rs *Replicas) AwaitFormerLeases(ctx context.Context) error {
-	return rs.fleet.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
+func (f *fleet) AwaitFormerLeases(ctx context.Context) error {
+	return f.Exclusions.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }
 
 // servingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader

@@ -34,6 +34,9 @@ func (f *fleet) reportProgressed(id dfs.ServerID) {
 	f.state.ReportProgressed(id, time.Now())
 }
 
+// reportRetry is the delay before a failed report is requested again.
+const reportRetry = 5 * time.Second
+
 // reportFailed makes the server's report due again after reportRetry.
 func (f *fleet) reportFailed(id dfs.ServerID, stream cluster.StreamID) {
 	f.mu.Lock()
@@ -56,8 +59,8 @@ func (f *fleet) invalidateReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.InvalidateReport(id)
-	if _, ok := f.inherited.marks[id]; ok {
-		f.inherited.marks[id] = unmarked
+	if _, ok := f.Inherited.marks[id]; ok {
+		f.Inherited.marks[id] = unmarked
 	}
 }
 

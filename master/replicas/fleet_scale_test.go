@@ -44,7 +44,7 @@ func beatFromAll(tb testing.TB, f *fleet) {
 
 // largeFleet returns a fleet of empty servers whose ring is built.
 func largeFleet(tb testing.TB, servers, racks int) *fleet {
-	f := newFleet(Config{Settings: settings.Default()}, time.Now())
+	f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 	for id := range dfs.ServerID(servers) {
 		connect(tb, f, id+1, racks)
 	}
@@ -133,7 +133,7 @@ func TestLateHeartbeats(t *testing.T) {
 func TestRegistrationsShareRingBuilds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const servers = 300
-		f := newFleet(Config{Settings: settings.Default()}, time.Now())
+		f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 		for id := range dfs.ServerID(servers) {
 			f.known(id+1, &dfsv1.ServerRecord{Addr: (id + 1).String()})
 		}

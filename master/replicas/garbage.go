@@ -14,6 +14,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// Remover deletes the replicas that no chunk needs any more. It is safe for concurrent use.
+type Remover struct {
+	*Env
+	repairs    *repairs
+	unrecorded *unrecorded
+}
+
+// newRemover returns the Remover of a term.
+func newRemover(e *Env, repairs *repairs) *Remover {
+	return &Remover{Env: e, repairs: repairs, unrecorded: newUnrecorded(maxUnrecordedBytes)}
+}
+
+// Start starts the background loops.
+func (rm *Remover) Start() {
+	rm.background(rm.garbageLoop)
+	rm.background(rm.unrecordedLoop)
+}
+
 // The leader hands deleted chunks over to their chunkservers at once. A chunkserver counts those
 // replicas as free space, and keeps them for a while if it has space (docs/design/storage.md).
 
@@ -61,14 +79,14 @@ func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration
 
 // garbageLoop hands deleted chunks over. It ignores their deletion times, so a clock that was wrong
 // cannot delay it.
-func (rs *Replicas) garbageLoop(ctx context.Context) {
+func (rm *Remover) garbageLoop(ctx context.Context) {
 	var w garbageWalk
-	for range ticks(ctx, max(time.Millisecond, min(garbageEvery, rs.Settings().GarbageGrace))) {
-		if rs.fleet.safeMode().On {
+	for range ticks(ctx, max(time.Millisecond, min(garbageEvery, rm.Settings().GarbageGrace))) {
+		if rm.Fleet.safeMode().On {
 			continue
 		}
-		if err := rs.handOver(ctx, &w); err != nil && ctx.Err() == nil {
-			rs.cfg.Log.Warn("cannot remove deleted chunks", "error", err)
+		if err := rm.handOver(ctx, &w); err != nil && ctx.Err() == nil {
+			rm.Log.Warn("cannot remove deleted chunks", "error", err)
 		}
 	}
 }
@@ -80,9 +98,9 @@ type garbageItem struct {
 }
 
 // handOver offers new garbage to its servers, and earlier garbage whose retry is due.
-func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
+func (rm *Remover) handOver(ctx context.Context, w *garbageWalk) error {
 	began := time.Now()
-	v, err := rs.meta.View()
+	v, err := rm.Meta.View()
 	if err != nil {
 		return err
 	}
@@ -93,8 +111,8 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 		return err
 	}
 	wait := time.Duration(0)
-	if !rs.fleet.allKeepDeleted() {
-		wait = min(removedAfter, rs.Settings().GarbageGrace)
+	if !rm.Fleet.allKeepDeleted() {
+		wait = min(removedAfter, rm.Settings().GarbageGrace)
 	}
 	upTo := w.indexAgo(began, index, wait)
 	if stats.Garbage == 0 {
@@ -110,9 +128,9 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	}
 	for {
 		gone := 0
-		page, err := rs.garbageAfter(from, upTo)
+		page, err := rm.garbageAfter(from, upTo)
 		if err == nil && len(page) > 0 {
-			gone, err = rs.discard(ctx, page)
+			gone, err = rm.discard(ctx, page)
 		}
 		if !w.hasRetries && (err != nil || gone < len(page)) {
 			w.hasRetries, w.retryFrom = true, from
@@ -132,8 +150,8 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 
 // garbageAfter returns the page of garbage records that follows after, limited to chunks deleted at
 // or before index upTo.
-func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []garbageItem, err error) {
-	v, err := rs.meta.View()
+func (rm *Remover) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []garbageItem, err error) {
+	v, err := rm.Meta.View()
 	if err != nil {
 		return nil, err
 	}
@@ -151,10 +169,10 @@ func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []ga
 // discard hands the replicas of deleted chunks over to their servers. It deletes a garbage record
 // once each of its servers has accepted it or is dead; if a dead server returns, its chunk report
 // reveals the replica. It returns the number of records deleted.
-func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, err error) {
+func (rm *Remover) discard(ctx context.Context, page []garbageItem) (gone int, err error) {
 	perServer := map[dfs.ServerID][]int{}
 	left := make([]int, len(page))
-	states := rs.servers()
+	states := rm.Fleet.states()
 	for i, g := range page {
 		for _, s := range g.Replicas {
 			if st, ok := states[s]; ok && st.State != cluster.Dead {
@@ -179,9 +197,9 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 			for i, n := range indexes {
 				items[i] = replicaItem{page[n].id.Chunk, page[n].Version}
 			}
-			done, err := rs.deleteReplicas(ctx, server, items, deleteLazily)
+			done, err := rm.Calls.deleteReplicas(ctx, server, items, deleteLazily)
 			if err != nil {
-				rs.cfg.Log.Debug("cannot delete replicas", "server", server.String(), "error", err)
+				rm.Log.Debug("cannot delete replicas", "server", server.String(), "error", err)
 				return nil
 			}
 			results <- result{indexes, done}
@@ -201,12 +219,12 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 	for i, n := range left {
 		if n == 0 {
 			cmd.Items = append(cmd.Items, &dfsv1.GarbageDoneCommand_Item{Index: uint64(page[i].id.Index), Chunk: uint64(page[i].id.Chunk)})
-			rs.fleet.forgetLeases(page[i].id.Chunk)
+			rm.Fleet.Leases.forgetLeases(page[i].id.Chunk)
 		}
 	}
 	if len(cmd.GetItems()) == 0 {
 		return 0, nil
 	}
-	_, err = rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_GarbageDone{GarbageDone: cmd}})
+	_, err = rm.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_GarbageDone{GarbageDone: cmd}})
 	return len(cmd.GetItems()), err
 }

@@ -28,57 +28,57 @@ const (
 )
 
 // Heartbeat registers a chunkserver and answers its heartbeats until the stream ends.
-func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
+func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	hello, err := rs.checkHello(first)
+	hello, err := rc.checkHello(first)
 	if errors.Is(err, dfserr.ErrWrongCluster) {
-		return errors.Join(err, rs.checkAccidentalBootstrap(hello, dfs.ClusterID(first.GetClusterId())))
+		return errors.Join(err, rc.checkAccidentalBootstrap(hello, dfs.ClusterID(first.GetClusterId())))
 	}
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(checkBeat(first), rs.cfg.CheckCaller(ctx, hello.Server)); err != nil {
+	if err := errors.Join(checkBeat(first), rc.CheckCaller(ctx, hello.Server)); err != nil {
 		return err
 	}
-	if err := rs.checkReachable(ctx, hello); err != nil {
+	if err := rc.checkReachable(ctx, hello); err != nil {
 		return err
 	}
-	known, err := rs.recordServer(ctx, hello, first)
+	known, err := rc.recordServer(ctx, hello, first)
 	if err != nil {
 		return err
 	}
-	if err := rs.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
+	if err := rc.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
-	if err := rs.admitRelease(hello, first.GetKeepsSnapshots()); err != nil {
+	if err := rc.configs.admitRelease(hello, first.GetKeepsSnapshots()); err != nil {
 		return err
 	}
-	if before, _ := rs.fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
+	if before, _ := rc.Fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
 		// Clean up after the previous process before the new one can get any work: end its copies,
 		// and drop a connection that is waiting to be retried.
-		rs.repairs.serverLost(hello.Server)
-		rs.cfg.Pool.Forget(hello.Addr)
+		rc.repairs.serverLost(hello.Server)
+		rc.Pool.Forget(hello.Addr)
 	}
 	rebooted := !first.GetSameRun() && !planted.Bug("a loss of power is taken for a restart")
 	if rebooted {
-		rs.recordPowerLoss(hello.Server)
+		rc.defects.recordPowerLoss(hello.Server)
 	}
 	reg := &registration{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, diskIndex: dfs.Index(known.GetNoted())}
 	reg.hadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.mayLackWrites = reg.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
-	if err := rs.fleet.register(hello, beatOf(first), reg); err != nil {
+	if err := rc.Fleet.register(hello, beatOf(first), reg); err != nil {
 		return err
 	}
-	rs.cfg.Log.Info("chunkserver registered", "server", hello.Server.String(), "addr", hello.Addr, "rack", hello.Rack)
-	rs.repairs.wake()
-	err = rs.heartbeats(stream, hello, reg, first)
-	if rs.fleet.unregister(hello.Server, reg) {
-		rs.cfg.Log.Warn("chunkserver's heartbeat stream ended", "server", hello.Server.String(), "addr", hello.Addr, "error", err)
-		rs.background(func(ctx context.Context) { rs.watchProcess(ctx, hello) })
+	rc.Log.Info("chunkserver registered", "server", hello.Server.String(), "addr", hello.Addr, "rack", hello.Rack)
+	rc.repairs.wake()
+	err = rc.heartbeats(stream, hello, reg, first)
+	if rc.Fleet.unregister(hello.Server, reg) {
+		rc.Log.Warn("chunkserver's heartbeat stream ended", "server", hello.Server.String(), "addr", hello.Addr, "error", err)
+		rc.background(func(ctx context.Context) { rc.watchProcess(ctx, hello) })
 	}
 	return err
 }
@@ -86,12 +86,12 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 // checkReachable checks that a server on another machine accepts connections at its advertised
 // address. With a closed port or a wrong address it would count as alive, and stall every client
 // that is sent there.
-func (rs *Replicas) checkReachable(ctx context.Context, h cluster.Hello) error {
+func (rc *Receiver) checkReachable(ctx context.Context, h cluster.Hello) error {
 	if rpc.CallerHost(ctx) == "" {
 		return nil
 	}
-	if err := rs.cfg.Pool.Probe(ctx, h.Addr); err != nil {
-		rs.cfg.Log.Warn("cannot reach chunkserver at its advertised address; not registering it",
+	if err := rc.Pool.Probe(ctx, h.Addr); err != nil {
+		rc.Log.Warn("cannot reach chunkserver at its advertised address; not registering it",
 			"server", h.Server.String(), "addr", h.Addr, "error", err)
 		return dfserr.Errorf(dfserr.ErrUnavailable,
 			"the master cannot reach this chunkserver at %s: open the port, or correct 'advertise' (%s)",
@@ -125,8 +125,8 @@ func awaitUnreachable(ctx context.Context, reach func(context.Context) error) er
 
 // checkAccidentalBootstrap stops this master if a chunkserver has data of another cluster while
 // this cluster is still empty (see Config.WrongCluster).
-func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterID) error {
-	v, err := rs.meta.View()
+func (rc *Receiver) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterID) error {
+	v, err := rc.Meta.View()
 	if err != nil {
 		return err
 	}
@@ -139,25 +139,25 @@ func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterI
 	if err := v.Servers(func(dfs.ServerID, *dfsv1.ServerRecord) bool {
 		known = true
 		return false
-	}); err != nil || known || rs.cfg.WrongCluster == nil {
+	}); err != nil || known || rc.WrongCluster == nil {
 		return err
 	}
-	rs.cfg.WrongCluster(dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s has data of cluster %s", h.Server, h.Addr, other))
+	rc.WrongCluster(dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s has data of cluster %s", h.Server, h.Addr, other))
 	return nil
 }
 
 // checkHighestIndex stops this master if a chunkserver has seen a higher index than this master's.
 // This master is then an old copy, or has been replaced.
-func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) error {
-	at, err := rs.index()
+func (rc *Receiver) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) error {
+	at, err := rc.Records.index()
 	if err != nil || highestIndex <= at {
 		return err
 	}
 	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, but chunkserver %s at %s has seen a master at index %d",
-		rs.cfg.Addr, at, h.Server, h.Addr, highestIndex)
-	rs.cfg.Log.Error("this master is an old copy or has been replaced by another; stop it", "error", err)
-	if rs.cfg.Superseded != nil {
-		rs.cfg.Superseded(err)
+		rc.Addr, at, h.Server, h.Addr, highestIndex)
+	rc.Log.Error("this master is an old copy or has been replaced by another; stop it", "error", err)
+	if rc.Superseded != nil {
+		rc.Superseded(err)
 	}
 	return err
 }
@@ -166,11 +166,11 @@ func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) e
 // previous record. It refuses an unknown server that has data of this cluster. Such a server joined
 // after the backup that the master was restored from, and was away during the restore. Its replicas
 // may be the newest, but would be treated as stale or deleted.
-func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *dfsv1.HeartbeatRequest) (known *dfsv1.ServerRecord, err error) {
+func (rc *Receiver) recordServer(ctx context.Context, h cluster.Hello, first *dfsv1.HeartbeatRequest) (known *dfsv1.ServerRecord, err error) {
 	if h.Server == 0 || h.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: an id and an address are required", h.Server, h.Addr)
 	}
-	v, err := rs.read(ctx)
+	v, err := rc.Records.read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -186,13 +186,13 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 				"The data has not been touched. To keep it, run 'dfs admin restore' with that backup "+
 				"again while this server is running. To discard it, empty the server's directories",
 			h.Server, h.Addr)
-		rs.cfg.Log.Error("chunkserver rejected", "error", err)
+		rc.Log.Error("chunkserver rejected", "error", err)
 		return nil, err
 	}
-	if err := cmp.Or(rs.fleet.conflict(h), rs.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
+	if err := cmp.Or(rc.Fleet.conflict(h), rc.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
 		return nil, err
 	}
-	_, err = rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{
+	_, err = rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{
 		Server: uint64(h.Server), Addr: h.Addr, Rack: h.Rack,
 	}}})
 	return known, err
@@ -204,13 +204,13 @@ const cloneTimeout = 10 * time.Minute
 
 // checkClone refuses a chunkserver that may be a clone of the one at the recorded address: either
 // its disks are out of date, or the recorded server has had no time to register with this leader.
-func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
-	before, ok := rs.fleet.lookup(h.Server)
+func (rc *Receiver) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
+	before, ok := rc.Fleet.lookup(h.Server)
 	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
 	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0 means that the cluster has been relocated
 		return nil
 	}
-	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rs.fleet.returning([]dfs.ServerID{h.Server}, reregisterGrace) {
+	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rc.Fleet.returning([]dfs.ServerID{h.Server}, reregisterGrace) {
 		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it may still be running at %s", h.Server, h.Addr, known.GetAddr())
 	}
 	if highestIndex >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > cloneTimeout {
@@ -224,18 +224,18 @@ func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highe
 }
 
 // checkHello validates a server's registration.
-func (rs *Replicas) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, error) {
+func (rc *Receiver) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, error) {
 	h := cluster.Hello{
 		Server: dfs.ServerID(req.GetServer()), Incarnation: req.GetIncarnation(),
 		Addr: req.GetAddr(), Rack: req.GetRack(), Software: req.GetSoftware(),
-		Local: rpc.IsLoopback(rs.cfg.Addr) && rpc.IsLoopback(req.GetAddr()), // a server that reaches the master over loopback is on its host
+		Local: rpc.IsLoopback(rc.Addr) && rpc.IsLoopback(req.GetAddr()), // a server that reaches the master over loopback is on its host
 	}
-	if id := dfs.ClusterID(req.GetClusterId()); id != 0 && id != rs.cfg.ClusterID {
+	if id := dfs.ClusterID(req.GetClusterId()); id != 0 && id != rc.ClusterID {
 		return h, dfserr.Errorf(dfserr.ErrWrongCluster,
 			"chunkserver %s at %s belongs to cluster %s, but this is cluster %s (correct the master's address. "+
 				"If the master's disk was not mounted, mount it. If that disk is lost, "+
 				"run 'dfs admin restore', which needs the chunkserver's data)",
-			h.Server, h.Addr, id, rs.cfg.ClusterID)
+			h.Server, h.Addr, id, rc.ClusterID)
 	}
 	if h.Incarnation == 0 {
 		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s sent no incarnation number", h.Server)
@@ -276,7 +276,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 }
 
 // heartbeats answers a registered stream until it breaks or its registration ends.
-func (rs *Replicas) heartbeats(
+func (rc *Receiver) heartbeats(
 	stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply], h cluster.Hello, reg *registration, first *dfsv1.HeartbeatRequest,
 ) error {
 	id, ctx := h.Server, stream.Context()
@@ -285,7 +285,7 @@ func (rs *Replicas) heartbeats(
 		err error
 	}
 	requests := make(chan received)
-	rs.background(func(context.Context) {
+	rc.background(func(context.Context) {
 		for {
 			req, err := stream.Recv()
 			select {
@@ -299,26 +299,26 @@ func (rs *Replicas) heartbeats(
 		}
 	})
 	lost := make(chan error, 1)
-	rs.background(func(context.Context) {
-		if err := awaitUnreachable(ctx, func(ctx context.Context) error { return rs.checkReachable(ctx, h) }); err != nil {
+	rc.background(func(context.Context) {
+		if err := awaitUnreachable(ctx, func(ctx context.Context) error { return rc.checkReachable(ctx, h) }); err != nil {
 			lost <- err
 		}
 	})
 	sent := sentLists{takesChanges: first.GetTakesChanges()}
 	number := first.GetNumber()
 	reg.setLoad(first.GetLoad())
-	if err := rs.processHeartbeat(id, first); err != nil {
+	if err := rc.processHeartbeat(id, first); err != nil {
 		return err
 	}
 	for {
 		// Confirm leadership first. A serving lease from a deposed leader would last longer than
 		// its successor waits.
 		if !planted.Bug("a deposed leader grants serving leases") {
-			if _, err := rs.meta.ReadBarrier(ctx); err != nil {
+			if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
 				return err
 			}
 		}
-		if err := stream.Send(rs.heartbeatReply(id, reg, number, &sent)); err != nil {
+		if err := stream.Send(rc.heartbeatReply(id, reg, number, &sent)); err != nil {
 			return err
 		}
 		select {
@@ -332,17 +332,17 @@ func (rs *Replicas) heartbeats(
 			if err := checkBeat(r.req); err != nil {
 				return err
 			}
-			if err := rs.fleet.beat(id, reg, beatOf(r.req)); err != nil {
+			if err := rc.Fleet.beat(id, reg, beatOf(r.req)); err != nil {
 				return err
 			}
-			if err := rs.processHeartbeat(id, r.req); err != nil {
+			if err := rc.processHeartbeat(id, r.req); err != nil {
 				return err
 			}
 			reg.hasReply.Store(r.req.GetSwitched())
 			if r.req.GetSwitched() && !r.req.GetSettling() {
-				rs.fleet.switched(reg)
+				rc.Fleet.switched(reg)
 			}
-			rs.diskIndexes.record(id, dfs.Index(r.req.GetNoted()))
+			rc.diskIndexes.record(id, dfs.Index(r.req.GetNoted()))
 			reg.setLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
 		case <-reg.kick:
@@ -351,8 +351,8 @@ func (rs *Replicas) heartbeats(
 			return err
 		case <-reg.end:
 			return dfserr.Errorf(dfserr.ErrUnavailable, "heartbeat stream of chunkserver %s was replaced or timed out", id)
-		case <-rs.ctx.Done():
-			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", rs.cfg.Addr)
+		case <-rc.ctx.Done():
+			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", rc.Addr)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -360,59 +360,59 @@ func (rs *Replicas) heartbeats(
 }
 
 // processHeartbeat handles the lists of leases and of born, unsynced and corrupt chunks.
-func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
-	for _, c := range rs.fleet.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
+func (rc *Receiver) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
+	for _, c := range rc.Fleet.Leases.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
 		// If the server is no longer the primary, its lease is not renewed. It finds out when it
 		// uses the old version.
-		r, err := rs.chunkRecord(c)
+		r, err := rc.Records.chunkRecord(c)
 		if err != nil || r.Replicas[0] != id {
 			continue
 		}
-		rs.recordReportedUnsynced(c, id) // even if the grant fails
-		if _, _, err := rs.fleet.grantLease(c, r.Inode, r.Version, id); err != nil {
-			rs.cfg.Log.Debug("cannot grant a lease that a heartbeat reports", "chunk", c.String(), "server", id.String(), "error", err)
+		rc.defects.recordReportedUnsynced(c, id) // even if the grant fails
+		if _, _, err := rc.Fleet.Leases.grantLease(c, r.Inode, r.Version, id); err != nil {
+			rc.Log.Debug("cannot grant a lease that a heartbeat reports", "chunk", c.String(), "server", id.String(), "error", err)
 		}
 	}
-	rs.births.add(id, req.GetBorn())
+	rc.births.add(id, req.GetBorn())
 	for _, c := range req.GetUnsynced() {
-		rs.recordReportedUnsynced(dfs.ChunkID(c), id)
+		rc.defects.recordReportedUnsynced(dfs.ChunkID(c), id)
 	}
-	if !req.GetSettling() && rs.fleet.unsyncedReported(id) {
-		rs.repairs.wake() // the scan may now find that no inherited unsynced chunk is unknown
+	if !req.GetSettling() && rc.Fleet.Inherited.unsyncedReported(id) {
+		rc.repairs.wake() // the scan may now find that no inherited unsynced chunk is unknown
 	}
 	for _, c := range req.GetCorruptChunks() {
-		rs.repairs.corrupt(dfs.ChunkID(c), id)
+		rc.repairs.corrupt(dfs.ChunkID(c), id)
 	}
 	return nil
 }
 
 // heartbeatReply builds the reply to the request with the given number. The server measures its
 // serving lease from when it sent that request, which is earlier than the time that grant uses.
-func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, sent *sentLists) *dfsv1.HeartbeatReply {
-	serving, report := rs.fleet.grant(id, reg)
+func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, sent *sentLists) *dfsv1.HeartbeatReply {
+	serving, report := rc.Fleet.grant(id, reg)
 	reply := &dfsv1.HeartbeatReply{
-		ClusterId:      uint64(rs.cfg.ClusterID),
+		ClusterId:      uint64(rc.ClusterID),
 		Number:         number,
 		ServingLeaseMs: serving.Milliseconds(),
-		WriteLeaseMs:   rs.cfg.WriteLease.Milliseconds(),
+		WriteLeaseMs:   rc.WriteLease.Milliseconds(),
 		ReportChunks:   report,
-		IntervalMs:     rs.cfg.HeartbeatInterval.Milliseconds(),
-		MinReplicas:    uint32(rs.Settings().MinReplicas),
+		IntervalMs:     rc.HeartbeatInterval.Milliseconds(),
+		MinReplicas:    uint32(rc.Settings().MinReplicas),
 		Noted:          uint64(reg.diskIndex),
-		Device:         rs.cfg.Device,
-		Room:           rs.cfg.MinFreeBytes,
-		Masters:        rs.cfg.Masters(),
+		Device:         rc.Device,
+		Room:           rc.MinFreeBytes,
+		Masters:        rc.Masters(),
 		TimeNs:         time.Now().UnixNano(),
 	}
-	reply.Sound, reply.Short = rs.recoveryStatus(id, reg)
-	if index, err := rs.index(); err == nil { // other callers notice a failure of the store
+	reply.Sound, reply.Short = rc.defects.recoveryStatus(id, reg)
+	if index, err := rc.Records.index(); err == nil { // other callers notice a failure of the store
 		reply.Index = uint64(index)
 	}
-	sent.addAdmissions(reply, rs.cfg.Admissions())
-	if rs.cfg.Permits != nil {
-		rs.cfg.Permits.Keys(id, reply)
+	sent.addAdmissions(reply, rc.Admissions())
+	if rc.Permits != nil {
+		rc.Permits.Keys(id, reply)
 	}
-	rs.fleet.addMembers(reply, sent)
+	rc.Fleet.addMembers(reply, sent)
 	return reply
 }
 
@@ -426,19 +426,19 @@ const (
 // watchProcess dials a server whose stream broke until the dial is refused, the server returns or
 // watchFor has passed. One dial is not enough, because a dying process may close its listener after
 // its connections.
-func (rs *Replicas) watchProcess(ctx context.Context, h cluster.Hello) {
+func (rc *Receiver) watchProcess(ctx context.Context, h cluster.Hello) {
 	ctx, cancel := context.WithTimeout(ctx, watchFor)
 	defer cancel()
 	pause := rpc.Backoff{First: watchFirst, Last: watchLast}
 	for {
-		if s, ok := rs.fleet.lookup(h.Server); !ok || s.State != cluster.Unknown || s.Incarnation != h.Incarnation {
+		if s, ok := rc.Fleet.lookup(h.Server); !ok || s.State != cluster.Unknown || s.Incarnation != h.Incarnation {
 			return
 		}
 		dialedAt := time.Now()
-		if err := rs.probe(ctx, h.Server, h.Addr); rpc.IsRefused(err) {
-			rs.cfg.Log.Warn("chunkserver process has exited", "server", h.Server.String(), "addr", h.Addr)
-			rs.fleet.gone(h.Server, h.Incarnation, dialedAt)
-			rs.repairs.wake()
+		if err := rc.Calls.probe(ctx, h.Server, h.Addr); rpc.IsRefused(err) {
+			rc.Log.Warn("chunkserver process has exited", "server", h.Server.String(), "addr", h.Addr)
+			rc.Fleet.gone(h.Server, h.Incarnation, dialedAt)
+			rc.repairs.wake()
 			return
 		}
 		if pause.Wait(ctx) != nil {

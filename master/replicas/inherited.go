@@ -9,11 +9,12 @@ import (
 	"dfs/master/cluster"
 )
 
-// inheritedState tracks what a new leader does not know yet from the previous term: which chunks
+// Inherited tracks what a new leader does not know yet from the previous term: which chunks
 // have unsynced data. Each primary reports its own when it registers. The leader uses the chunk
 // records to find those whose primary does not return, or whose next primary never started.
 // fleet.mu guards the fields.
-type inheritedState struct {
+type Inherited struct {
+	fleet      *fleet
 	unreported map[dfs.ServerID]struct{} // known servers that have not reported their unsynced chunks yet
 	incomplete bool                      // fleet.unsynced may lack chunks from the previous term
 
@@ -23,32 +24,32 @@ type inheritedState struct {
 
 // awaitsUnsyncedLocked reports whether a server may still report unsynced chunks. The leader does
 // not wait for dead servers.
-func (f *fleet) awaitsUnsyncedLocked(now time.Time) bool {
-	for id := range f.inherited.unreported {
-		if f.state.Liveness(id, now) != cluster.Dead {
+func (in *Inherited) awaitsUnsyncedLocked(now time.Time) bool {
+	for id := range in.unreported {
+		if in.fleet.state.Liveness(id, now) != cluster.Dead {
 			return true
 		}
 	}
-	return f.state.SafeMode(now).On
+	return in.fleet.state.SafeMode(now).On
 }
 
 // unsyncedReported records that a server has reported all unsynced chunks of which it is the
 // primary. It returns true the first time.
-func (f *fleet) unsyncedReported(id dfs.ServerID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_, unreported := f.inherited.unreported[id]
-	delete(f.inherited.unreported, id)
+func (in *Inherited) unsyncedReported(id dfs.ServerID) bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	_, unreported := in.unreported[id]
+	delete(in.unreported, id)
 	return unreported
 }
 
 // settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
-func (f *fleet) settling() dfs.ServerID {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (in *Inherited) settling() dfs.ServerID {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
 	now := time.Now()
-	for id := range f.inherited.unreported {
-		if s, ok := f.state.Lookup(id, now); ok && s.State == cluster.Live && aliveNow(s, now) {
+	for id := range in.unreported {
+		if s, ok := in.fleet.state.Lookup(id, now); ok && s.State == cluster.Live && aliveNow(s, now) {
 			return id
 		}
 	}
@@ -67,38 +68,37 @@ func (f *fleet) switched(s *registration) {
 
 // hasInherited reports whether callers must check mayInheritUnsynced for chunks that are not known
 // to have unsynced data.
-func (f *fleet) hasInherited() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.inherited.incomplete
+func (in *Inherited) hasInherited() bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	return in.incomplete
 }
 
 // endInherited records that a full scan found no chunk for which mayInheritUnsynced holds.
-func (f *fleet) endInherited() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.inherited.incomplete = false
+func (in *Inherited) endInherited() {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	in.incomplete = false
 }
 
 // mayInheritUnsynced reports whether a chunk may have unreported unsynced data from before this
-// term. It is false if all members are dead, because nothing can be synced then.
-func (rs *Replicas) mayInheritUnsynced(r *chunks.Record) bool {
-	f := rs.fleet
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if _, unreported := f.inherited.unreported[r.Replicas[0]]; !unreported && (!r.NeedsActivation || r.Version > dfs.Version(rs.beganAt)) {
+// term, which began at the given index. It is false if all members are dead, because nothing can be synced then.
+func (in *Inherited) mayInheritUnsynced(r *chunks.Record, beganAt dfs.Index) bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if _, unreported := in.unreported[r.Replicas[0]]; !unreported && (!r.NeedsActivation || r.Version > dfs.Version(beganAt)) {
 		return false
 	}
 	now := time.Now()
-	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return f.state.Liveness(s, now) != cluster.Dead })
+	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.fleet.state.Liveness(s, now) != cluster.Dead })
 }
 
 // keepInherited records the chunk as unsynced if it may have such data from before this term. Call
 // it before replacing the configuration r, because the next primary does not know of that data.
-func (f *fleet) keepInherited(id dfs.ChunkID, r *chunks.Record) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if _, unreported := f.inherited.unreported[r.Replicas[0]]; unreported || f.inherited.incomplete {
-		f.recordUnsyncedLocked(id, r.Inode, r.Replicas[0])
+func (in *Inherited) keepInherited(id dfs.ChunkID, r *chunks.Record) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if _, unreported := in.unreported[r.Replicas[0]]; unreported || in.incomplete {
+		in.fleet.Leases.recordUnsyncedLocked(id, r.Inode, r.Replicas[0])
 	}
 }

@@ -25,15 +25,15 @@ const (
 // not answer as the subject of a complaint. With hold, the primary accepts no further append until
 // it has asked the leader where the file ends. A chunk whose replicas are all missing has length 0.
 // Length returns ErrNotExist if the chunk was deleted.
-func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
-	length, _, err := rs.exactLength(ctx, id, hold, 0)
+func (co *Coordinator) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
+	length, _, err := co.exactLength(ctx, id, hold, 0)
 	return length, err
 }
 
 // LengthAsOf is Length for the state of a chunk in a snapshot. That state was synced, so it returns
 // ErrStateLost if all replicas are missing.
-func (rs *Replicas) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs.Index) (int64, error) {
-	length, answered, err := rs.exactLength(ctx, id, false, snapshot)
+func (co *Coordinator) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs.Index) (int64, error) {
+	length, answered, err := co.exactLength(ctx, id, false, snapshot)
 	if err == nil && !answered {
 		err = dfserr.Errorf(dfserr.ErrStateLost, "no chunkserver has a replica of chunk %s", id)
 	}
@@ -41,12 +41,12 @@ func (rs *Replicas) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs
 }
 
 // exactLength implements Length and LengthAsOf.
-func (rs *Replicas) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
-	record := rs.ownedRecord
+func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
+	record := co.Records.ownedRecord
 	if asOf != 0 {
-		record = rs.chunkRecord
+		record = co.Records.chunkRecord
 	}
-	err = rs.askPrimary(ctx, id, record, "get its length from", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+	err = co.askPrimary(ctx, id, record, "get its length from", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
 		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
 			Chunk: uint64(id), Version: uint64(version), Exact: true, HoldAppends: hold, AsOf: uint64(asOf),
 		})
@@ -66,7 +66,7 @@ type primaryCall func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, 
 // askPrimary repeats a call to a chunk's primary until it succeeds, and treats a primary that does
 // not answer as the subject of a complaint. It returns nil if all replicas are missing, and any
 // error from record, with which it reads the chunk's record. what describes the call in an error.
-func (rs *Replicas) askPrimary(
+func (co *Coordinator) askPrimary(
 	ctx context.Context, id dfs.ChunkID, record func(dfs.ChunkID) (chunks.Record, error), what string, call primaryCall,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, timeToAnswer(ctx))
@@ -77,14 +77,14 @@ func (rs *Replicas) askPrimary(
 		if err != nil {
 			return err
 		}
-		if err = rs.callPrimary(ctx, id, &r, call); err == nil || rs.LostByAll(ctx, id, &r, err) {
+		if err = co.callPrimary(ctx, id, &r, call); err == nil || co.Calls.LostByAll(ctx, id, &r, err) {
 			return nil
 		}
 		if errors.Is(err, dfserr.ErrStateLost) {
 			return err
 		}
 		if ctx.Err() == nil {
-			rs.recoverFrom(ctx, id, r, err)
+			co.recoverFrom(ctx, id, r, err)
 		}
 		if async.Sleep(ctx, wait) != nil {
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s: cannot %s server %s at the moment (%v)", id, what, r.Replicas[0], err)
@@ -102,14 +102,14 @@ func timeToAnswer(ctx context.Context) time.Duration {
 	return lengthTimeout
 }
 
-func (rs *Replicas) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.Record, call primaryCall) error {
-	c, err := rs.chunkClient(r.Replicas[0])
+func (co *Coordinator) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.Record, call primaryCall) error {
+	c, err := co.Calls.chunkClient(r.Replicas[0])
 	if err != nil {
 		return err
 	}
 	// Allow time for the primary to acquire its lease, which may have to wait for a serving lease
 	// to expire.
-	ctx, cancel := context.WithTimeout(ctx, statTimeout+rs.cfg.ServingLease+rs.cfg.ServingLease/4)
+	ctx, cancel := context.WithTimeout(ctx, statTimeout+co.ServingLease+co.ServingLease/4)
 	defer cancel()
 	return call(ctx, c, id, r.Version)
 }

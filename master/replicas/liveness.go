@@ -39,52 +39,52 @@ const (
 // has neither sent a heartbeat nor answered since the check began and its serving lease has
 // expired. A reconfiguration based on this therefore takes effect at once, and a server that
 // returns earlier keeps its replicas.
-func (rs *Replicas) checkLiveness(ctx context.Context, id dfs.ServerID) checkOutcome {
-	rs.livenessChecks.mu.Lock()
-	s := rs.livenessChecks.m[id]
+func (co *Coordinator) checkLiveness(ctx context.Context, id dfs.ServerID) checkOutcome {
+	co.livenessChecks.mu.Lock()
+	s := co.livenessChecks.m[id]
 	if s == nil {
 		s = &livenessCheck{done: make(chan struct{})}
-		if rs.livenessChecks.m == nil {
-			rs.livenessChecks.m = map[dfs.ServerID]*livenessCheck{}
+		if co.livenessChecks.m == nil {
+			co.livenessChecks.m = map[dfs.ServerID]*livenessCheck{}
 		}
-		rs.livenessChecks.m[id] = s
-		rs.background(func(ctx context.Context) {
-			s.outcome = rs.runLivenessCheck(ctx, id)
-			rs.livenessChecks.mu.Lock()
-			delete(rs.livenessChecks.m, id)
-			rs.livenessChecks.mu.Unlock()
+		co.livenessChecks.m[id] = s
+		co.background(func(ctx context.Context) {
+			s.outcome = co.runLivenessCheck(ctx, id)
+			co.livenessChecks.mu.Lock()
+			delete(co.livenessChecks.m, id)
+			co.livenessChecks.mu.Unlock()
 			close(s.done)
 		})
 	}
-	rs.livenessChecks.mu.Unlock()
+	co.livenessChecks.mu.Unlock()
 	select {
 	case <-s.done:
 		return s.outcome
 	case <-ctx.Done():
-	case <-rs.ctx.Done(): // the check may never have started
+	case <-co.ctx.Done(): // the check may never have started
 	}
 	return responsive
 }
 
 // runLivenessCheck pings a server and waits for an answer, a heartbeat or the end of its serving
 // lease.
-func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) checkOutcome {
+func (co *Coordinator) runLivenessCheck(ctx context.Context, id dfs.ServerID) checkOutcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begun, answered := time.Now(), make(chan struct{})
-	rs.background(func(context.Context) {
-		if rs.pingUntilAnswered(ctx, id) {
+	co.background(func(context.Context) {
+		if co.pingUntilAnswered(ctx, id) {
 			close(answered)
 		}
 	})
 	heard := responsive
-	if s, _, _ := rs.fleet.liveness(id); begun.Sub(s.HeardAt) >= 2*rs.cfg.HeartbeatInterval {
+	if s, _, _ := co.Fleet.liveness(id); begun.Sub(s.HeardAt) >= 2*co.HeartbeatInterval {
 		heard = resumed
 	}
-	tick := time.NewTicker(max(time.Millisecond, rs.cfg.HeartbeatInterval/8)) // heartbeats do not signal changed, so poll
+	tick := time.NewTicker(max(time.Millisecond, co.HeartbeatInterval/8)) // heartbeats do not signal changed, so poll
 	defer tick.Stop()
 	for {
-		s, over, changed := rs.fleet.liveness(id)
+		s, over, changed := co.Fleet.liveness(id)
 		switch {
 		case s.HeardAt.After(begun):
 			return heard
@@ -103,8 +103,8 @@ func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) check
 }
 
 // pingUntilAnswered pings a server until it answers or ctx ends.
-func (rs *Replicas) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool {
-	for !rpc.Answers(rs.ping(ctx, id)) {
+func (co *Coordinator) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool {
+	for !rpc.Answers(co.Calls.ping(ctx, id)) {
 		if async.Sleep(ctx, pingRetryDelay) != nil {
 			return false
 		}

@@ -33,8 +33,8 @@ func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, stat
 	if rec.Born && len(rec.Seed) > 0 {
 		return true
 	}
-	suspects := func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
-	unborn := !rec.Born && !r.rs.fleet.inUse(id)
+	suspects := func(s dfs.ServerID) bool { return r.Defects.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
+	unborn := !rec.Born && !r.Fleet.Leases.inUse(id)
 	return (rec.NeedsActivation || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
 }
 
@@ -71,7 +71,7 @@ func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (fai
 	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
 		return
 	}
-	r.rs.background(func(ctx context.Context) {
+	r.background(func(ctx context.Context) {
 		began := time.Now()
 		failed := do(ctx)
 		c.failed.Store(failed)
@@ -86,11 +86,11 @@ func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (fai
 // activateChunks activates every chunk that needs it.
 func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
 	in, _ := r.problemScope()
-	_, failed = r.rs.maintain(ctx, in, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	_, failed = r.Records.maintain(ctx, in, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.needsActivationLocked(id, rec, states)
-	}, r.rs.synchronize)
+	}, r.synchronize)
 	return failed
 }
 
@@ -102,47 +102,46 @@ const (
 )
 
 // synchronize makes the replicas of a chunk equal, by an activation or by adoptCopies.
-func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {
-	if r, err := rs.chunkRecord(id); err == nil && len(r.Joining) > 0 && rs.onFailedDisks(id, &r) {
-		return rs.adoptCopies(ctx, id)
+func (r *repairs) synchronize(ctx context.Context, id dfs.ChunkID) error {
+	if rec, err := r.Records.chunkRecord(id); err == nil && len(rec.Joining) > 0 && r.Defects.onFailedDisks(id, &rec) {
+		return r.adoptCopies(ctx, id)
 	}
-	_, _, err := rs.activateChunk(ctx, id)
+	_, _, err := r.configs.activateChunk(ctx, id)
 	return err
 }
 
 // hasMissingLocked reports whether the replica of any member of a chunk is missing.
 func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
-	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&defectMissing != 0 })
+	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.Defects.defectsOfLocked(id, s)&defectMissing != 0 })
 }
 
 // dropMissing removes the servers whose replicas are missing from the configurations. It asks each
 // server once more, because the replica may have been created since its chunk report.
 func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
-	rs := r.rs
 	in, _ := r.problemScope()
-	_, failed = rs.maintain(ctx, in, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+	_, failed = r.Records.maintain(ctx, in, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.hasMissingLocked(id, rec)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
-		rec, err := rs.chunkRecord(id)
+		rec, err := r.Records.chunkRecord(id)
 		if err != nil {
 			return err
 		}
 		for _, s := range rec.Replicas {
-			if r.defectsOf(id, s)&defectMissing == 0 {
+			if r.Defects.defectsOf(id, s)&defectMissing == 0 {
 				continue
 			}
-			if _, err := rs.statReplica(ctx, s, id); err == nil {
-				r.updateDefects(id, s, 0, defectMissing)
+			if _, err := r.Calls.statReplica(ctx, s, id); err == nil {
+				r.Defects.updateDefects(id, s, 0, defectMissing)
 				continue
 			} else if !isGone(err) {
 				return err
 			}
-			if err := rs.markBorn(ctx, id, &rec); err != nil {
+			if err := r.Records.markBorn(ctx, id, &rec); err != nil {
 				return err
 			}
-			if _, err := rs.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
+			if _, err := r.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
 				return err
 			}
 		}
@@ -154,12 +153,12 @@ func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 // release removes a dead server from the configurations of its chunks, or with Plan only checks
 // whether it could. It returns the number of chunks that must keep the server because no live
 // replica is as good.
-func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
+func (r *repairs) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
-	_, failed := rs.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
-		return slices.Contains(r.Replicas, server)
+	_, failed := r.Records.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+		return slices.Contains(rec.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
-		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
+		gone, err := r.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
 		if err == nil && !gone {
 			kept.Add(1)
 		}
@@ -173,26 +172,26 @@ func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Cha
 
 // releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
 // replica has. It reports whether the server is out or, with Plan, could be removed.
-func (rs *Replicas) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
-	unlock, err := rs.locks.Lock(ctx, id)
+func (r *repairs) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
+	unlock, err := r.locks.Lock(ctx, id)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	r, err := rs.chunkRecord(id)
+	rec, err := r.Records.chunkRecord(id)
 	if isGone(err) {
 		return true, nil
 	}
-	if err != nil || !slices.Contains(r.Replicas, server) {
+	if err != nil || !slices.Contains(rec.Replicas, server) {
 		return err == nil, err
 	}
-	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == server })
-	if !rs.mayReduceTo(id, &r, left) {
+	left := slices.DeleteFunc(slices.Clone(rec.Replicas), func(s dfs.ServerID) bool { return s == server })
+	if !r.Defects.mayReduceTo(id, &rec, left) {
 		return false, nil
 	}
 	if change == Plan {
 		return true, nil
 	}
-	_, err = rs.reconfigure(ctx, id, r, left, why)
+	_, err = r.configs.reconfigure(ctx, id, rec, left, why)
 	return err == nil, err
 }

@@ -52,10 +52,9 @@ type Copy struct {
 
 // Moving returns the bytes to copy as of the last scan, and the copies in progress, limited to
 // most.
-func (rs *Replicas) Moving(most int) Moving {
-	r := rs.repairs
+func (r *repairs) Moving(most int) Moving {
 	r.mu.Lock()
-	m := Moving{Repair: r.toCopy.repair, Rebalance: r.balance.leftBytes, Drain: maps.Clone(r.toCopy.drain)}
+	m := Moving{Repair: r.toCopy.repair, Rebalance: r.Mover.balance.leftBytes, Drain: maps.Clone(r.toCopy.drain)}
 	for id, c := range r.inFlight {
 		m.Copies = append(m.Copies, Copy{Chunk: id, Source: c.source, Target: c.target, Size: c.size, BeganAt: c.beganAt})
 	}

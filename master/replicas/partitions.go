@@ -22,11 +22,7 @@ type partitions struct {
 	n    int                             // guarded by mu; number of pairs, at most maxPartitions
 }
 
-const (
-	maxPartitions = 1024
-	// partitionProbeInterval is how often a partitioned pair is probed again.
-	partitionProbeInterval = 10 * time.Second
-)
+const maxPartitions = 1024
 
 // of returns the servers that are partitioned from id, in either direction.
 func (a *partitions) of(id dfs.ServerID) []dfs.ServerID {
@@ -49,9 +45,6 @@ func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	return list
 }
 
-// Partitions returns the pairs of working chunkservers that cannot reach each other.
-func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
-
 // add records a partitioned pair. It returns false if the pair is known or the table is full.
 func (a *partitions) add(x, y dfs.ServerID) bool {
 	a.mu.Lock()
@@ -63,10 +56,10 @@ func (a *partitions) add(x, y dfs.ServerID) bool {
 		a.from = map[dfs.ServerID][]dfs.ServerID{}
 	}
 	a.n++
-	for _, p := range [2]serverPair{{x, y}, {y, x}} {
-		list := append(slices.Clone(a.from[p.accuser]), p.accused)
+	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
+		list := append(slices.Clone(a.from[pair[0]]), pair[1])
 		slices.Sort(list)
-		a.from[p.accuser] = list
+		a.from[pair[0]] = list
 	}
 	return true
 }
@@ -76,19 +69,19 @@ func (a *partitions) remove(x, y dfs.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n--
-	for _, p := range [2]serverPair{{x, y}, {y, x}} {
-		a.from[p.accuser] = slices.DeleteFunc(slices.Clone(a.from[p.accuser]), func(s dfs.ServerID) bool { return s == p.accused })
-		if len(a.from[p.accuser]) == 0 {
-			delete(a.from, p.accuser)
+	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
+		a.from[pair[0]] = slices.DeleteFunc(slices.Clone(a.from[pair[0]]), func(s dfs.ServerID) bool { return s == pair[1] })
+		if len(a.from[pair[0]]) == 0 {
+			delete(a.from, pair[0])
 		}
 	}
 }
 
 // partitionChanged tells the placers that a pair was added or removed.
-func (f *fleet) partitionChanged(pair serverPair) {
+func (f *fleet) partitionChanged(x, y dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	f.syncServerLocked(pair.accuser, now)
-	f.syncServerLocked(pair.accused, now)
+	f.syncServerLocked(x, now)
+	f.syncServerLocked(y, now)
 }

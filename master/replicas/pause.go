@@ -42,7 +42,7 @@ type pauses struct {
 
 // Pause keeps the chunks below a directory from being written.
 type Pause struct {
-	rs   *Replicas
+	co   *Coordinator
 	dir  dfs.InodeID
 	over chan struct{} // closed by End
 
@@ -62,15 +62,15 @@ func (e *ChunkError) Unwrap() error { return e.Err }
 
 // SyncBelow syncs the chunks below a directory while their writers run, which leaves little to sync
 // during a pause. It also replaces primaries that do not answer. It may return a *ChunkError.
-func (rs *Replicas) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
-	if err := rs.awaitUnsyncedKnown(ctx); err != nil {
+func (co *Coordinator) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
+	if err := co.awaitUnsyncedKnown(ctx); err != nil {
 		return err
 	}
-	below, err := rs.chunksBelow(dir, rs.fleet.unsyncedChunks())
+	below, err := co.chunksBelow(dir, co.Fleet.Leases.unsyncedChunks())
 	if err != nil || planted.Bug("a snapshot is not synced") {
 		return err
 	}
-	return rs.forEachPrimary(ctx, below, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+	return co.forEachPrimary(ctx, below, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
 		_, err := c.Sync(ctx, &dfsv1.SyncRequest{Chunk: uint64(id), Version: uint64(version)})
 		return err
 	})
@@ -79,12 +79,12 @@ func (rs *Replicas) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
 // awaitUnsyncedKnown waits until no lease of the previous leader is in use, and the live servers
 // have reported their unsynced chunks. Every replica reports those, so a server that is away hides
 // none that can be read.
-func (rs *Replicas) awaitUnsyncedKnown(ctx context.Context) error {
-	if err := rs.AwaitFormerLeases(ctx); err != nil {
+func (co *Coordinator) awaitUnsyncedKnown(ctx context.Context) error {
+	if err := co.Fleet.AwaitFormerLeases(ctx); err != nil {
 		return err
 	}
 	for began, timeout := time.Now(), timeToAnswer(ctx); ; {
-		safe, settling := rs.fleet.safeMode(), rs.fleet.settling()
+		safe, settling := co.Fleet.safeMode(), co.Fleet.Inherited.settling()
 		switch {
 		case !safe.On && settling == 0:
 			return nil
@@ -101,8 +101,8 @@ func (rs *Replicas) awaitUnsyncedKnown(ctx context.Context) error {
 }
 
 // chunksBelow returns those of the chunks whose files are below a directory, with their files.
-func (rs *Replicas) chunksBelow(dir dfs.InodeID, ids []dfs.ChunkID) (map[dfs.ChunkID]dfs.InodeID, error) {
-	v, err := rs.meta.View()
+func (co *Coordinator) chunksBelow(dir dfs.InodeID, ids []dfs.ChunkID) (map[dfs.ChunkID]dfs.InodeID, error) {
+	v, err := co.Meta.View()
 	if err != nil {
 		return nil, err
 	}
@@ -125,26 +125,26 @@ func (rs *Replicas) chunksBelow(dir dfs.InodeID, ids []dfs.ChunkID) (map[dfs.Chu
 // forEachPrimary makes a call to the primary of each chunk, like askPrimary. It skips chunks that
 // have been deleted, or lost by all their replicas, and those that nobody can write
 // (unreadable.go).
-func (rs *Replicas) forEachPrimary(ctx context.Context, files map[dfs.ChunkID]dfs.InodeID, call primaryCall) error {
+func (co *Coordinator) forEachPrimary(ctx context.Context, files map[dfs.ChunkID]dfs.InodeID, call primaryCall) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(drainParallel)
 	record := func(id dfs.ChunkID) (chunks.Record, error) {
-		r, err := rs.ownedRecord(id)
-		if err == nil && rs.outOfReach(id, &r) {
+		r, err := co.Records.ownedRecord(id)
+		if err == nil && co.outOfReach(id, &r) {
 			err = errOutOfReach
 		}
 		return r, err
 	}
 	unlessDamaged := func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
 		err := call(ctx, c, id, version)
-		if err != nil && rs.damaged(id, err) {
+		if err != nil && co.damaged(id, err) {
 			return nil
 		}
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(files)) {
 		g.Go(func() error {
-			if err := rs.askPrimary(ctx, id, record, "sync it at", unlessDamaged); err != nil && !isGone(err) && !errors.Is(err, errOutOfReach) {
+			if err := co.askPrimary(ctx, id, record, "sync it at", unlessDamaged); err != nil && !isGone(err) && !errors.Is(err, errOutOfReach) {
 				return &ChunkError{Inode: files[id], Err: err}
 			}
 			return nil
@@ -156,37 +156,37 @@ func (rs *Replicas) forEachPrimary(ctx context.Context, files map[dfs.ChunkID]df
 // Pause stops granting writable leases below a directory, until the caller calls End. SyncBelow
 // must have succeeded in this term. Pause returns ErrUnsupported if a chunkserver does not support
 // snapshots.
-func (rs *Replicas) Pause(dir dfs.InodeID) (*Pause, error) {
-	rs.pauses.mu.Lock()
-	defer rs.pauses.mu.Unlock()
-	if err := rs.CheckSnapshotSupport(); err != nil {
+func (co *Coordinator) Pause(dir dfs.InodeID) (*Pause, error) {
+	co.pauses.mu.Lock()
+	defer co.pauses.mu.Unlock()
+	if err := co.Fleet.CheckSnapshotSupport(); err != nil {
 		return nil, err
 	}
-	p := &Pause{rs: rs, dir: dir, over: make(chan struct{}), writable: map[dfs.ChunkID]struct{}{}}
-	for _, id := range rs.fleet.unsyncedChunks() {
+	p := &Pause{co: co, dir: dir, over: make(chan struct{}), writable: map[dfs.ChunkID]struct{}{}}
+	for _, id := range co.Fleet.Leases.unsyncedChunks() {
 		p.writable[id] = struct{}{}
 	}
-	rs.pauses.active = append(rs.pauses.active, p)
+	co.pauses.active = append(co.pauses.active, p)
 	return p, nil
 }
 
 // End lets the writers continue. If the caller has proposed a snapshot, that command must have been
 // applied, or the term must be over.
 func (p *Pause) End() {
-	p.rs.pauses.mu.Lock()
-	defer p.rs.pauses.mu.Unlock()
-	p.rs.pauses.active = slices.DeleteFunc(p.rs.pauses.active, func(other *Pause) bool { return other == p })
+	p.co.pauses.mu.Lock()
+	defer p.co.pauses.mu.Unlock()
+	p.co.pauses.active = slices.DeleteFunc(p.co.pauses.active, func(other *Pause) bool { return other == p })
 	close(p.over)
 }
 
 // Drain makes the leases below the directory read-only, and waits until all replicas have synced
 // the same mutations. It may return a *ChunkError.
 func (p *Pause) Drain(ctx context.Context) error {
-	mu := &p.rs.pauses.mu
+	mu := &p.co.pauses.mu
 	mu.Lock()
 	ids := slices.Collect(maps.Keys(p.writable))
 	mu.Unlock()
-	below, err := p.rs.chunksBelow(p.dir, ids)
+	below, err := p.co.chunksBelow(p.dir, ids)
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (p *Pause) Drain(ctx context.Context) error {
 		delete(p.writable, id)
 	}
 	mu.Unlock()
-	return p.rs.forEachPrimary(ctx, below, holdWrites)
+	return p.co.forEachPrimary(ctx, below, holdWrites)
 }
 
 // holdWrites is the primaryCall that makes a lease read-only.
@@ -205,48 +205,48 @@ func holdWrites(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, versio
 }
 
 // HoldWrites makes the primaries of a file's chunks ask the leader before their next mutations.
-func (rs *Replicas) HoldWrites(ctx context.Context, inode dfs.InodeID) error {
-	if err := rs.AwaitFormerLeases(ctx); err != nil { // until then the chunks in use are not known
+func (co *Coordinator) HoldWrites(ctx context.Context, inode dfs.InodeID) error {
+	if err := co.Fleet.AwaitFormerLeases(ctx); err != nil { // until then the chunks in use are not known
 		return err
 	}
 	files := map[dfs.ChunkID]dfs.InodeID{}
-	for _, id := range rs.Unsynced(inode) {
-		if rs.MayOrder(id) {
+	for _, id := range co.Unsynced(inode) {
+		if co.Fleet.Leases.mayOrder(id) {
 			files[id] = inode
 		}
 	}
-	return rs.forEachPrimary(ctx, files, holdWrites)
+	return co.forEachPrimary(ctx, files, holdWrites)
 }
 
 // Drained reports whether no chunk below the directory can be written. It is false if a file has
 // been moved in since Drain. A true result lasts for as long as the caller keeps files from moving.
 func (p *Pause) Drained() (bool, error) {
-	p.rs.pauses.mu.Lock()
+	p.co.pauses.mu.Lock()
 	ids := slices.Collect(maps.Keys(p.writable))
-	p.rs.pauses.mu.Unlock()
-	below, err := p.rs.chunksBelow(p.dir, ids)
+	p.co.pauses.mu.Unlock()
+	below, err := p.co.chunksBelow(p.dir, ids)
 	return len(below) == 0 || planted.Bug("a file that is moved in is not paused"), err
 }
 
 // pauseOf returns a pause that keeps a chunk of a file from being written. If there is none, the
 // chunk counts as writable from now on.
-func (rs *Replicas) pauseOf(id dfs.ChunkID, inode dfs.InodeID) (*Pause, error) {
-	rs.pauses.mu.Lock()
-	defer rs.pauses.mu.Unlock()
-	if len(rs.pauses.active) == 0 || planted.Bug("leases are granted during a pause") {
+func (co *Coordinator) pauseOf(id dfs.ChunkID, inode dfs.InodeID) (*Pause, error) {
+	co.pauses.mu.Lock()
+	defer co.pauses.mu.Unlock()
+	if len(co.pauses.active) == 0 || planted.Bug("leases are granted during a pause") {
 		return nil, nil
 	}
-	v, err := rs.meta.View()
+	v, err := co.Meta.View()
 	if err != nil {
 		return nil, err
 	}
 	defer v.Close()
-	for _, p := range rs.pauses.active {
+	for _, p := range co.pauses.active {
 		if below, err := v.IsBelow(inode, p.dir); below || err != nil {
 			return p, err
 		}
 	}
-	for _, p := range rs.pauses.active {
+	for _, p := range co.pauses.active {
 		p.writable[id] = struct{}{}
 	}
 	return nil, nil

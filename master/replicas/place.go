@@ -15,11 +15,11 @@ import (
 // host, or 0. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas are temporary; ErrNoSpace lasts until
 // space is freed or added.
 func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]uint64, error) {
-	if safe := rs.fleet.safeMode(); safe.On {
+	if safe := rs.Fleet.safeMode(); safe.On {
 		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "place a chunk: %s", safe)
 	}
 	want := int(max(1, replication))
-	c := rs.fleet.place(rs.nextChunk.guess(rs.meta), want, dfs.ServerID(near), chunkSize)
+	c := rs.Fleet.place(rs.nextChunk.guess(rs.Meta), want, dfs.ServerID(near), chunkSize)
 	need := dfs.MinReplicas(want, rs.Settings().MinReplicas)
 	switch {
 	case len(c.servers) >= need:
@@ -46,21 +46,18 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	for i, r := range c.GetReplicas() {
 		members[i] = dfs.ServerID(r.GetServer())
 	}
-	measured := rs.repairs.measuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
+	measured := rs.Repairer.measuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
 	freeBytes := max(measured, dfs.MinChunkSize)
-	if rs.repairs.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
+	if rs.Repairer.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
 		freeBytes = 2 * max(measured, c.GetChunkSize()) // a copy failed with less: a log exceeds its chunk, and may raise the reserve
 	}
-	if others := rs.fleet.others(members, freeBytes, need-have); others.full > 0 && have+others.live-others.full < need {
+	if others := rs.Fleet.others(members, freeBytes, need-have); others.full > 0 && have+others.live-others.full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
 			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)
 	}
 	return nil
 }
-
-// HasFreeSpace reports whether every chunkserver that is alive has the given free space.
-func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.fleet.hasFreeSpace(bytes) }
 
 // placementHint guesses the id of the next chunk, which the ring hashes.
 type placementHint struct {

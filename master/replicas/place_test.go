@@ -13,7 +13,7 @@ import (
 // fleetOf returns a fleet of servers 1, 2, 3 … with the given free bytes.
 func fleetOf(t *testing.T, free ...int64) *fleet {
 	t.Helper()
-	f := newFleet(Config{Settings: settings.Default()}, time.Now())
+	f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 	for i, n := range free {
 		id := dfs.ServerID(i + 1)
 		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},

@@ -32,17 +32,17 @@ const (
 )
 
 // arrivedLocked records how a server has registered.
-func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
-	if _, unreported := f.inherited.unreported[id]; !unreported {
+func (in *Inherited) arrivedLocked(id dfs.ServerID, s *registration) {
+	if _, unreported := in.unreported[id]; !unreported {
 		return
 	}
-	switch before, again := f.inherited.arrivals[id]; {
+	switch before, again := in.arrivals[id]; {
 	case s.rebooted:
-		f.inherited.arrivals[id], f.inherited.marks[id] = afterPowerLoss, unmarked
+		in.arrivals[id], in.marks[id] = afterPowerLoss, unmarked
 	case s.hadMaster && (!again || before == running): // otherwise the master that it had was this leader
-		f.inherited.arrivals[id] = running
+		in.arrivals[id] = running
 	default:
-		f.inherited.arrivals[id] = restarted
+		in.arrivals[id] = restarted
 	}
 }
 
@@ -63,29 +63,29 @@ func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
 // defectUnsynced is not recorded yet. That is so if the server lost power before this term, and no
 // witness with an up-to-date replica has reported. It is false if the chunk has no other replica,
 // or another of its machines also lost power, because only synced data is guaranteed then.
-func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.inherited.marks[server] == marked || len(r.Replicas) == 1 {
+func (in *Inherited) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if in.marks[server] == marked || len(r.Replicas) == 1 {
 		return false
 	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, unreported := f.inherited.unreported[s]
-		arrived := f.inherited.arrivals[s]
-		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && upToDate(s, r))
+		_, unreported := in.unreported[s]
+		arrived := in.arrivals[s]
+		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && !slices.Contains(r.Joining, s))
 	})
 }
 
 // beginMarking returns the servers that markPowerLoss should handle now.
-func (f *fleet) beginMarking() (servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.awaitsUnsyncedLocked(time.Now()) {
+func (in *Inherited) beginMarking() (servers []dfs.ServerID) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if in.awaitsUnsyncedLocked(time.Now()) {
 		return nil
 	}
-	for id, m := range f.inherited.marks {
-		if m != marked && f.registrations[id] != nil {
-			f.inherited.marks[id] = beingMarked
+	for id, m := range in.marks {
+		if m != marked && in.fleet.registrations[id] != nil {
+			in.marks[id] = beingMarked
 			servers = append(servers, id)
 		}
 	}
@@ -94,12 +94,27 @@ func (f *fleet) beginMarking() (servers []dfs.ServerID) {
 
 // endMarking records that the servers' defects are complete, unless they were discarded in the
 // meantime.
-func (f *fleet) endMarking(servers []dfs.ServerID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (in *Inherited) endMarking(servers []dfs.ServerID) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
 	for _, id := range servers {
-		if f.inherited.marks[id] == beingMarked {
-			f.inherited.marks[id] = marked
+		if in.marks[id] == beingMarked {
+			in.marks[id] = marked
 		}
 	}
+}
+
+// recovery reports whether a server has sent its chunk report, and whether it is still recovering
+// from a power loss. The recovery ends once its replicas have been marked, no more witnesses are
+// expected, and none of the replicas is unsynced any more.
+func (in *Inherited) recovery(id dfs.ServerID, s *registration, noneUnsynced bool) (reported, rebooted bool) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	now := time.Now()
+	server, _ := in.fleet.state.Lookup(id, now)
+	if s.rebooted && noneUnsynced && in.marks[id] == marked && !in.awaitsUnsyncedLocked(now) {
+		s.rebooted = false
+		delete(in.marks, id)
+	}
+	return server.Reported, s.rebooted
 }

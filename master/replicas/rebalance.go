@@ -71,38 +71,37 @@ type Balance struct {
 }
 
 // Balance returns the progress of the last run of Rebalance.
-func (rs *Replicas) Balance() Balance {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
-	b := &rs.repairs.balance
+func (mv *Mover) Balance() Balance {
+	mv.repairer.mu.Lock()
+	defer mv.repairer.mu.Unlock()
+	b := &mv.balance
 	return Balance{b.run > 0, b.running, b.moved, b.left}
 }
 
 // Rebalance starts moving replicas until the chunkservers are about equally full. now describes
 // their current fill, and plan the expected result. A run in progress just continues. ErrSafeMode
 // is temporary.
-func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *repair.Sketch, err error) {
+func (mv *Mover) Rebalance(ctx context.Context, change Change) (now, plan *repair.Sketch, err error) {
 	if change == Cancel {
-		rs.repairs.endBalance(0)
+		mv.endBalance(0)
 		return nil, nil, nil
 	}
-	if safe := rs.fleet.safeMode(); safe.On {
+	if safe := mv.Fleet.safeMode(); safe.On {
 		return nil, nil, dfserr.Errorf(dfserr.ErrSafeMode, "rebalance: %s", safe)
 	}
-	now = repair.NewSketch(rs.spaces())
-	plan, moves, err := rs.sketchBalance(ctx)
+	now = repair.NewSketch(mv.spaces())
+	plan, moves, err := mv.sketchBalance(ctx)
 	if err != nil || change == Plan || len(moves) == 0 {
 		return now, plan, err
 	}
-	r := rs.repairs
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.balance.running {
-		r.balance = balance{running: true, run: r.balance.run + 1, left: plan.Replicas, leftBytes: plan.Bytes, moving: map[dfs.ChunkID]repair.Move{}}
-		run := r.balance.run
-		rs.background(func(ctx context.Context) {
-			r.runRebalance(ctx, run, plan, moves)
-			r.endBalance(run)
+	mv.repairer.mu.Lock()
+	defer mv.repairer.mu.Unlock()
+	if !mv.balance.running {
+		mv.balance = balance{running: true, run: mv.balance.run + 1, left: plan.Replicas, leftBytes: plan.Bytes, moving: map[dfs.ChunkID]repair.Move{}}
+		run := mv.balance.run
+		mv.background(func(ctx context.Context) {
+			mv.runRebalance(ctx, run, plan, moves)
+			mv.endBalance(run)
 		})
 	}
 	return now, plan, nil
@@ -110,74 +109,74 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 
 // sketchBalance plans the moves that make the servers equally full, and lists the first maxMoves of
 // them.
-func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Move, error) {
-	sketch := repair.NewSketch(rs.spaces())
+func (mv *Mover) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Move, error) {
+	sketch := repair.NewSketch(mv.spaces())
 	var moves []repair.Move
-	err := rs.eachChunk(ctx, allChunks(), func(c *repair.Chunk) {
+	err := mv.eachChunk(ctx, allChunks(), func(c *repair.Chunk) {
 		if m, ok := sketch.Rebalance(c); ok && len(moves) < maxMoves {
 			moves = append(moves, m)
 		}
-	}, rs.servers())
+	}, mv.Fleet.states())
 	return sketch, moves, err
 }
 
 // endBalance ends the given run, or any run if run is 0. The planner decides whether copies in
 // progress are finished or abandoned.
-func (r *repairs) endBalance(run uint64) {
-	r.mu.Lock()
-	b := &r.balance
+func (mv *Mover) endBalance(run uint64) {
+	mv.repairer.mu.Lock()
+	b := &mv.balance
 	if !b.running || run != 0 && run != b.run {
-		r.mu.Unlock()
+		mv.repairer.mu.Unlock()
 		return
 	}
 	moving := b.moving
 	b.running, b.moving, b.left, b.leftBytes = false, nil, 0, 0
 	moved := b.moved
-	r.mu.Unlock()
+	mv.repairer.mu.Unlock()
 	for id := range moving {
-		r.observe(id)
+		mv.repairer.observe(id)
 	}
-	r.rs.cfg.Log.Info("rebalance finished", "moved", moved)
+	mv.Log.Info("rebalance finished", "moved", moved)
 }
 
 // runRebalance executes the rounds of a run.
-func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
-	r.rs.cfg.Log.Info("rebalance started", "replicas", plan.Replicas, "bytes", plan.Bytes)
+func (mv *Mover) runRebalance(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
+	mv.Log.Info("rebalance started", "replicas", plan.Replicas, "bytes", plan.Bytes)
 	for {
-		moved, ok := r.makeMoves(ctx, run, moves)
-		if !ok || !r.awaitIdle(ctx, run) {
+		moved, ok := mv.makeMoves(ctx, run, moves)
+		if !ok || !mv.awaitIdle(ctx, run) {
 			return
 		}
-		next, more, err := r.rs.sketchBalance(ctx)
+		next, more, err := mv.sketchBalance(ctx)
 		// The remaining bytes must have shrunk by at least half of the bytes moved. This guarantees
 		// that the run ends, whatever clients do meanwhile.
 		if err != nil || len(more) == 0 || next.Bytes > plan.Bytes-moved/2 || moved == 0 {
 			return
 		}
-		r.mu.Lock()
-		if r.rebalancingLocked(run) {
-			r.balance.left, r.balance.leftBytes = next.Replicas, next.Bytes
+		mv.repairer.mu.Lock()
+		if mv.rebalancingLocked(run) {
+			mv.balance.left, mv.balance.leftBytes = next.Replicas, next.Bytes
 		}
-		r.mu.Unlock()
+		mv.repairer.mu.Unlock()
 		plan, moves = next, more
 	}
 }
 
 // rebalancingLocked reports whether the given run is still active.
-func (r *repairs) rebalancingLocked(run uint64) bool {
-	return r.balance.running && r.balance.run == run
+func (mv *Mover) rebalancingLocked(run uint64) bool {
+	return mv.balance.running && mv.balance.run == run
 }
 
 // awaitIdle waits until the planner has been idle for usageReportDelay. It returns false if the run
 // was cancelled or the wait timed out.
-func (r *repairs) awaitIdle(ctx context.Context, run uint64) bool {
+func (mv *Mover) awaitIdle(ctx context.Context, run uint64) bool {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
 	quietAt, end := time.Time{}, time.Now().Add(moveTimeout)
 	for now := time.Now(); now.Before(end); now = time.Now() {
-		r.mu.Lock()
-		busy, rebalancing := r.planner.Queued() > 0 || r.planner.Running() > 0, r.rebalancingLocked(run)
-		r.mu.Unlock()
+		mv.repairer.mu.Lock()
+		busy, rebalancing := mv.repairer.planner.Queued() > 0 || mv.repairer.planner.Running() > 0, mv.rebalancingLocked(run)
+		mv.repairer.mu.Unlock()
 		switch {
 		case !rebalancing:
 			return false
@@ -199,13 +198,13 @@ func (r *repairs) awaitIdle(ctx context.Context, run uint64) bool {
 
 // makeMoves executes the moves of one round and returns the bytes moved. ok is false if the run was
 // cancelled or has given up.
-func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move) (moved int64, ok bool) {
+func (mv *Mover) makeMoves(ctx context.Context, run uint64, moves []repair.Move) (moved int64, ok bool) {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
 	pace := pace{}
 	progressAt, begunAt := time.Now(), time.Now()
 	for {
-		done, inFlight, running := r.finishMoves(run)
+		done, inFlight, running := mv.finishMoves(run)
 		if !running {
 			return moved, false
 		}
@@ -216,10 +215,10 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 			return moved, true
 		}
 		if time.Since(progressAt) >= moveTimeout {
-			r.rs.cfg.Log.Warn("rebalance abandoned: no replica was moved for a long time", "timeout", moveTimeout)
+			mv.Log.Warn("rebalance abandoned: no replica was moved for a long time", "timeout", moveTimeout)
 			return moved, false
 		}
-		if r.urgent() {
+		if mv.urgent() {
 			begunAt = time.Now()
 		} else {
 			looked := 0
@@ -229,7 +228,7 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 					return false
 				}
 				looked++
-				begun, later := r.beginMove(run, m)
+				begun, later := mv.beginMove(run, m)
 				if begun {
 					inFlight++
 					begunAt = now
@@ -266,64 +265,64 @@ func (p pace) record(m repair.Move, now time.Time) {
 }
 
 // urgent reports whether the planner has work that is more urgent than rebalancing.
-func (r *repairs) urgent() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.planner.Urgent()
+func (mv *Mover) urgent() bool {
+	mv.repairer.mu.Lock()
+	defer mv.repairer.mu.Unlock()
+	return mv.repairer.planner.Urgent()
 }
 
 // beginMove hands a move to the planner, or drops it if the chunk has changed. later means that the
 // caller should retry, because the chunk is being written or awaits activation.
-func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
-	rec, err := r.rs.chunkRecord(m.Chunk)
+func (mv *Mover) beginMove(run uint64, m repair.Move) (begun, later bool) {
+	rec, err := mv.Records.chunkRecord(m.Chunk)
 	if err != nil || !slices.Contains(rec.Replicas, m.From) || slices.Contains(rec.Replicas, m.To) {
 		return false, false
 	}
-	if rec.NeedsActivation || r.rs.fleet.beingWritten(m.Chunk) {
+	if rec.NeedsActivation || mv.Fleet.Leases.beingWritten(m.Chunk) {
 		return false, true
 	}
-	r.mu.Lock()
-	if !r.rebalancingLocked(run) {
-		r.mu.Unlock()
+	mv.repairer.mu.Lock()
+	if !mv.rebalancingLocked(run) {
+		mv.repairer.mu.Unlock()
 		return false, false
 	}
-	r.balance.moving[m.Chunk] = m
-	r.mu.Unlock()
-	r.observe(m.Chunk)
+	mv.balance.moving[m.Chunk] = m
+	mv.repairer.mu.Unlock()
+	mv.repairer.observe(m.Chunk)
 	return true, false
 }
 
 // finishMoves removes the moves that are complete or have become impossible. It returns the bytes
 // of the completed moves and the number still in progress.
-func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
-	r.mu.Lock()
-	running = r.rebalancingLocked(run)
-	moving := slices.Collect(maps.Values(r.balance.moving))
-	r.mu.Unlock()
+func (mv *Mover) finishMoves(run uint64) (done int64, left int, running bool) {
+	mv.repairer.mu.Lock()
+	running = mv.rebalancingLocked(run)
+	moving := slices.Collect(maps.Values(mv.balance.moving))
+	mv.repairer.mu.Unlock()
 	if !running {
 		return 0, 0, false
 	}
-	states := r.rs.servers()
+	states := mv.Fleet.states()
 	for _, m := range moving {
-		rec, err := r.rs.chunkRecord(m.Chunk)
+		rec, err := mv.Records.chunkRecord(m.Chunk)
 		gone := err != nil || !slices.Contains(rec.Replicas, m.From)
 		from, to := states[m.From], states[m.To]
-		size := max(m.Size, r.measuredSize(m.Chunk, rec.Version))
+		size := max(m.Size, mv.repairer.measuredSize(m.Chunk, rec.Version))
 		possible := from.State == cluster.Live && to.State == cluster.Live && !to.Draining && (slices.Contains(rec.Replicas, m.To) || !to.Full(size))
 		if !gone && possible {
 			left++
 			continue
 		}
-		r.mu.Lock()
-		delete(r.balance.moving, m.Chunk)
+		mv.repairer.mu.Lock()
+		delete(mv.balance.moving, m.Chunk)
 		if gone && err == nil {
 			done += m.Size
-			r.balance.moved++
+			mv.balance.moved++
 		}
-		r.balance.left, r.balance.leftBytes = max(0, r.balance.left-1), max(0, r.balance.leftBytes-m.Size)
-		r.mu.Unlock()
+		mv.balance.left, mv.balance.leftBytes = max(0, mv.balance.left-1), max(0, mv.balance.leftBytes-m.Size)
+		mv.repairer.mu.Unlock()
 		if !gone {
-			r.observe(m.Chunk)
+			mv.repairer.observe(m.Chunk)
 		}
 	}
 	return done, left, true

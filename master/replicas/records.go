@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -28,17 +31,34 @@ type Metadata interface {
 	AwaitCheck(ctx context.Context) error
 }
 
+// Store reads the chunk records of one term. It is safe for concurrent use.
+type Store struct {
+	meta  Metadata
+	fleet *fleet
+	log   hclog.Logger
+
+	indexing atomic.Bool // buildIndex has not ended
+}
+
+// newStore returns the Store of a term that begins with the state v.
+func newStore(meta Metadata, v *fsm.View, f *fleet, log hclog.Logger) (*Store, error) {
+	st := &Store{meta: meta, fleet: f, log: log}
+	incomplete, err := lacksIndex(v)
+	st.indexing.Store(incomplete)
+	return st, err
+}
+
 // read returns the state after a read barrier. The view must be closed.
-func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
-	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
+func (st *Store) read(ctx context.Context) (*fsm.View, error) {
+	if _, err := st.meta.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}
-	return rs.meta.View()
+	return st.meta.View()
 }
 
 // index returns the index of the last applied command.
-func (rs *Replicas) index() (dfs.Index, error) {
-	v, err := rs.meta.View()
+func (st *Store) index() (dfs.Index, error) {
+	v, err := st.meta.View()
 	if err != nil {
 		return 0, err
 	}
@@ -46,14 +66,14 @@ func (rs *Replicas) index() (dfs.Index, error) {
 	return v.Index(), nil
 }
 
-func (rs *Replicas) hasApplied(index dfs.Index) bool {
-	at, err := rs.index()
+func (st *Store) hasApplied(index dfs.Index) bool {
+	at, err := st.index()
 	return err == nil && at >= index
 }
 
 // chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
-func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
-	v, err := rs.meta.View()
+func (st *Store) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
+	v, err := st.meta.View()
 	if err != nil {
 		return chunks.Record{}, err
 	}
@@ -67,16 +87,16 @@ func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 
 // ownedRecord is chunkRecord for a caller that works on a live file. For it, a chunk that only
 // snapshots need does not exist.
-func (rs *Replicas) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
-	r, err := rs.chunkRecord(id)
+func (st *Store) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
+	r, err := st.chunkRecord(id)
 	if err == nil && r.Inode == 0 {
 		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
 	}
 	return r, err
 }
 
-func (rs *Replicas) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
-	r, err := rs.chunkRecord(id)
+func (st *Store) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
+	r, err := st.chunkRecord(id)
 	return err == nil && slices.Contains(r.Replicas, server)
 }
 
@@ -114,16 +134,16 @@ const commitTimeout = 30 * time.Second
 
 // commit proposes a command and waits for the result even if ctx ends, for a caller that must make
 // the soft state match the metadata.
-func (rs *Replicas) commit(ctx context.Context, cmd *dfsv1.Command) error {
+func (st *Store) commit(ctx context.Context, cmd *dfsv1.Command) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()
-	_, err := rs.meta.Propose(ctx, cmd)
+	_, err := st.meta.Propose(ctx, cmd)
 	return err
 }
 
 // commitActivated commits that all replicas of the chunk's configuration are up to date.
-func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
+func (st *Store) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+	_, err := st.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
 		Chunk:         uint64(id),
 		InStepVersion: uint64(r.Version),
 	}}})
@@ -131,10 +151,17 @@ func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chun
 }
 
 // markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
-func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+func (st *Store) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	if r.Born {
 		return nil
 	}
-	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
+	_, err := st.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
 	return err
+}
+
+// config converts a chunk's record to a configuration for a client or a chunkserver.
+func (st *Store) config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
+	c := fsm.ConfigOf(id, r)
+	st.fleet.Fill(c)
+	return c
 }

@@ -15,8 +15,7 @@ const reregisterGrace = 5 * time.Second
 
 // AwaitRegistrations waits until Totals is complete: every chunkserver in the metadata has
 // registered with this leader, or has had reregisterGrace to do so.
-func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
-	f := rs.fleet
+func (f *fleet) AwaitRegistrations(ctx context.Context) error {
 	for {
 		left := time.Until(f.startAt.Add(reregisterGrace))
 		if left <= 0 {
@@ -39,8 +38,7 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 // runs on another machine. The running server would be locked out, along with any data that only it
 // has. This happens when a replaced machine returns, or a data directory was copied. host is the
 // newcomer's host, or "" for this machine.
-func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
-	f := rs.fleet
+func (f *fleet) MayJoin(id dfs.ServerID, host string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	reg := f.registrations[id]
@@ -76,10 +74,18 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 		return
 	}
 	f.state.Forget(id)
-	delete(f.inherited.unreported, id)
-	delete(f.inherited.arrivals, id)
-	delete(f.inherited.marks, id)
+	delete(f.Inherited.unreported, id)
+	delete(f.Inherited.arrivals, id)
+	delete(f.Inherited.marks, id)
 	f.announceLocked()
+}
+
+// endReplacement ends beginForget, and keeps the server's state. taken means that another machine
+// has the id now.
+func (f *fleet) endReplacement(id dfs.ServerID, taken bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.endLeavingLocked(id, taken)
 }
 
 // endLeavingLocked ends beginForget. With gone, forgottenLocked refuses one more registration,
@@ -117,8 +123,7 @@ func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
 
 // CheckSnapshotSupport returns ErrUnsupported if a chunkserver that is not dead runs a release
 // without snapshots.
-func (rs *Replicas) CheckSnapshotSupport() error {
-	f := rs.fleet
+func (f *fleet) CheckSnapshotSupport() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

@@ -56,19 +56,17 @@ func (m Remnant) Worth() string {
 // remnants returns the members of a chunk's configuration and its strays.
 func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
 	servers := slices.Clone(r.Replicas)
-	rs.repairs.mu.Lock()
-	for _, s := range rs.repairs.strays[id] {
+	for _, s := range rs.Repairer.straysOf(id) {
 		if !slices.Contains(servers, s.Server) {
 			servers = append(servers, s.Server)
 		}
 	}
-	rs.repairs.mu.Unlock()
 	for _, s := range servers {
-		server, known := rs.fleet.lookup(s)
+		server, known := rs.Fleet.lookup(s)
 		if !known {
 			server = cluster.Server{ID: s, State: cluster.Dead}
 		}
-		all = append(all, Remnant{server, rs.stateOf(id, s, r)})
+		all = append(all, Remnant{server, rs.Repairer.Defects.stateOf(id, s, r)})
 	}
 	return all
 }
@@ -86,7 +84,7 @@ func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 		}
 		members = append(members, m.ID)
 	}
-	return rs.mayReduceTo(id, r, members)
+	return rs.Repairer.Defects.mayReduceTo(id, r, members)
 }
 
 // needsRevert reports whether a chunk has available replicas but is waiting for better ones.

@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"dfs/internal/async"
@@ -28,7 +29,7 @@ func (r *repairs) executeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if r.rs.fleet.safeMode().On {
+		if r.Fleet.safeMode().On {
 			continue
 		}
 		r.mu.Lock()
@@ -44,7 +45,7 @@ func (r *repairs) executeLoop(ctx context.Context) {
 		commands := slices.DeleteFunc(r.planner.Next(time.Now()), func(c repair.Command) bool { return !r.beginLocked(c) })
 		r.mu.Unlock()
 		for _, c := range commands {
-			r.rs.background(func(ctx context.Context) { r.execute(ctx, c) })
+			r.background(func(ctx context.Context) { r.execute(ctx, c) })
 		}
 		if len(commands) > 0 {
 			async.Wake(r.hungry)
@@ -84,8 +85,17 @@ func (r *repairs) logCopies() {
 	}
 	r.mu.Unlock()
 	if due {
-		r.rs.cfg.Log.Info("replicas copied", "replicas", sum.done, "bytes", sum.bytes, "failed", sum.failed)
+		r.Log.Info("replicas copied", "replicas", sum.done, "bytes", sum.bytes, "failed", sum.failed)
 	}
+}
+
+// reasonRepair begins the reason for a configuration that the repair planner has asked for.
+const reasonRepair = "repair: "
+
+// sumsUp reports whether logCopies stands in for the log line of a reconfiguration with the given
+// reason.
+func (r *repairs) sumsUp(why string) bool {
+	return strings.HasPrefix(why, reasonRepair) && r.status().Chunks > fewChunks
 }
 
 // copyPollInterval is how often the leader polls the target of a copy, because the target's
@@ -103,13 +113,13 @@ func (r *repairs) pollCopies() {
 		}
 		c.pollAt = now.Add(copyPollInterval)
 		r.inFlight[id] = c
-		r.rs.background(func(ctx context.Context) {
-			state, err := r.rs.statReplica(ctx, c.target, id)
+		r.background(func(ctx context.Context) {
+			state, err := r.Calls.statReplica(ctx, c.target, id)
 			if err != nil || dfs.Version(state.GetVersion()) < c.version || state.GetState() != "valid" {
 				return // in progress, or failed, in which case the planner's timeout ends it
 			}
-			if err := r.rs.copied(ctx, id, c.target); err != nil {
-				r.rs.cfg.Log.Debug("cannot add copied replica to the configuration",
+			if err := r.finishCopy(ctx, id, c.target); err != nil {
+				r.Log.Debug("cannot add copied replica to the configuration",
 					"chunk", id.String(), "target", c.target.String(), "error", err)
 			}
 		})
@@ -157,11 +167,11 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	case repair.Reconfigure:
 		err = r.trim(ctx, c)
 	case repair.Delete:
-		err = r.rs.dropStrays(ctx, &strayPass{server: c.Target}, []replicaItem{{c.Chunk, c.Version}}, unexplained)
+		err = r.garbage.dropStrays(ctx, &strayPass{server: c.Target}, []replicaItem{{c.Chunk, c.Version}}, unexplained)
 		kept = r.isStray(c.Chunk, c.Target)
 	}
 	if err != nil && ctx.Err() == nil {
-		r.rs.cfg.Log.Debug("repair step failed", "command", c.String(), "error", err)
+		r.Log.Debug("repair step failed", "command", c.String(), "error", err)
 	}
 	if err != nil || kept { // without the delay, two kept strays would trigger each other's retry at once
 		_ = async.Sleep(ctx, stepRetryDelay) // the context is checked below
@@ -177,14 +187,12 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 
 // isStray reports whether a server is known to have a replica outside the chunk's configuration.
 func (r *repairs) isStray(id dfs.ChunkID, server dfs.ServerID) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.ContainsFunc(r.strays[id], func(s repair.Stray) bool { return s.Server == server })
+	return slices.ContainsFunc(r.straysOf(id), func(s repair.Stray) bool { return s.Server == server })
 }
 
 // orderCopy makes the target start a copy. The target reports the result through ReplicaCopied.
 func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
-	rec, err := r.rs.chunkRecord(c.Chunk)
+	rec, err := r.Records.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
 	}
@@ -192,7 +200,7 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s", c.Chunk)
 	}
 	if r.strayIsCurrent(ctx, c) {
-		return r.rs.copied(ctx, c.Chunk, c.Target)
+		return r.finishCopy(ctx, c.Chunk, c.Target)
 	}
 	if len(rec.Pins) > 0 {
 		fits, err := r.measure(ctx, c, &rec)
@@ -204,7 +212,7 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 			return nil
 		}
 	}
-	return r.rs.copyReplica(ctx, c.Target, r.rs.config(c.Chunk, &rec), c.Source)
+	return r.Calls.copyReplica(ctx, c.Target, r.Records.config(c.Chunk, &rec), c.Source)
 }
 
 // trim executes a Reconfigure command, which usually shrinks the configuration. It first checks
@@ -216,19 +224,19 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	if err := r.activateBeforeTrim(ctx, c); err != nil {
 		return err
 	}
-	unlock, err := r.rs.locks.Lock(ctx, c.Chunk)
+	unlock, err := r.locks.Lock(ctx, c.Chunk)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	rec, err := r.rs.chunkRecord(c.Chunk)
+	rec, err := r.Records.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
 	}
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
 	}
-	_, err = r.rs.reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
+	_, err = r.configs.reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err
 }
 
@@ -236,16 +244,16 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 // ensures that the remaining replicas have everything: one that was just copied, or lost power, may
 // lack the last writes.
 func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) error {
-	rec, err := r.rs.chunkRecord(c.Chunk)
+	rec, err := r.Records.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
 	}
 	joining := func(s dfs.ServerID) bool { return slices.Contains(rec.Joining, s) }
-	dropped := func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && !r.isCorrupt(c.Chunk, s) }
+	dropped := func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && !r.Defects.isCorrupt(c.Chunk, s) }
 	if !slices.ContainsFunc(rec.Replicas, dropped) {
 		return nil
 	}
-	rec, _, err = r.rs.activateChunk(ctx, c.Chunk)
+	rec, _, err = r.configs.activateChunk(ctx, c.Chunk)
 	if err == nil && slices.ContainsFunc(c.Replicas, joining) {
 		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replicas are not synchronized yet", c.Chunk)
 	}
@@ -254,49 +262,49 @@ func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) erro
 
 // ReplicaCopied handles a target's report that a copy has ended. A complete replica joins the
 // configuration, and the primary then sends it the latest mutations.
-func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
+func (r *repairs) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	id, target := dfs.ChunkID(req.GetChunk()), dfs.ServerID(req.GetServer())
-	if err := rs.cfg.CheckCaller(ctx, target); err != nil {
+	if err := r.CheckCaller(ctx, target); err != nil {
 		return nil, err
 	}
 	if req.GetError() != "" {
-		rs.cfg.Log.Warn("cannot copy replica", "chunk", id.String(), "target", target.String(), "error", req.GetError())
+		r.Log.Warn("cannot copy replica", "chunk", id.String(), "target", target.String(), "error", req.GetError())
 		if req.GetErrorReason() == dfserr.Reason(dfserr.ErrNoSpace) {
-			rs.repairs.recordNoSpace(id)
+			r.recordNoSpace(id)
 		}
-		rs.repairs.endCopy(id, target, true)
+		r.endCopy(id, target, true)
 		return &dfsv1.ReplicaCopiedReply{}, nil
 	}
-	if err := rs.copied(ctx, id, target); err != nil {
+	if err := r.finishCopy(ctx, id, target); err != nil {
 		return nil, err
 	}
 	return &dfsv1.ReplicaCopiedReply{}, nil
 }
 
-// copied adds a complete copy to the configuration. In the background it then activates the chunk
+// finishCopy adds a complete copy to the configuration. In the background it then activates the chunk
 // and ends the copy order.
-func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
-	if !rs.repairs.copying(id, target) {
+func (r *repairs) finishCopy(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
+	if !r.copying(id, target) {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s on server %s was not ordered by this master, or has timed out", id, target)
 	}
-	if err := rs.admitReplica(ctx, id, target); err != nil {
-		rs.repairs.endCopy(id, target, true)
+	if err := r.admitReplica(ctx, id, target); err != nil {
+		r.endCopy(id, target, true)
 		return err
 	}
-	rs.background(func(ctx context.Context) {
+	r.background(func(ctx context.Context) {
 		// An activation would drop a member that is away. In that case the chunk's next use
 		// activates it.
-		r, err := rs.chunkRecord(id)
-		if err == nil && noMemberAway(&r, rs.servers(), untilDead) {
-			if err := rs.synchronize(ctx, id); err != nil && ctx.Err() == nil {
-				rs.cfg.Log.Debug("new configuration is not active yet", "chunk", id.String(), "error", err)
+		rec, err := r.Records.chunkRecord(id)
+		if err == nil && noMemberAway(&rec, r.Fleet.states(), untilDead) {
+			if err := r.synchronize(ctx, id); err != nil && ctx.Err() == nil {
+				r.Log.Debug("new configuration is not active yet", "chunk", id.String(), "error", err)
 			}
-			r, err = rs.chunkRecord(id)
+			rec, err = r.Records.chunkRecord(id)
 		}
 		// If the activation dropped the target again, the copy counts as failed, so that it is not
 		// retried at once.
-		rs.repairs.endCopy(id, target, err == nil && !slices.Contains(r.Replicas, target))
-		rs.repairs.changed(id)
+		r.endCopy(id, target, err == nil && !slices.Contains(rec.Replicas, target))
+		r.changed(id)
 	})
 	return nil
 }
@@ -309,23 +317,23 @@ func (r *repairs) endCopy(id dfs.ChunkID, target dfs.ServerID, failed bool) {
 
 // admitReplica commits the configuration that follows a complete copy (repair.Joined). It adds the
 // target and omits dead and bad members.
-func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
-	unlock, err := rs.locks.Lock(ctx, id)
+func (r *repairs) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
+	unlock, err := r.locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	r, err := rs.chunkRecord(id)
+	rec, err := r.Records.chunkRecord(id)
 	if err != nil {
 		return err
 	}
-	if slices.Contains(r.Replicas, target) {
+	if slices.Contains(rec.Replicas, target) {
 		return nil
 	}
-	states := rs.servers()
-	rs.repairs.mu.Lock()
-	c := rs.repairs.chunkLocked(id, &r, 0, states)
-	rs.repairs.mu.Unlock()
+	states := r.Fleet.states()
+	r.mu.Lock()
+	c := r.chunkLocked(id, &rec, 0, states)
+	r.mu.Unlock()
 	replicas := repair.Joined(c, target)
 	if replicas == nil {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
@@ -336,11 +344,11 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 			left = append(left, m.Server)
 		}
 	}
-	if len(left) < len(r.Replicas) && !rs.mayReduceTo(id, &r, left) {
+	if len(left) < len(rec.Replicas) && !r.Defects.mayReduceTo(id, &rec, left) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
-	if _, err = rs.reconfigure(ctx, id, r, replicas, reasonRepair+"replica copied"); err == nil {
-		rs.repairs.replaced(id, target)
+	if _, err = r.configs.reconfigure(ctx, id, rec, replicas, reasonRepair+"replica copied"); err == nil {
+		r.replaced(id, target)
 	}
 	return err
 }

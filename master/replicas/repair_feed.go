@@ -45,19 +45,19 @@ func (r *repairs) feedLoop(ctx context.Context) {
 		select {
 		case <-r.hungry:
 		case <-tick.C:
-			if _, large = r.rs.chunkCount(); large {
+			if _, large = r.chunkCount(); large {
 				r.updateFeeds(&feeds)
 			}
 		case <-ctx.Done():
 			return
 		}
-		if !large || r.rs.fleet.safeMode().On {
+		if !large || r.Fleet.safeMode().On {
 			continue
 		}
 		for kind := range feeds {
 			if f := &feeds[kind]; len(f.servers) > 0 && f.after < lastChunk && r.hasRoom(feedKind(kind)) {
 				if err := r.advance(f, feedKind(kind)); err != nil {
-					r.rs.cfg.Log.Warn("cannot read the chunks that need repair", "error", err)
+					r.Log.Warn("cannot read the chunks that need repair", "error", err)
 					break
 				}
 				async.Wake(r.act)
@@ -74,9 +74,9 @@ func (r *repairs) updateFeeds(feeds *[feedKinds]feed) {
 	var servers [feedKinds][]dfs.ServerID
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	states := r.rs.servers()
+	states := r.Fleet.states()
 	for _, id := range r.troubledLocked(states) {
-		if states[id].State == cluster.Dead || r.hasDefectsLocked(id) {
+		if states[id].State == cluster.Dead || r.Defects.hasDefectsLocked(id) {
 			servers[feedLost] = append(servers[feedLost], id)
 		}
 		if states[id].Draining {
@@ -112,7 +112,7 @@ func (r *repairs) hasRoom(kind feedKind) bool {
 // advance passes a feed's next page to the planner.
 func (r *repairs) advance(f *feed, kind feedKind) error {
 	began := time.Now()
-	v, err := r.rs.meta.View()
+	v, err := r.Meta.View()
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (r *repairs) advance(f *feed, kind feedKind) error {
 	if ids = slices.Compact(ids); len(ids) > scanPage { // more might not fit into the queue
 		ids, end = ids[:scanPage], ids[scanPage-1]
 	}
-	states := r.rs.servers()
+	states := r.Fleet.states()
 	err = readRecords(v, ids, func(id dfs.ChunkID, rec *chunks.Record) {
 		r.mu.Lock()
 		defer r.mu.Unlock()

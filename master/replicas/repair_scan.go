@@ -85,7 +85,7 @@ func (r *repairs) wakeFull() {
 // troubledLocked returns the servers on which some replica may not count as good, ascending.
 func (r *repairs) troubledLocked(states serverStates) (ids []dfs.ServerID) {
 	for id, s := range states {
-		if s.State != cluster.Live || !s.Reported || s.Draining || r.hasDefectsLocked(id) {
+		if s.State != cluster.Live || !s.Reported || s.Draining || r.Defects.hasDefectsLocked(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -95,14 +95,14 @@ func (r *repairs) troubledLocked(states serverStates) (ids []dfs.ServerID) {
 
 // chunkCount returns the number of chunks, and whether the cluster is large: it has more than
 // fewChunks, and the server index is complete.
-func (rs *Replicas) chunkCount() (n int64, large bool) {
-	v, err := rs.meta.View()
+func (r *repairs) chunkCount() (n int64, large bool) {
+	v, err := r.Meta.View()
 	if err != nil {
 		return 0, false
 	}
 	defer v.Close()
 	totals, err := v.ChunkTotals()
-	if err != nil || totals.Chunks <= fewChunks && !rs.cfg.PartialScans {
+	if err != nil || totals.Chunks <= fewChunks && !r.PartialScans {
 		return totals.Chunks, false
 	}
 	indexed, err := v.ServerIndexComplete()
@@ -112,10 +112,10 @@ func (rs *Replicas) chunkCount() (n int64, large bool) {
 // problemScope returns the cheapest scope that has all chunks with a problem, and the servers that
 // have one now.
 func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
-	total, large := r.rs.chunkCount()
+	total, large := r.chunkCount()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	states := r.rs.servers()
+	states := r.Fleet.states()
 	troubled = r.troubledLocked(states)
 	if !large || !r.coverage.complete {
 		return allChunks(), troubled
@@ -130,7 +130,7 @@ func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
 			lookups += total * dfs.DefaultReplication / int64(max(1, len(states)))
 		}
 	}
-	if lookups*lookupCost > total && !r.rs.cfg.PartialScans {
+	if lookups*lookupCost > total && !r.PartialScans {
 		return allChunks(), troubled
 	}
 	in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
@@ -169,7 +169,7 @@ func (r *repairs) scanLoop(ctx context.Context) {
 	// The pause comes first, so that a burst of changes costs only one scan.
 	for pause := scanMinPause; r.rest(ctx, pause) == nil && r.awaitTrigger(ctx); {
 		pause = scanMinPause
-		if r.rs.fleet.safeMode().On {
+		if r.Fleet.safeMode().On {
 			async.Wake(r.trigger)
 			pause = repairTick
 			continue
@@ -180,13 +180,13 @@ func (r *repairs) scanLoop(ctx context.Context) {
 		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.totals.Chunks)*scanIntervalPerChunk)
 		in.all = in.all || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
 		r.mu.Unlock()
-		total, _ := r.rs.chunkCount()
-		if in.all && (began.Before(fullAllowedAt) || total > fewChunks && reports.postpones(r.rs.servers(), began)) {
+		total, _ := r.chunkCount()
+		if in.all && (began.Before(fullAllowedAt) || total > fewChunks && reports.postpones(r.Fleet.states(), began)) {
 			async.Wake(r.trigger)
 			continue
 		}
 		if err := r.scan(ctx, in, troubled); err != nil && ctx.Err() == nil {
-			r.rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
+			r.Log.Warn("cannot scan chunk records", "error", err)
 		}
 		factor := time.Duration(scanPauseFactor)
 		if r.status().Missing > 0 {
@@ -223,7 +223,7 @@ func (r *repairs) largeRepairEnded() bool {
 // awaitTrigger waits until a scan is requested or due, and returns false if ctx ends first.
 func (r *repairs) awaitTrigger(ctx context.Context) bool {
 	every := max(scanEvery, time.Duration(r.status().Chunks)*scanIntervalPerChunk)
-	if len(drainingIn(r.rs.servers())) > 0 {
+	if len(drainingIn(r.Fleet.states())) > 0 {
 		every = drainScanEvery
 	}
 	wait := time.NewTimer(every)
@@ -253,11 +253,11 @@ type scanResult struct {
 // scan passes the chunks of a scope to the planner, updates the totals and starts the jobs that are
 // needed. troubled holds the servers that had a problem when the scope was chosen.
 func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) error {
-	if err := r.rs.markPowerLoss(ctx); err != nil {
+	if err := r.Defects.markPowerLoss(ctx); err != nil {
 		return err
 	}
 	reporting, registering := r.awaitedServers()
-	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.rs.servers()), inherited: r.rs.fleet.hasInherited()}
+	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.Fleet.states()), inherited: r.Fleet.Inherited.hasInherited()}
 	r.mu.Lock()
 	r.updatePlacerLocked()
 	found.severalRacks = r.placer.Ring().Racks() > 1
@@ -265,12 +265,12 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 	r.coverage.begin(in.all, found.severalRacks)
 	if !in.all { // a partial scan must not miss what changed after its scope was chosen
 		in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
-		in.servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.servers, r.troubledLocked(r.rs.servers())))))
+		in.servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.servers, r.troubledLocked(r.Fleet.states())))))
 	}
 	r.mu.Unlock()
 	covered := onServers(troubled...)
-	err := r.rs.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) {
-		unknown := found.inherited && r.rs.mayInheritUnsynced(rec)
+	err := r.Records.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) {
+		unknown := found.inherited && r.Fleet.Inherited.mayInheritUnsynced(rec, r.beganAt)
 		found.unknown = found.unknown || unknown
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -286,11 +286,11 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 	}
 	examined := found.totals.Chunks
 	if !in.all {
-		found.totals.Chunks, _ = r.rs.chunkCount()
+		found.totals.Chunks, _ = r.chunkCount()
 		maps.DeleteFunc(found.left, func(id dfs.ServerID, _ int64) bool { return !slices.Contains(in.servers, id) })
 	}
 	if found.inherited && !found.unknown {
-		r.rs.fleet.endInherited()
+		r.Fleet.Inherited.endInherited()
 	}
 	r.mu.Lock()
 	r.coverage.end(in.all, troubled)
@@ -304,13 +304,13 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 	r.planner.TakeDropped()
 	if r.strayN < maxStrays/2 {
 		for id := range r.strayOverflow {
-			r.rs.fleet.wantReport(id)
+			r.Fleet.wantReport(id)
 		}
 		clear(r.strayOverflow)
 	}
 	r.mu.Unlock()
 	if !same {
-		r.rs.cfg.Log.Info("some chunks cannot be repaired by copying at the moment", "chunks", found.findings)
+		r.Log.Info("some chunks cannot be repaired by copying at the moment", "chunks", found.findings)
 	}
 	r.startJob(&r.activateJob, found.toActivate, r.activateChunks)
 	r.startJob(&r.missingJob, found.gone, r.dropMissing)
@@ -322,8 +322,8 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 // whether it expects a server to register. Safe mode ends before both. The replicas on such servers
 // count as away, so the totals of a scan would raise a false alarm.
 func (r *repairs) awaitedServers() (reporting, registering bool) {
-	age := time.Since(r.rs.fleet.startAt)
-	for _, s := range r.rs.servers() {
+	age := r.Fleet.age()
+	for _, s := range r.Fleet.states() {
 		reporting = reporting || s.State == cluster.Live && !s.Reported && age < reportWait
 		registering = registering || s.State != cluster.Dead && s.Incarnation == 0 && age < reregisterGrace
 	}
@@ -382,11 +382,11 @@ func (r *repairs) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states serve
 	if len(rec.Replicas) != Wanted(rec, states) || len(r.strays[id]) > 0 {
 		return false
 	}
-	if _, ok := r.balance.moving[id]; ok {
+	if _, ok := r.Mover.balance.moving[id]; ok {
 		return false
 	}
 	for _, s := range rec.Replicas {
-		if st, ok := states[s]; !ok || st.State != cluster.Live || !st.Reported || st.Draining || r.defectsOfLocked(id, s) != 0 {
+		if st, ok := states[s]; !ok || st.State != cluster.Live || !st.Reported || st.Draining || r.Defects.defectsOfLocked(id, s) != 0 {
 			return false
 		}
 	}

@@ -17,11 +17,11 @@ import (
 // the same id but has empty disks, so no chunk may list that id when it registers.
 
 // Replacement is a replacement in progress: a dead chunkserver's id that is free for another
-// machine. The old server cannot register until Over is called.
+// machine. The old server cannot register until End is called.
 type Replacement struct {
-	ID   dfs.ServerID
-	Rack string
-	rs   *Replicas
+	ID    dfs.ServerID
+	Rack  string
+	fleet *fleet
 }
 
 // BeginReplacement frees the id of a dead chunkserver, named by id or address, by removing it from
@@ -29,15 +29,15 @@ type Replacement struct {
 // data that no other server has. Partial work before an error is harmless, and another call
 // continues it.
 func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Replacement, refusal string, err error) {
-	old, refusal := find(rs.fleet.snapshot(), node)
+	old, refusal := find(rs.Fleet.snapshot(), node)
 	if refusal != "" {
 		return nil, refusal, nil
 	}
 	name, deadAfter := fmt.Sprintf("chunkserver %s at %s", old.ID, old.Addr), rs.Settings().DeadAfter
 	switch {
-	case rs.fleet.safeMode().On:
+	case rs.Fleet.safeMode().On:
 		return nil, "the master has just started and does not know yet which replicas the other chunkservers have. Try again in a minute", nil
-	case old.State == cluster.Live && old.Draining && rs.ChunksLeft(old.ID) == 0:
+	case old.State == cluster.Live && old.Draining && rs.Repairer.Mover.ChunksLeft(old.ID) == 0:
 		return nil, fmt.Sprintf("%s is empty but still running. Stop it, and try again when it has been down for %v", name, deadAfter), nil
 	case old.State == cluster.Live:
 		return nil, fmt.Sprintf(
@@ -48,16 +48,16 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 		return nil, fmt.Sprintf("the master has had no heartbeat from %s for %v, and declares it dead after %v. Try again then",
 			name, time.Since(old.HeardAt).Round(time.Second), deadAfter), nil
 	}
-	if !rs.fleet.beginForget(old.ID) {
+	if !rs.Fleet.beginForget(old.ID) {
 		return nil, "", dfserr.Errorf(dfserr.ErrBusy, "replace %s", name)
 	}
-	s = &Replacement{ID: old.ID, Rack: old.Rack, rs: rs}
-	only, err := rs.release(ctx, old.ID, Plan)
+	s = &Replacement{ID: old.ID, Rack: old.Rack, fleet: rs.Fleet}
+	only, err := rs.Repairer.release(ctx, old.ID, Plan)
 	if err == nil && only == 0 {
-		only, err = rs.release(ctx, old.ID, Begin)
+		only, err = rs.Repairer.release(ctx, old.ID, Begin)
 	}
 	if err == nil && only == 0 && old.Draining {
-		err = rs.setDraining(ctx, old.ID, false)
+		err = rs.Repairer.Mover.setDraining(ctx, old.ID, false)
 	}
 	if err != nil || only > 0 {
 		s.End(false)
@@ -77,12 +77,7 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 
 // End lets the id register again. taken means that only the new machine can, because the old one's
 // certificate is no longer valid; a registration that was already in progress is then refused.
-func (s *Replacement) End(taken bool) {
-	f := s.rs.fleet
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.endLeavingLocked(s.ID, taken)
-}
+func (s *Replacement) End(taken bool) { s.fleet.endReplacement(s.ID, taken) }
 
 // find returns the chunkserver named by an id, with or without leading zeros, or by an address,
 // with or without its port. Among servers with the same address it prefers the dead one.

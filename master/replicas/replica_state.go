@@ -3,6 +3,7 @@ package replicas
 import (
 	"math/bits"
 	"slices"
+	"sync"
 	"time"
 
 	"dfs/internal/dfs"
@@ -46,114 +47,124 @@ func (d *serverDefects) set(id dfs.ChunkID, now defect) {
 	}
 }
 
+// Defects holds the known defects of replicas, and decides from them which replicas a chunk can do
+// without. It shares the lock of the planner, which must see a chunk's defects and strays at one
+// moment.
+type Defects struct {
+	*Env
+	mu       *sync.Mutex                     // repairs.mu
+	changes  *uint64                         // repairs.changes
+	byServer map[dfs.ServerID]*serverDefects // guarded by mu
+}
+
 // defectsOfLocked returns the recorded defects of a server's replica.
-func (r *repairs) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
-	if d := r.defects[server]; d != nil {
+func (ds *Defects) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
+	if d := ds.byServer[server]; d != nil {
 		return d.byChunk[id]
 	}
 	return 0
 }
 
 // hasDefectsLocked reports whether any replica of a server has a recorded defect.
-func (r *repairs) hasDefectsLocked(server dfs.ServerID) bool {
-	d := r.defects[server]
+func (ds *Defects) hasDefectsLocked(server dfs.ServerID) bool {
+	d := ds.byServer[server]
 	return d != nil && len(d.byChunk) > 0
 }
 
 // defectsOf is defectsOfLocked for callers that do not hold mu.
-func (r *repairs) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.defectsOfLocked(id, server)
+func (ds *Defects) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return ds.defectsOfLocked(id, server)
 }
 
 // isCorrupt reports whether some of a replica's bytes may be permanently lost: it is corrupt,
 // read-only or missing.
-func (r *repairs) isCorrupt(id dfs.ChunkID, server dfs.ServerID) bool {
-	return r.defectsOf(id, server)&(defectCorrupt|defectReadOnly|defectMissing) != 0
+func (ds *Defects) isCorrupt(id dfs.ChunkID, server dfs.ServerID) bool {
+	return ds.defectsOf(id, server)&(defectCorrupt|defectReadOnly|defectMissing) != 0
 }
 
 // updateDefects adds and removes defects of a replica, and reports whether anything changed.
-func (r *repairs) updateDefects(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.updateDefectsLocked(id, server, add, remove)
+func (ds *Defects) updateDefects(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return ds.updateDefectsLocked(id, server, add, remove)
 }
 
-func (r *repairs) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
-	before := r.defectsOfLocked(id, server)
+func (ds *Defects) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+	before := ds.defectsOfLocked(id, server)
 	now := before&^remove | add
 	if now == before {
 		return false
 	}
-	d := r.defects[server]
+	d := ds.byServer[server]
 	if d == nil {
 		d = &serverDefects{byChunk: map[dfs.ChunkID]defect{}}
-		r.defects[server] = d
+		ds.byServer[server] = d
 	}
 	d.set(id, now)
-	r.changes++
+	*ds.changes++
 	return true
 }
 
 // reported replaces the defects from a server's earlier reports with those just found. The defects
 // and the server's Reported flag change together under mu, so code that trusts a replica must read
 // both under mu.
-func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (ds *Defects) reported(by process, found map[dfs.ChunkID]defect) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
 	server := by.server
-	r.rs.fleet.reported(server, by.incarnation)
-	if d := r.defects[server]; d != nil {
+	ds.Fleet.reported(server, by.incarnation)
+	if d := ds.byServer[server]; d != nil {
 		for id, before := range d.byChunk {
-			r.updateDefectsLocked(id, server, 0, before&(defectReadOnly|defectStale|defectMissing)&^found[id])
+			ds.updateDefectsLocked(id, server, 0, before&(defectReadOnly|defectStale|defectMissing)&^found[id])
 		}
 	}
 	for id, now := range found {
-		r.updateDefectsLocked(id, server, now, 0)
+		ds.updateDefectsLocked(id, server, now, 0)
 	}
 }
 
 // recoveredLocked reports whether none of a server's replicas is stale, and whether none is
 // unsynced.
-func (r *repairs) recoveredLocked(server dfs.ServerID) (noneStale, noneUnsynced bool) {
-	d := r.defects[server]
+func (ds *Defects) recoveredLocked(server dfs.ServerID) (noneStale, noneUnsynced bool) {
+	d := ds.byServer[server]
 	return d == nil || d.stale == 0, d == nil || d.unsynced == 0
 }
 
 // stateOf returns the state of a server's replica: its worst defect, or 0 if it is whole. A replica
 // that has joined but has not been activated yet counts as stale.
-func (rs *Replicas) stateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
-	return rs.stateOfLocked(id, server, r)
+func (ds *Defects) stateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return ds.stateOfLocked(id, server, r)
 }
 
 // stateOfLocked is stateOf with repairs.mu held.
-func (rs *Replicas) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
+func (ds *Defects) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
 	if planted.Bug("a replica counts because it is listed") {
 		return 0
 	}
-	d := rs.repairs.defectsOfLocked(id, server)
+	d := ds.defectsOfLocked(id, server)
 	if !upToDate(server, r) {
 		d |= defectStale
 	}
-	if rs.fleet.mayLackUnsynced(server, r) {
+	if ds.Fleet.Inherited.mayLackUnsynced(server, r) {
 		d |= defectUnsynced
 	}
 	return d.worst()
 }
 
 // wholeReplicas counts the whole replicas on servers that are alive.
-func (rs *Replicas) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
+func (ds *Defects) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
 	for _, s := range r.Replicas {
-		n += btoi(rs.fleet.alive(s) && rs.stateOf(id, s, r) == 0)
+		n += btoi(ds.Fleet.alive(s) && ds.stateOf(id, s, r) == 0)
 	}
 	return n
 }
 
 // healthLocked maps a replica's defects and its server's state to the planner's Health.
-func (r *repairs) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[dfs.ServerID]cluster.Server) repair.Health {
+func (ds *Defects) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[dfs.ServerID]cluster.Server) repair.Health {
 	s, ok := states[server]
 	switch {
 	case !ok || s.State == cluster.Dead:
@@ -161,7 +172,7 @@ func (r *repairs) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[d
 	case s.State != cluster.Live || !s.Reported:
 		return repair.Away
 	}
-	switch d := r.defectsOfLocked(id, server); d.worst() {
+	switch d := ds.defectsOfLocked(id, server); d.worst() {
 	case defectMissing:
 		return repair.Dead
 	case defectStale, defectUnsynced: // until an activation has compared it
@@ -179,10 +190,10 @@ func (r *repairs) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[d
 }
 
 // membersLocked returns the health of each member of a configuration.
-func (r *repairs) membersLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) []repair.Replica {
+func (ds *Defects) membersLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) []repair.Replica {
 	members := make([]repair.Replica, len(rec.Replicas))
 	for i, s := range rec.Replicas {
-		members[i] = repair.Replica{Server: s, Health: r.healthLocked(id, s, states)}
+		members[i] = repair.Replica{Server: s, Health: ds.healthLocked(id, s, states)}
 		if members[i].Health == repair.Failed && !upToDate(s, rec) {
 			members[i].Health = repair.Away // it may lack the last writes, so it cannot be a source
 		}
@@ -200,30 +211,30 @@ func (r *repairs) membersLocked(id dfs.ChunkID, rec *chunks.Record, states serve
 
 // Count returns the number of good and of corrupt members of a chunk's configuration, by the same
 // rule as Standing.
-func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
-	for _, m := range rs.repairs.membersLocked(id, r, states) {
+func (ds *Defects) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	for _, m := range ds.membersLocked(id, r, states) {
 		good += btoi(m.Health == repair.Good || m.Health == repair.Draining)
 		corrupt += btoi(m.Health == repair.Corrupt)
 	}
 	return good, corrupt
 }
 
-func (rs *Replicas) hasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
+func (ds *Defects) hasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
 	return slices.ContainsFunc(r.Replicas[1:], func(s dfs.ServerID) bool {
-		return rs.fleet.alive(s) && upToDate(s, r) && rs.repairs.defectsOf(id, s)&^defectUnsynced == 0
+		return ds.Fleet.alive(s) && upToDate(s, r) && ds.defectsOf(id, s)&^defectUnsynced == 0
 	})
 }
 
 // onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
 // apart from those on dead servers. There must be at least one.
-func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
+func (ds *Defects) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	some := false
 	for _, s := range r.Replicas {
 		switch {
-		case !upToDate(s, r) || rs.dead(s):
-		case rs.stateOf(id, s, r) == defectReadOnly:
+		case !upToDate(s, r) || ds.Fleet.dead(s):
+		case ds.stateOf(id, s, r) == defectReadOnly:
 			some = true
 		default:
 			return false
@@ -239,20 +250,20 @@ const unsyncedTimeout = 15 * time.Minute
 // mayReduceTo reports whether a configuration of the servers in left may replace that of r. The
 // best remaining replica must be at least as good as the best one that may return. A replica that
 // may be newer is never replaced automatically; an administrator must decide that (Revert).
-func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
-	return rs.mayReduceGiven(id, r, left, nil)
+func (ds *Defects) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	return ds.mayReduceGiven(id, r, left, nil)
 }
 
 // mayReduceGiven is mayReduceTo with the answers of servers that have sent no chunk report.
-func (rs *Replicas) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID, answers map[dfs.ServerID]answer) bool {
-	rs.repairs.mu.Lock()
-	defer rs.repairs.mu.Unlock()
+func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID, answers map[dfs.ServerID]answer) bool {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
 	states := make([]defect, len(r.Replicas))
 	counts := make([]bool, len(r.Replicas)) // the replica remains, and its server is available
 	best, unsyncedCount := defectMissing, 0
 	for i, s := range r.Replicas {
-		states[i] = rs.stateOfLocked(id, s, r)
-		server, _ := rs.fleet.lookup(s)
+		states[i] = ds.stateOfLocked(id, s, r)
+		server, _ := ds.Fleet.lookup(s)
 		known := server.Reported
 		if a, ok := answers[s]; ok && !known && a.incarnation == server.Incarnation {
 			known, states[i] = true, max(states[i], a.defects.worst())
@@ -266,11 +277,11 @@ func (rs *Replicas) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.
 		return false
 	}
 	for i, s := range r.Replicas {
-		server, _ := rs.fleet.lookup(s)
+		server, _ := ds.Fleet.lookup(s)
 		// A failed disk may hold the only readable copy when the others are corrupt or on failed
 		// disks too. Repair copies it, or finds it corrupt.
 		if best >= defectCorrupt && states[i] == defectReadOnly && !counts[i] &&
-			rs.repairs.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
+			ds.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
 			return false
 		}
 		if counts[i] || states[i] >= best {
@@ -288,10 +299,10 @@ func (rs *Replicas) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.
 }
 
 // suspects returns the processes whose replica of a chunk must be compared with the others.
-func (rs *Replicas) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
+func (ds *Defects) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
 	for _, s := range r.Replicas {
-		if rs.repairs.defectsOf(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
-			server, _ := rs.fleet.lookup(s)
+		if ds.defectsOf(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
+			server, _ := ds.Fleet.lookup(s)
 			list = append(list, process{s, server.Incarnation})
 		}
 	}
@@ -300,10 +311,20 @@ func (rs *Replicas) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) 
 
 // clearCompared clears the defects that an activation has resolved, unless the replica's server has
 // restarted in the meantime.
-func (rs *Replicas) clearCompared(id dfs.ChunkID, compared []process) {
+func (ds *Defects) clearCompared(id dfs.ChunkID, compared []process) {
 	for _, p := range compared {
-		if server, _ := rs.fleet.lookup(p.server); server.Incarnation == p.incarnation {
-			rs.repairs.updateDefects(id, p.server, 0, defectUnsynced|defectStale|defectMissing)
+		if server, _ := ds.Fleet.lookup(p.server); server.Incarnation == p.incarnation {
+			ds.updateDefects(id, p.server, 0, defectUnsynced|defectStale|defectMissing)
+		}
+	}
+}
+
+// dropped handles replicas that have left a chunk's configuration. A read-only one cannot be
+// deleted, so its other defects would keep the server's other disks suspect forever.
+func (ds *Defects) dropped(id dfs.ChunkID, servers []dfs.ServerID) {
+	for _, s := range servers {
+		if ds.defectsOf(id, s)&defectReadOnly != 0 {
+			ds.updateDefects(id, s, 0, defectUnsynced|defectStale)
 		}
 	}
 }

@@ -47,160 +47,109 @@ package replicas
 
 import (
 	"context"
-	"runtime"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/internal/rpc"
 	"dfs/master/cluster"
 	"dfs/master/settings"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Replicas manages the chunkservers and their replicas for one term. Its methods are safe for
-// concurrent use.
+// Replicas holds the parts of replica management for one term. Its methods, and those of the parts,
+// are safe for concurrent use.
 type Replicas struct {
-	cfg      Config
-	meta     Metadata
-	settings atomic.Pointer[settings.Values] // the current settings
+	*Env
+	Configs  *Coordinator
+	Reports  *Receiver
+	Repairer *repairs
 
-	fleet           *fleet
-	repairs         *repairs
-	complaints      complaints
-	verdicts        verdicts
-	livenessChecks  livenessChecks
-	detector        *rpc.FailureDetector // failure detector for calls to chunkservers
-	verifyThrottle  throttle             // limits requests to verify a replica
-	keptLogThrottle throttle             // limits log messages that a reported replica is kept
-	locks           async.KeyedLocks[dfs.ChunkID]
-	nextChunk       placementHint
-	diskIndexes     diskIndexes
-	pauses          pauses
-	births          births
-	unrecorded      *unrecorded
-	beganAt         dfs.Index     // the applied index at the start of the term
-	indexing        atomic.Bool   // buildIndex has not ended
-	reportSlots     chan struct{} // holds a token for each chunk report that is being compared
-
-	ctx context.Context // ends with the term
-	wg  sync.WaitGroup
-	mu  sync.Mutex
-	end bool // guarded by mu; no new goroutines may start
+	garbage   *Remover
+	nextChunk placementHint
 }
 
 // New returns the Replicas for a term that ends with ctx, initialized with the servers in the
 // metadata. The caller must call Start, and later Close.
 func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
-	rs := &Replicas{cfg: cfg, meta: meta, ctx: ctx, reportSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
-	rs.settings.Store(&cfg.Settings)
-	rs.fleet = newFleet(cfg, time.Now())
-	rs.repairs = newRepairs(rs)
-	rs.births.wake = make(chan struct{}, 1)
-	rs.unrecorded = newUnrecorded(maxUnrecordedBytes)
-	v, err := meta.View()
+	e, err := newEnv(ctx, cfg, meta)
 	if err != nil {
 		return nil, err
 	}
-	defer v.Close()
-	err = v.Servers(func(id dfs.ServerID, s *dfsv1.ServerRecord) bool {
-		rs.fleet.known(id, s)
-		return true
-	})
-	if err != nil {
-		return nil, err
-	}
-	incomplete, err := lacksIndex(v)
-	if err != nil {
-		return nil, err
-	}
-	rs.indexing.Store(incomplete)
-	rs.beganAt = v.Index()
-	rs.detector = rpc.NewFailureDetector(rs.ping)
-	async.Wake(rs.repairs.trigger)
+	r := newRepairs(e)
+	rs := &Replicas{Env: e, Repairer: r, Configs: newCoordinator(e, r, r.Defects), garbage: newRemover(e, r)}
+	r.connect(rs.Configs, rs.garbage)
+	rs.Reports = newReceiver(e, rs.Configs, r, r.Defects, rs.garbage)
 	return rs, nil
 }
 
 // Start starts the background loops.
 func (rs *Replicas) Start() {
-	for _, loop := range []func(context.Context){
-		rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.feedLoop, rs.repairs.executeLoop, rs.unsyncedLoop, rs.diskIndexLoop,
-		rs.unrecordedLoop, rs.repairs.straySpaceLoop, rs.birthsLoop,
-	} {
-		rs.background(loop)
-	}
-	if rs.indexing.Load() {
-		rs.background(rs.buildIndex)
+	rs.background(rs.tickLoop)
+	rs.garbage.Start()
+	rs.Repairer.Start()
+	rs.Reports.Start()
+	if rs.Records.indexing.Load() {
+		rs.background(rs.Records.buildIndex)
 	}
 }
 
-// Close ends the heartbeat streams and waits for all background goroutines. The term's context must
-// already have ended.
-func (rs *Replicas) Close() {
-	rs.mu.Lock()
-	rs.end = true
-	rs.mu.Unlock()
-	rs.fleet.endAll()
-	rs.wg.Wait()
-	rs.detector.Close()
-}
-
-// Adopt applies new settings.
+// Adopt applies new settings. All of them can change while the master runs.
 func (rs *Replicas) Adopt(v settings.Values) {
-	rs.settings.Store(&v)
-	rs.fleet.adopt(clusterConfig(rs.cfg.Config, &v), v.MinReplicas)
-	rs.repairs.updateLimits()
-	async.Wake(rs.repairs.act)
+	rs.setSettings(v)
+	rs.Repairer.settingsChanged()
 }
 
 // tickLoop detects dead servers and the end of safe mode, expires leases, updates the ring and
 // retries exclusions.
 func (rs *Replicas) tickLoop(ctx context.Context) {
-	safe := rs.fleet.safeMode().On
-	for range ticks(ctx, max(time.Millisecond, rs.cfg.ServingLease/8)) {
-		for _, id := range rs.fleet.tick() {
-			rs.cfg.Log.Warn("chunkserver is dead", "server", id.String(), "silent_for", rs.Settings().DeadAfter)
-			rs.repairs.serverLost(id)
+	safe := rs.Fleet.safeMode().On
+	for range ticks(ctx, max(time.Millisecond, rs.ServingLease/8)) {
+		for _, id := range rs.Fleet.tick() {
+			rs.Log.Warn("chunkserver is dead", "server", id.String(), "silent_for", rs.Settings().DeadAfter)
+			rs.Repairer.serverLost(id)
 		}
-		rs.fleet.updateRing()
-		if now := rs.fleet.safeMode(); safe && !now.On {
+		rs.Fleet.updateRing()
+		if now := rs.Fleet.safeMode(); safe && !now.On {
 			safe = false
-			rs.cfg.Log.Info("safe mode ended", "registered", now.Registered, "known", now.Known)
-			rs.repairs.wake()
+			rs.Log.Info("safe mode ended", "registered", now.Registered, "known", now.Known)
+			rs.Repairer.wake()
 		}
-		for _, e := range rs.fleet.exclusions(maxResolve) {
-			if unlock, ok := rs.locks.TryLock(e.chunk); ok {
-				unlock()
-				rs.background(func(ctx context.Context) { rs.resolveExclusion(ctx, e) })
-			}
-		}
+		rs.Configs.retryExclusions()
 	}
 }
 
-// maxResolve bounds the exclusions retried per tick.
-const maxResolve = 64
-
 // ChunksMade records new chunks before any client or chunkserver can know of them. It blocks only
 // briefly.
-func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.fleet.chunksMade(made) }
+func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.Fleet.Leases.chunksMade(made) }
 
 // SafeMode returns whether chunks must not be changed yet because too few servers have registered
 // in this term.
-func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.fleet.safeMode() }
+func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.Fleet.safeMode() }
 
 // Servers returns the state of all servers, in order of id.
-func (rs *Replicas) Servers() []cluster.Server { return rs.fleet.snapshot() }
+func (rs *Replicas) Servers() []cluster.Server { return rs.Fleet.snapshot() }
 
 // Totals returns the sums over the live servers.
-func (rs *Replicas) Totals() cluster.Totals { return rs.fleet.totals() }
+func (rs *Replicas) Totals() cluster.Totals { return rs.Fleet.totals() }
 
 // On returns the chunkserver that runs on the given host, or 0.
-func (rs *Replicas) On(host string) dfs.ServerID { return rs.fleet.serverOn(host) }
+func (rs *Replicas) On(host string) dfs.ServerID { return rs.Fleet.serverOn(host) }
 
 // InRack returns the chunkservers in a rack, including those that are away.
-func (rs *Replicas) InRack(rack string) []uint64 { return rs.fleet.inRack(rack) }
+func (rs *Replicas) InRack(rack string) []uint64 { return rs.Fleet.inRack(rack) }
 
 // RepairStatus returns the repair status.
-func (rs *Replicas) RepairStatus() RepairStatus { return rs.repairs.status() }
+func (rs *Replicas) RepairStatus() RepairStatus { return rs.Repairer.status() }
+
+// Partitions returns the pairs of working chunkservers that cannot reach each other.
+func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.Fleet.partitions.pairs() }
+
+// MayOrder reports whether a chunk's primary may accept mutations without first requesting a lease.
+// That is so if it holds one or, early in a term, may still hold the previous leader's serving
+// lease.
+func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.Fleet.Leases.mayOrder(id) }
+
+// Check requests a scan of all chunks, because the actual or wanted replication of some has
+// changed.
+func (rs *Replicas) Check() { rs.Repairer.wakeFull() }
+
+// HasFreeSpace reports whether every chunkserver that is alive has the given free space.
+func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.Fleet.hasFreeSpace(bytes) }

@@ -18,9 +18,7 @@ import (
 
 // Bounds on the memory and the time of a chunk report.
 const (
-	reportPage  = 4096 // ids compared under one read view
-	strayBatch  = 1024 // replicas deleted or fenced per call
-	reportRetry = 5 * time.Second
+	reportPage = 4096 // ids compared under one read view
 	// reportStall is how long a report may pause between two messages. Its total time has no limit.
 	reportStall = 2 * time.Minute
 	// unindexedPauseFactor is how much longer reports pause than work while the index is being
@@ -34,9 +32,9 @@ const (
 // stray. This is safe because the record is read after the list was made, and chunk ids and
 // memberships are committed before a replica is created. For the replicas that the records do list,
 // the report determines their defects.
-func (rs *Replicas) ReportChunks(stream reportStream) error {
+func (rc *Receiver) ReportChunks(stream reportStream) error {
 	ctx := stream.Context()
-	first, err := rs.receiveReport(stream)
+	first, err := rc.receiveReport(stream)
 	if errors.Is(err, io.EOF) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunk report names no server")
 	}
@@ -44,37 +42,37 @@ func (rs *Replicas) ReportChunks(stream reportStream) error {
 		return err
 	}
 	id := dfs.ServerID(first.GetServer())
-	if err := rs.cfg.CheckCaller(ctx, id); err != nil {
+	if err := rc.CheckCaller(ctx, id); err != nil {
 		return err
 	}
-	streamID, err := rs.fleet.reportBegins(id, first.GetIncarnation())
+	streamID, err := rc.Fleet.reportBegins(id, first.GetIncarnation())
 	if err != nil {
 		return err
 	}
 	// After the barrier, every record reflects what was committed before the list was made.
-	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
+	if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	from := reporter{server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince())}
-	rs.unrecorded.forget(id)
-	j := &reportJoin{rs: rs, reporter: from, pass: strayPass{server: id}, found: map[dfs.ChunkID]defect{}}
+	from := reporter{server: id, complete: rc.Fleet.complete(id), since: dfs.Index(first.GetRunningSince())}
+	rc.garbage.unrecorded.forget(id)
+	j := &reportJoin{rc: rc, reporter: from, pass: strayPass{server: id}, found: map[dfs.ChunkID]defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
-		rs.fleet.reportFailed(id, streamID)
-		rs.cfg.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
+		rc.Fleet.reportFailed(id, streamID)
+		rc.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
-	rs.repairs.reported(process{id, first.GetIncarnation()}, j.found)
-	rs.cfg.Log.Info("chunk report processed",
+	rc.defects.reported(process{id, first.GetIncarnation()}, j.found)
+	rc.Log.Info("chunk report processed",
 		"server", id.String(), "chunks", j.seen, "strays", j.strays, "suspect", len(j.found), "newer", j.pass.newer)
-	rs.repairs.wake()
+	rc.repairs.wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
 // reportJoin is the merge join of one report with the chunks that list its server.
 type reportJoin struct {
 	reporter
-	rs *Replicas
+	rc *Receiver
 
 	listed    []dfs.ChunkID // chunks that list the server and have not been compared yet, ascending
 	listedEnd dfs.ChunkID   // listed is complete up to this id
@@ -108,7 +106,7 @@ func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.Ch
 			}
 		}
 		var err error
-		msg, err = j.rs.receiveReport(stream)
+		msg, err = j.rc.receiveReport(stream)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -125,10 +123,10 @@ func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.Ch
 }
 
 // receiveReport returns a report's next message, or fails if none arrives within reportStall.
-func (rs *Replicas) receiveReport(stream reportStream) (*dfsv1.ChunkReport, error) {
+func (rc *Receiver) receiveReport(stream reportStream) (*dfsv1.ChunkReport, error) {
 	var msg *dfsv1.ChunkReport
 	done := make(chan error, 1)
-	rs.background(func(context.Context) { // Recv returns at the latest when the handler does
+	rc.background(func(context.Context) { // Recv returns at the latest when the handler does
 		var err error
 		msg, err = stream.Recv()
 		done <- err
@@ -140,8 +138,8 @@ func (rs *Replicas) receiveReport(stream reportStream) (*dfsv1.ChunkReport, erro
 		return msg, err
 	case <-stall.C:
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the chunk report has had no message for %v", reportStall)
-	case <-rs.ctx.Done():
-		return nil, rs.ctx.Err()
+	case <-rc.ctx.Done():
+		return nil, rc.ctx.Err()
 	}
 }
 
@@ -161,12 +159,12 @@ func (j *reportJoin) checkOrder(ids []uint64) error {
 // necessary. All reports together use at most half of the processors for this.
 func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) error {
 	select {
-	case j.rs.reportSlots <- struct{}{}:
+	case j.rc.reportSlots <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	began := time.Now()
-	v, err := j.rs.meta.View()
+	v, err := j.rc.Meta.View()
 	if err == nil {
 		if len(j.listed) == 0 && j.listedEnd < lastChunk {
 			j.listed, j.listedEnd, err = chunksOn(v, []dfs.ServerID{j.server}, j.listedEnd)
@@ -176,16 +174,16 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 		}
 		v.Close()
 	}
-	if err == nil && j.rs.indexing.Load() {
+	if err == nil && j.rc.Records.indexing.Load() {
 		// Without the index each report reads all records. Many reports end sooner if they leave
 		// the processors to the work on the index.
 		err = async.Sleep(ctx, unindexedPauseFactor*time.Since(began))
 	}
-	<-j.rs.reportSlots
+	<-j.rc.reportSlots
 	if err != nil {
 		return err
 	}
-	j.rs.fleet.reportProgressed(j.server)
+	j.rc.Fleet.reportProgressed(j.server)
 	if len(j.pending)+len(j.garbage) >= strayBatch {
 		return j.flush(ctx)
 	}
@@ -233,7 +231,7 @@ func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts replicaFacts) er
 	case err != nil:
 		return err
 	case slices.Contains(r.Replicas, j.server):
-		if d := j.rs.judge(j.reporter, id, &r, facts); d != 0 {
+		if d := j.rc.defects.judge(j.reporter, id, &r, facts); d != 0 {
 			j.found[id] = d
 		}
 	case facts.held:
@@ -257,7 +255,7 @@ func (j *reportJoin) flush(ctx context.Context) error {
 		absent absence
 	}{{j.pending, unexplained}, {j.garbage, knownDeleted}} {
 		for batch := range slices.Chunk(list.items, strayBatch) {
-			if err := j.rs.dropStrays(ctx, &j.pass, batch, list.absent); err != nil {
+			if err := j.rc.garbage.dropStrays(ctx, &j.pass, batch, list.absent); err != nil {
 				return err
 			}
 		}

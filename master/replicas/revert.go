@@ -29,13 +29,13 @@ const justStarted = "the master has just started and does not know yet which rep
 // continues after a failure. A server that returns before the last step has its replica compared
 // and considered.
 func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
-	if rs.fleet.safeMode().On {
+	if rs.Fleet.safeMode().On {
 		return nil, justStarted, nil
 	}
-	if r, err := rs.chunkRecord(id); err == nil {
+	if r, err := rs.Records.chunkRecord(id); err == nil {
 		all := rs.remnants(id, &r)
 		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
-			_, _, _ = rs.activateChunk(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
+			_, _, _ = rs.Configs.activateChunk(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
 		}
 	}
 	return rs.revert(ctx, id, plan)
@@ -48,7 +48,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 		return nil, "", err
 	}
 	defer unlock()
-	r, err := rs.chunkRecord(id)
+	r, err := rs.Records.chunkRecord(id)
 	if isGone(err) {
 		return nil, "", nil
 	}
@@ -81,11 +81,11 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if refusal := rs.returnedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
-	if _, err = rs.reconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
+	if _, err = rs.Configs.reconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
 		return nil, "", err
 	}
-	rs.repairs.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
-	rs.repairs.changed(id)
+	rs.Repairer.Defects.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
+	rs.Repairer.changed(id)
 	return best, "", nil
 }
 
@@ -93,7 +93,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 // nil if it lacks none. A member that has only lost unsynced writes lacks none, because snapshots
 // are synced.
 func (rs *Replicas) revertedTo(best *Remnant, end *dfsv1.ReplicaState, r *chunks.Record) (*uint64, error) {
-	v, err := rs.meta.View()
+	v, err := rs.Meta.View()
 	if err != nil {
 		return nil, err
 	}
@@ -112,15 +112,15 @@ const revertReason = "an administrator reverted it to the best surviving replica
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
 	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !upToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
-	r, err := rs.reconfigure(ctx, id, r, members, revertReason)
+	r, err := rs.Configs.reconfigure(ctx, id, r, members, revertReason)
 	if err == nil {
-		rs.repairs.updateDefects(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
-		err = rs.commitActivated(ctx, id, &r)
+		rs.Repairer.Defects.updateDefects(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
+		err = rs.Records.commitActivated(ctx, id, &r)
 	}
 	if err != nil {
 		return r, err
 	}
-	return rs.chunkRecord(id)
+	return rs.Records.chunkRecord(id)
 }
 
 // awaitedServer returns a refusal that names a chunkserver that may still return or send its
@@ -146,7 +146,7 @@ func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 // returnedServer returns a refusal that names a chunkserver that is no longer dead, or "".
 func (rs *Replicas) returnedServer(all []Remnant) (refusal string) {
 	for _, m := range all {
-		if now, known := rs.fleet.lookup(m.ID); known && m.State == cluster.Dead && now.State != cluster.Dead {
+		if now, known := rs.Fleet.lookup(m.ID); known && m.State == cluster.Dead && now.State != cluster.Dead {
 			return fmt.Sprintf("chunkserver %s at %s has just come back. Try again in a minute if it is still necessary", m.ID, m.Addr)
 		}
 	}
@@ -160,7 +160,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		if !m.available() {
 			continue
 		}
-		state, err := rs.statReplica(ctx, m.ID, id)
+		state, err := rs.Calls.statReplica(ctx, m.ID, id)
 		switch {
 		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue

@@ -68,19 +68,19 @@ const minShare = 128
 
 // buildIndex completes the server index after an upgrade or a restore. Its position is in the
 // metadata, so the next leader continues the work.
-func (rs *Replicas) buildIndex(ctx context.Context) {
-	defer rs.indexing.Store(false)
+func (st *Store) buildIndex(ctx context.Context) {
+	defer st.indexing.Store(false)
 	began := time.Now()
-	rs.cfg.Log.Info("building the index from chunkservers to chunks")
+	st.log.Info("building the index from chunkservers to chunks")
 	err := async.Backfill(ctx, func() (bool, error) {
-		res, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_IndexChunks{IndexChunks: &dfsv1.IndexChunksCommand{}}})
+		res, err := st.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_IndexChunks{IndexChunks: &dfsv1.IndexChunksCommand{}}})
 		if err != nil {
-			rs.cfg.Log.Debug("cannot extend the index from chunkservers to chunks", "error", err)
+			st.log.Debug("cannot extend the index from chunkservers to chunks", "error", err)
 		}
 		return res.GetMore(), err
 	})
 	if err == nil {
-		rs.cfg.Log.Info("the index from chunkservers to chunks is complete", "took", time.Since(began).Round(time.Millisecond))
+		st.log.Info("the index from chunkservers to chunks is complete", "took", time.Since(began).Round(time.Millisecond))
 	}
 }
 

@@ -25,12 +25,12 @@ const (
 
 // accessOf decides about a lease that is already in the table. With forWrite it makes a chunk that
 // a snapshot holds writable, and waits for a snapshot that is being taken.
-func (rs *Replicas) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Record, forWrite bool) (access, error) {
+func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Record, forWrite bool) (access, error) {
 	if r.Inode == 0 {
 		return readOnly, nil
 	}
 	// The order matters: the snapshot of a pause that has ended is in the state.
-	p, err := rs.pauseOf(id, r.Inode)
+	p, err := co.pauseOf(id, r.Inode)
 	if p != nil && forWrite {
 		if over, err := async.WaitFor(ctx, p.over, pauseWait); over || err != nil {
 			return askAgain, err
@@ -39,7 +39,7 @@ func (rs *Replicas) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Reco
 	if p != nil || err != nil {
 		return readOnly, err
 	}
-	v, err := rs.meta.View()
+	v, err := co.Meta.View()
 	if err != nil {
 		return readOnly, err
 	}
@@ -62,19 +62,19 @@ func (rs *Replicas) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Reco
 	case !forWrite:
 		return readOnly, nil
 	}
-	return askAgain, rs.keep(ctx, id)
+	return askAgain, co.keep(ctx, id)
 }
 
 // keep gives a chunk that a snapshot holds a new version with a pin, and dates its file if that is
 // due. Neither safe mode nor a nearly full disk refuses that, because the write may already have
 // returned to its program.
-func (rs *Replicas) keep(ctx context.Context, id dfs.ChunkID) error {
-	unlock, err := rs.locks.Lock(ctx, id)
+func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
+	unlock, err := co.locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	_, err = rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Keep{Keep: &dfsv1.KeepCommand{Chunk: uint64(id)}}})
+	_, err = co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Keep{Keep: &dfsv1.KeepCommand{Chunk: uint64(id)}}})
 	if isGone(err) {
 		return nil // the caller finds out whether the chunk is deleted or ownerless
 	}
@@ -84,14 +84,14 @@ func (rs *Replicas) keep(ctx context.Context, id dfs.ChunkID) error {
 // admitRelease records whether a registering chunkserver supports snapshots. It refuses one that
 // does not while a snapshot exists or is being taken, because that server would return present
 // bytes for a snapshot and overwrite what it needs.
-func (rs *Replicas) admitRelease(h cluster.Hello, keepsSnapshots bool) error {
+func (co *Coordinator) admitRelease(h cluster.Hello, keepsSnapshots bool) error {
 	if keepsSnapshots {
-		rs.fleet.setSnapshotSupport(h.Server, true)
+		co.Fleet.setSnapshotSupport(h.Server, true)
 		return nil
 	}
-	rs.pauses.mu.Lock()
-	defer rs.pauses.mu.Unlock()
-	v, err := rs.meta.View()
+	co.pauses.mu.Lock()
+	defer co.pauses.mu.Unlock()
+	v, err := co.Meta.View()
 	if err != nil {
 		return err
 	}
@@ -100,14 +100,14 @@ func (rs *Replicas) admitRelease(h cluster.Hello, keepsSnapshots bool) error {
 	if err != nil {
 		return err
 	}
-	if totals.GetSnapshots()+totals.GetDeleting() > 0 || len(rs.pauses.active) > 0 {
+	if totals.GetSnapshots()+totals.GetDeleting() > 0 || len(co.pauses.active) > 0 {
 		err := dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s at %s runs a release without snapshots, but the cluster has some: upgrade it",
 			h.Server, h.Addr)
-		if rs.keptLogThrottle.allow(0, h.Server) {
-			rs.cfg.Log.Error("chunkserver rejected", "error", err)
+		if co.keptLogThrottle.allow(0, h.Server) {
+			co.Log.Error("chunkserver rejected", "error", err)
 		}
 		return err
 	}
-	rs.fleet.setSnapshotSupport(h.Server, false)
+	co.Fleet.setSnapshotSupport(h.Server, false)
 	return nil
 }

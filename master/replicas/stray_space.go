@@ -45,7 +45,7 @@ type pinLists map[dfs.ServerID][]*dfsv1.DeleteReplicasRequest_Item
 // fails.
 func (r *repairs) straySpaceLoop(ctx context.Context) {
 	for pause := straySpacePause; async.Sleep(ctx, pause) == nil; {
-		if r.rs.fleet.safeMode().On {
+		if r.Fleet.safeMode().On {
 			continue
 		}
 		began := time.Now()
@@ -55,7 +55,7 @@ func (r *repairs) straySpaceLoop(ctx context.Context) {
 			err = errors.Join(err, r.sendPins(ctx, server, due[server]))
 		}
 		if err != nil && ctx.Err() == nil {
-			r.rs.cfg.Log.Debug("cannot free the space of stray replicas", "error", err)
+			r.Log.Debug("cannot free the space of stray replicas", "error", err)
 		}
 	}
 }
@@ -70,12 +70,12 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 		return nil, nil
 	}
 	slices.Sort(ids) // the list of unrecorded replicas needs this order
-	v, err := r.rs.meta.View()
+	v, err := r.Meta.View()
 	if err != nil {
 		return nil, err
 	}
 	defer v.Close()
-	due, states := pinLists{}, r.rs.servers()
+	due, states := pinLists{}, r.Fleet.states()
 	for _, id := range ids {
 		rec, exists, err := v.Chunk(id)
 		if err != nil {
@@ -96,7 +96,7 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 		}
 		r.mu.Unlock()
 		for _, server := range orphaned {
-			r.rs.unrecorded.add(server, replicaItem{id, dfs.Version(v.Index())})
+			r.garbage.unrecorded.add(server, replicaItem{id, dfs.Version(v.Index())})
 			r.replaced(id, server)
 		}
 	}
@@ -107,7 +107,7 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 // has joined a later configuration meanwhile ignores them.
 func (r *repairs) sendPins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) error {
 	for batch := range slices.Chunk(items, releaseBatch) {
-		done, err := r.rs.callDeleteReplicas(ctx, server, deleteTimeout, &dfsv1.DeleteReplicasRequest{Items: batch, FenceOnly: true, ReleasePins: true})
+		done, err := r.Calls.releasePins(ctx, server, batch)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,9 @@ import (
 	"dfs/master/repair"
 )
 
+// strayBatch bounds the replicas that one call deletes or fences.
+const strayBatch = 1024
+
 // newerLogged is how many replicas that are newer than their records one report logs. Its last line
 // has their total.
 const newerLogged = 10
@@ -36,7 +39,7 @@ const (
 // once. A stray is only fenced if its chunk lacks replicas, because it is the cheapest to complete,
 // or if it is to be reused. Those of deleted chunks are deleted lazily, if they are known to be.
 // Each record is read again under its chunk's lock.
-func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []replicaItem, absent absence) error {
+func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []replicaItem, absent absence) error {
 	server := pass.server
 	var deleted, gone, keep []replicaItem
 	var unlocks []func()
@@ -47,23 +50,23 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 	}()
 	for _, it := range items {
 		// items is sorted by chunk id, which is the lock order for chunk locks.
-		unlock, err := rs.locks.Lock(ctx, it.chunk)
+		unlock, err := rm.locks.Lock(ctx, it.chunk)
 		if err != nil {
 			return err
 		}
 		unlocks = append(unlocks, unlock)
-		r, err := rs.chunkRecord(it.chunk)
+		r, err := rm.Records.chunkRecord(it.chunk)
 		switch {
 		case isGone(err):
 			if absent == knownDeleted {
 				deleted = append(deleted, it)
 			} else {
-				rs.unrecorded.add(server, it)
+				rm.unrecorded.add(server, it)
 			}
 		case err != nil:
 			return err
-		case slices.Contains(r.Replicas, server) || rs.repairs.copying(it.chunk, server):
-		case rs.wholeReplicas(it.chunk, &r) < Wanted(&r, rs.servers()), rs.repairs.reusesStray(it.chunk, server, &r):
+		case slices.Contains(r.Replicas, server) || rm.repairs.copying(it.chunk, server):
+		case rm.repairs.keepsStray(it.chunk, server, &r):
 			keep = append(keep, replicaItem{it.chunk, r.Version})
 		default:
 			gone = append(gone, replicaItem{it.chunk, r.Version})
@@ -76,21 +79,21 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 		if len(part.items) == 0 {
 			continue
 		}
-		done, err := rs.deleteReplicas(ctx, server, part.items, part.how)
+		done, err := rm.Calls.deleteReplicas(ctx, server, part.items, part.how)
 		if err != nil {
 			return err
 		}
 		for _, it := range part.items {
 			if done[it.chunk] {
 				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
-					rs.fleet.fenced(it.chunk, server)
+					rm.Fleet.Exclusions.fenced(it.chunk, server)
 				}
 				if part.how != fenceOnly {
-					rs.repairs.replaced(it.chunk, server)
+					rm.repairs.replaced(it.chunk, server)
 				}
 				continue
 			}
-			switch err := rs.explainKept(ctx, server, it, &pass.newer); {
+			switch err := rm.explainKept(ctx, server, it, &pass.newer); {
 			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
 				keep = append(keep, it) // it cannot be served either, and is deleted later
 			case err != nil:
@@ -99,7 +102,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 		}
 	}
 	for _, it := range keep {
-		rs.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
+		rm.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
 	}
 	return nil
 }
@@ -107,8 +110,8 @@ func (rs *Replicas) dropStrays(ctx context.Context, pass *strayPass, items []rep
 // explainKept examines a replica that the server did not delete. If the replica is newer than its
 // record, this master has lost committed state or the server belongs to another cluster. The
 // replica is then kept, and an error is logged.
-func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
-	state, err := rs.statReplica(ctx, server, it.chunk)
+func (rm *Remover) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
+	state, err := rm.Calls.statReplica(ctx, server, it.chunk)
 	if isGone(err) {
 		return nil
 	}
@@ -119,7 +122,7 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 		if *newer++; *newer > newerLogged {
 			return nil
 		}
-		rs.cfg.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
+		rm.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
 			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
 		return nil
 	}

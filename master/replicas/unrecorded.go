@@ -99,38 +99,38 @@ func (r *unrecordedRun) batches() iter.Seq[[]replicaItem] {
 }
 
 // unrecordedLoop deletes the listed replicas, each time that a hash check has passed.
-func (rs *Replicas) unrecordedLoop(ctx context.Context) {
+func (rm *Remover) unrecordedLoop(ctx context.Context) {
 	for {
 		select {
-		case <-rs.unrecorded.added:
+		case <-rm.unrecorded.added:
 		case <-ctx.Done():
 			return
 		}
-		waiting := rs.unrecorded.take()
-		if len(waiting) > 0 && rs.meta.AwaitCheck(ctx) != nil {
+		waiting := rm.unrecorded.take()
+		if len(waiting) > 0 && rm.Meta.AwaitCheck(ctx) != nil {
 			return // the term has ended, or the master stops because its state is damaged
 		}
 		for _, server := range slices.Sorted(maps.Keys(waiting)) {
-			err := rs.deleteUnrecorded(ctx, server, waiting[server])
+			err := rm.deleteUnrecorded(ctx, server, waiting[server])
 			if err != nil && ctx.Err() == nil {
-				rs.cfg.Log.Warn("cannot delete the replicas of deleted chunks", "server", server.String(), "error", err)
+				rm.Log.Warn("cannot delete the replicas of deleted chunks", "server", server.String(), "error", err)
 			}
 			if err != nil || waiting[server].truncated {
-				rs.fleet.wantReport(server)
+				rm.Fleet.wantReport(server)
 			}
 		}
 	}
 }
 
 // deleteUnrecorded deletes replicas of which a verified state has no record.
-func (rs *Replicas) deleteUnrecorded(ctx context.Context, server dfs.ServerID, run *unrecordedRun) error {
+func (rm *Remover) deleteUnrecorded(ctx context.Context, server dfs.ServerID, run *unrecordedRun) error {
 	pass, count := &strayPass{server: server}, 0
 	for batch := range run.batches() {
-		if err := rs.dropStrays(ctx, pass, batch, knownDeleted); err != nil {
+		if err := rm.dropStrays(ctx, pass, batch, knownDeleted); err != nil {
 			return err
 		}
 		count += len(batch)
 	}
-	rs.cfg.Log.Info("replicas of deleted chunks discarded", "server", server.String(), "replicas", count, "newer", pass.newer)
+	rm.Log.Info("replicas of deleted chunks discarded", "server", server.String(), "replicas", count, "newer", pass.newer)
 	return nil
 }

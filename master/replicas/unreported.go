@@ -18,21 +18,26 @@ type answer struct {
 	defects     defect
 }
 
+// mayReduceAsking is mayReduceTo for a caller that cannot wait for chunk reports.
+func (ds *Defects) mayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	return ds.mayReduceTo(id, r, left) || ds.mayReduceGiven(id, r, left, ds.askUnreported(ctx, id, r, left))
+}
+
 // askUnreported asks those of the servers that have sent no chunk report about their replicas of a
 // chunk. It leaves out the servers that cannot tell yet or do not answer.
-func (rs *Replicas) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.Record, servers []dfs.ServerID) map[dfs.ServerID]answer {
+func (ds *Defects) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.Record, servers []dfs.ServerID) map[dfs.ServerID]answer {
 	answers := map[dfs.ServerID]answer{}
 	for _, s := range servers {
-		server, _ := rs.fleet.lookup(s)
-		if server.Reported || !rs.fleet.knowsStaleDisks(s, server.Incarnation) {
+		server, _ := ds.Fleet.lookup(s)
+		if server.Reported || !ds.Fleet.knowsStaleDisks(s, server.Incarnation) {
 			continue
 		}
-		state, err := rs.statReplica(ctx, s, id)
+		state, err := ds.Calls.statReplica(ctx, s, id)
 		if err != nil && !isGone(err) {
 			continue
 		}
-		from := reporter{server: s, complete: rs.fleet.complete(s)}
-		d := rs.judge(from, id, r, replicaFacts{held: err == nil && !state.GetDiscarded(), stale: state.GetOld(), readOnly: state.GetDiskFailed()})
+		from := reporter{server: s, complete: ds.Fleet.complete(s)}
+		d := ds.judge(from, id, r, replicaFacts{held: err == nil && !state.GetDiscarded(), stale: state.GetOld(), readOnly: state.GetDiskFailed()})
 		if state.GetUnusable() || state.GetState() == "corrupt" {
 			d |= defectCorrupt
 		}
@@ -57,7 +62,7 @@ type replicaFacts struct {
 
 // judge returns the defects of a replica that a record lists. A chunk's only replica is never
 // stale, because no other can be newer.
-func (rs *Replicas) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
+func (ds *Defects) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
 	onlyReplica := len(r.Replicas) == 1
 	if facts.held {
 		var d defect
@@ -69,7 +74,7 @@ func (rs *Replicas) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts
 		}
 		return d
 	}
-	switch fresh, unsynced := rs.fleet.used(id); {
+	switch fresh, unsynced := ds.Fleet.Leases.used(id); {
 	case fresh:
 		return 0
 	case r.Born || unsynced && !from.complete:

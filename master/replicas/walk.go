@@ -42,13 +42,13 @@ type visitor func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverSt
 
 // walk calls each for every chunk record in the scope, in order of id, and calls between after
 // every page.
-func (rs *Replicas) walk(ctx context.Context, in scope, each visitor, between func()) error {
+func (st *Store) walk(ctx context.Context, in scope, each visitor, between func()) error {
 	for after := dfs.ChunkID(0); after < lastChunk; {
-		v, err := rs.meta.View()
+		v, err := st.meta.View()
 		if err != nil {
 			return err
 		}
-		states := rs.servers()
+		states := st.fleet.states()
 		after, err = in.page(v, after, func(id dfs.ChunkID, r *chunks.Record) { each(v, id, r, states) })
 		v.Close()
 		if err != nil {
@@ -109,13 +109,13 @@ func readRecords(v *fsm.View, ids []dfs.ChunkID, each func(dfs.ChunkID, *chunks.
 // maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
 // returns the number of successes and failures. An error of the walk itself is only logged, because
 // another walk will follow.
-func (rs *Replicas) maintain(
+func (st *Store) maintain(
 	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
 	do func(ctx context.Context, id dfs.ChunkID) error,
 ) (done, failed int64) {
 	var page []dfs.ChunkID
 	var successes, failures atomic.Int64
-	err := rs.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
+	err := st.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
 		if wants(id, r, states) {
 			page = append(page, id)
 		}
@@ -128,7 +128,7 @@ func (rs *Replicas) maintain(
 					successes.Add(1)
 				} else {
 					failures.Add(1)
-					rs.cfg.Log.Debug("chunk maintenance is incomplete", "chunk", id.String(), "error", err)
+					st.log.Debug("chunk maintenance is incomplete", "chunk", id.String(), "error", err)
 				}
 				return ctx.Err()
 			})
@@ -137,7 +137,7 @@ func (rs *Replicas) maintain(
 		page = page[:0]
 	})
 	if err != nil && ctx.Err() == nil {
-		rs.cfg.Log.Warn("cannot scan chunk records", "error", err)
+		st.log.Warn("cannot scan chunk records", "error", err)
 	}
 	return successes.Load(), failures.Load()
 }

@@ -57,7 +57,11 @@ func TestPagesCoverTheScope(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	placements := make([][]uint64, 3*scanPage)
 	for i := range placements { // server 1 holds nearly everything, and servers from 5 on little
-		placements[i] = []uint64{1 + uint64(btoi(rng.IntN(50) == 0)), 3 + rng.Uint64N(2), 5 + rng.Uint64N(20)}
+		first := uint64(1)
+		if rng.IntN(50) == 0 {
+			first = 2
+		}
+		placements[i] = []uint64{first, 3 + rng.Uint64N(2), 5 + rng.Uint64N(20)}
 	}
 	for _, level := range []uint32{fsm.LevelServerIndex - 1, fsm.LevelServerIndex} {
 		v := stateWith(t, level, placements)

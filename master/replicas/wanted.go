@@ -38,19 +38,19 @@ func Wanted(r *chunks.Record, states map[dfs.ServerID]cluster.Server) int {
 
 // ChunksLowered handles chunks that may need fewer replicas because of the command at an index,
 // which no view shows yet. It does not block.
-func (rs *Replicas) ChunksLowered(index dfs.Index, ids []dfs.ChunkID) {
+func (r *repairs) ChunksLowered(index dfs.Index, ids []dfs.ChunkID) {
 	if len(ids) == 0 {
 		return
 	}
 	ids = slices.Clone(ids)
-	rs.background(func(ctx context.Context) {
-		for !rs.hasApplied(index) {
+	r.background(func(ctx context.Context) {
+		for !r.Records.hasApplied(index) {
 			if async.Sleep(ctx, scanMinPause) != nil {
 				return // the next leader scans all chunks
 			}
 		}
 		for _, id := range ids {
-			rs.repairs.changed(id)
+			r.changed(id)
 		}
 	})
 }

@@ -16,10 +16,11 @@ import (
 // of the two they can reach.
 
 const (
-	maxWitnesses   = 3
-	witnessTimeout = 2 * time.Second // longer than a chunkserver's own probe takes
-	verdictTTL     = 2 * time.Second // many chunks share the same pair of servers
-	maxVerdicts    = 4096
+	maxWitnesses = 3
+	verdictTTL   = 2 * time.Second // many chunks share the same pair of servers
+	maxVerdicts  = 4096
+	// partitionProbeInterval is how often a partitioned pair is probed again.
+	partitionProbeInterval = 10 * time.Second
 )
 
 // verdicts briefly caches the witnesses' answers.
@@ -49,46 +50,46 @@ func (v *verdict) expired(now time.Time) bool {
 
 // accuserCutOff reports whether fewer witnesses reach the accuser than the accused. Without
 // witnesses it is false.
-func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.ServerID, members []dfs.ServerID) bool {
+func (co *Coordinator) accuserCutOff(ctx context.Context, accuser, accused dfs.ServerID, members []dfs.ServerID) bool {
 	pair, now := serverPair{accuser, accused}, time.Now()
-	rs.verdicts.mu.Lock()
-	v := rs.verdicts.m[pair]
+	co.verdicts.mu.Lock()
+	v := co.verdicts.m[pair]
 	if v == nil || v.expired(now) {
-		if len(rs.verdicts.m) >= maxVerdicts {
-			maps.DeleteFunc(rs.verdicts.m, func(_ serverPair, old *verdict) bool { return old.expired(now) })
+		if len(co.verdicts.m) >= maxVerdicts {
+			maps.DeleteFunc(co.verdicts.m, func(_ serverPair, old *verdict) bool { return old.expired(now) })
 		}
-		if len(rs.verdicts.m) >= maxVerdicts {
-			rs.verdicts.mu.Unlock()
+		if len(co.verdicts.m) >= maxVerdicts {
+			co.verdicts.mu.Unlock()
 			return false
 		}
-		if rs.verdicts.m == nil {
-			rs.verdicts.m = map[serverPair]*verdict{}
+		if co.verdicts.m == nil {
+			co.verdicts.m = map[serverPair]*verdict{}
 		}
 		v = &verdict{done: make(chan struct{})}
-		rs.verdicts.m[pair] = v
-		rs.background(func(ctx context.Context) { rs.watchPartition(ctx, pair) })
-		rs.background(func(ctx context.Context) {
-			v.accuserCutOff, v.at = rs.askWitnesses(ctx, pair, members), time.Now()
+		co.verdicts.m[pair] = v
+		co.background(func(ctx context.Context) { co.watchPartition(ctx, pair) })
+		co.background(func(ctx context.Context) {
+			v.accuserCutOff, v.at = co.askWitnesses(ctx, pair, members), time.Now()
 			close(v.done)
 		})
 	}
-	rs.verdicts.mu.Unlock()
+	co.verdicts.mu.Unlock()
 	select {
 	case <-v.done:
 		return v.accuserCutOff
 	case <-ctx.Done():
 		return false
-	case <-rs.ctx.Done(): // after Close, the goroutine above may never have started
+	case <-co.ctx.Done(): // after Close, the goroutine above may never have started
 		return false
 	}
 }
 
 // askWitnesses asks a few live servers, members of the configuration first, which of the two they
 // can reach. It reports whether fewer reach the accuser than the accused.
-func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
+func (co *Coordinator) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
 	var witnesses []dfs.ServerID
-	for _, id := range slices.Concat(members, rs.fleet.liveServers(maxWitnesses+2)) {
-		if id != pair.accuser && id != pair.accused && len(witnesses) < maxWitnesses && !slices.Contains(witnesses, id) && rs.fleet.alive(id) {
+	for _, id := range slices.Concat(members, co.Fleet.liveServers(maxWitnesses+2)) {
+		if id != pair.accuser && id != pair.accused && len(witnesses) < maxWitnesses && !slices.Contains(witnesses, id) && co.Fleet.alive(id) {
 			witnesses = append(witnesses, id)
 		}
 	}
@@ -101,8 +102,8 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 			var wg sync.WaitGroup
 			var accuser bool
 			var accuserErr error
-			wg.Go(func() { accuser, accuserErr = rs.reaches(ctx, w, pair.accuser) })
-			accused, err := rs.reaches(ctx, w, pair.accused)
+			wg.Go(func() { accuser, accuserErr = co.Calls.reaches(ctx, w, pair.accuser) })
+			accused, err := co.Calls.reaches(ctx, w, pair.accused)
 			wg.Wait()
 			if err != nil || accuserErr != nil {
 				answers <- answer{}
@@ -114,12 +115,20 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 	given, accuser, accused := 0, 0, 0
 	for range witnesses {
 		a := <-answers
-		given, accuser, accused = given+btoi(a.given), accuser+btoi(a.accuser), accused+btoi(a.accused)
+		if a.given {
+			given++
+		}
+		if a.accuser {
+			accuser++
+		}
+		if a.accused {
+			accused++
+		}
 	}
 	// A complaint may also be about a failed or full disk. If only the link between the two is
 	// broken, watchPartition logs that.
 	if accuser < given || accused < given {
-		rs.cfg.Log.Info("one chunkserver cannot reach another", "reporter", pair.accuser.String(), "suspect", pair.accused.String(),
+		co.Log.Info("one chunkserver cannot reach another", "reporter", pair.accuser.String(), "suspect", pair.accused.String(),
 			"witnesses", len(witnesses), "reach_reporter", accuser, "reach_suspect", accused)
 	}
 	return accuser < accused
@@ -127,21 +136,21 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 
 // watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
 // as partitioned until both can reach each other or one of them is dead.
-func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
-	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
+func (co *Coordinator) watchPartition(ctx context.Context, pair serverPair) {
+	if reached, err := co.Calls.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !co.Fleet.partitions.add(pair.accuser, pair.accused) {
 		return
 	}
-	rs.fleet.partitionChanged(pair)
-	rs.cfg.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
+	co.Fleet.partitionChanged(pair.accuser, pair.accused)
+	co.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
 		"server", pair.accuser.String(), "peer", pair.accused.String())
-	rs.background(func(ctx context.Context) {
+	co.background(func(ctx context.Context) {
 		for range ticks(ctx, partitionProbeInterval) {
-			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
-			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
-			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
-				rs.fleet.partitions.remove(pair.accuser, pair.accused)
-				rs.fleet.partitionChanged(pair)
-				rs.repairs.wake()
+			one, err := co.Calls.reaches(ctx, pair.accuser, pair.accused)
+			other, otherErr := co.Calls.reaches(ctx, pair.accused, pair.accuser)
+			if err == nil && one && otherErr == nil && other || co.Fleet.dead(pair.accuser) || co.Fleet.dead(pair.accused) {
+				co.Fleet.partitions.remove(pair.accuser, pair.accused)
+				co.Fleet.partitionChanged(pair.accuser, pair.accused)
+				co.repairs.wake()
 				return
 			}
 		}

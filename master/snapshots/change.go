@@ -136,7 +136,7 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 	}
 	dir, err := s.dirToSetUp(ctx, r.GetCaller(), r.GetRef())
 	if err == nil && r.GetKeep() > 0 {
-		err = s.replicas.CheckSnapshotSupport()
+		err = s.replicas.Fleet.CheckSnapshotSupport()
 	}
 	if err != nil {
 		return nil, err

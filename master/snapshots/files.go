@@ -48,7 +48,7 @@ func (s *Service) openPast(r *dfsv1.OpenRequest, found *snapdir.Found) (*dfsv1.O
 		return reply, nil
 	}
 	reply.Chunks, err = found.View.FileConfigs(found.Inode, 0, int(min(meta.OpenChunks, found.Node.Chunks)))
-	s.replicas.Fill(reply.GetChunks()...)
+	s.replicas.Fleet.Fill(reply.GetChunks()...)
 	return reply, err
 }
 
@@ -66,7 +66,7 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 	if err != nil {
 		return nil, err
 	}
-	s.replicas.Fill(reply.GetChunks()...)
+	s.replicas.Fleet.Fill(reply.GetChunks()...)
 	return reply, s.complete(ctx, reply.GetAttr())
 }
 
@@ -131,7 +131,7 @@ func (s *Service) AdoptChunks(ctx context.Context, r *dfsv1.AdoptChunksRequest) 
 	if err != nil {
 		return nil, err
 	}
-	s.replicas.Changed(res.GetChunks())
+	s.replicas.Repairer.Changed(res.GetChunks())
 	reply := &dfsv1.AdoptChunksReply{Attr: res.GetAttr(), Index: res.GetIndex()}
 	for _, c := range res.GetChunks() {
 		reply.Adopted = append(reply.Adopted, c.GetIndex())

@@ -113,7 +113,7 @@ func (s *Service) askLength(ctx context.Context, id snapdir.ID) (int64, error) {
 		if isLost(c) { // nobody knows where it ended, and a reader must get an error, not the end of the file
 			return (c.GetIndex() + 1) * n.ChunkSize(), nil
 		}
-		length, err := s.replicas.LengthAsOf(ctx, dfs.ChunkID(c.GetChunk()), id.Snapshot)
+		length, err := s.replicas.Configs.LengthAsOf(ctx, dfs.ChunkID(c.GetChunk()), id.Snapshot)
 		if err != nil || length > 0 {
 			// While the leader asked, the snapshot may have been deleted and its state released, or
 			// the chunk may have been given up.

@@ -47,7 +47,7 @@ func (s *Service) MeasureSnapshots(ctx context.Context, r *dfsv1.MeasureSnapshot
 		}
 		wg.Go(func() {
 			defer func() { <-s.measuring }()
-			answers[i] = s.replicas.Measure(ctx, kept.Chunk, &kept.Record)
+			answers[i] = s.replicas.Calls.Measure(ctx, kept.Chunk, &kept.Record)
 		})
 	}
 	wg.Wait()

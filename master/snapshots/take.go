@@ -141,7 +141,7 @@ func checkRoomForSchedules(v *fsm.View, dir dfs.InodeID, rules []*dfsv1.Schedule
 // take takes a snapshot (ADR 72). h is nil for a schedule. The command is the only commit point, so
 // a failure leaves nothing behind.
 func (s *Service) take(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.TakeSnapshotCommand) (*dfsv1.Result, error) {
-	if err := s.replicas.CheckSnapshotSupport(); err != nil {
+	if err := s.replicas.Fleet.CheckSnapshotSupport(); err != nil {
 		return nil, err
 	}
 	for {
@@ -162,10 +162,10 @@ func (s *Service) tryToTake(ctx context.Context, h *dfsv1.MutationHeader, cmd *d
 	if err := s.meta.FlushSessions(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.replicas.SyncBelow(ctx, dir); err != nil {
+	if err := s.replicas.Configs.SyncBelow(ctx, dir); err != nil {
 		return nil, err
 	}
-	pause, err := s.replicas.Pause(dir)
+	pause, err := s.replicas.Configs.Pause(dir)
 	if err != nil {
 		return nil, err
 	}
