@@ -54,42 +54,42 @@ type Caller struct {
 // newCaller returns a Caller, which must be closed.
 func newCaller(pool *rpc.Pool, permits Permits, f *fleet, st *Store, current func() *settings.Values) *Caller {
 	ca := &Caller{pool: pool, permits: permits, fleet: f, records: st, settings: current}
-	ca.detector = rpc.NewFailureDetector(ca.ping)
+	ca.detector = rpc.NewFailureDetector(ca.Ping)
 	return ca
 }
 
 // Close stops the failure detector.
 func (ca *Caller) Close() { ca.detector.Close() }
 
-// sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
-func (ca *Caller) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
+// Sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
+func (ca *Caller) Sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
 	if ca.permits != nil {
 		ca.permits.Seal(c)
 	}
 	return c
 }
 
-// chunkClient returns a client for a chunkserver whose calls fail once the failure detector decides
+// Client returns a client for a chunkserver whose calls fail once the failure detector decides
 // that the server has stopped. It returns ErrUnavailable if the address is unknown.
-func (ca *Caller) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
-	conn, err := ca.chunkConn(id)
+func (ca *Caller) Client(id dfs.ServerID) (dfsv1.ChunkClient, error) {
+	conn, err := ca.conn(id)
 	if err != nil {
 		return nil, err
 	}
 	return dfsv1.NewChunkClient(ca.detector.Over(conn, id)), nil
 }
 
-func (ca *Caller) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
-	s, ok := ca.fleet.lookup(id)
+func (ca *Caller) conn(id dfs.ServerID) (*rpc.CallConn, error) {
+	s, ok := ca.fleet.Lookup(id)
 	if !ok || s.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunkserver %s has not registered", id)
 	}
 	return ca.pool.GetCalls(s.Addr, id)
 }
 
-// probe opens a new connection to a chunkserver. If rpc.IsRefused holds for the error, the process
+// Probe opens a new connection to a chunkserver. If rpc.IsRefused holds for the error, the process
 // is gone: nothing listens at its address, or another server does.
-func (ca *Caller) probe(ctx context.Context, id dfs.ServerID, addr string) error {
+func (ca *Caller) Probe(ctx context.Context, id dfs.ServerID, addr string) error {
 	if err := ca.pool.Probe(ctx, addr); err != nil {
 		return err
 	}
@@ -112,20 +112,20 @@ func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	return err
 }
 
-// ping pings a server by id. The failure detector uses it too.
-func (ca *Caller) ping(ctx context.Context, id dfs.ServerID) error {
-	conn, err := ca.chunkConn(id)
+// Ping pings a server by id. The failure detector uses it too.
+func (ca *Caller) Ping(ctx context.Context, id dfs.ServerID) error {
+	conn, err := ca.conn(id)
 	if err != nil {
 		return err
 	}
 	return ping(ctx, conn)
 }
 
-// reaches asks one chunkserver whether it can reach another.
-func (ca *Caller) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
+// Reaches asks one chunkserver whether it can reach another.
+func (ca *Caller) Reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	c, err := ca.chunkClient(from)
+	c, err := ca.Client(from)
 	if err != nil {
 		return false, err
 	}
@@ -133,13 +133,13 @@ func (ca *Caller) reaches(ctx context.Context, from, to dfs.ServerID) (bool, err
 	return reply.GetReached(), err
 }
 
-// statReplica asks a server for the state of its replica.
-func (ca *Caller) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
-	return ca.statReplicaWithin(ctx, probeTimeout, server, chunk)
+// Stat asks a server for the state of its replica.
+func (ca *Caller) Stat(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+	return ca.StatWithin(ctx, probeTimeout, server, chunk)
 }
 
-func (ca *Caller) statReplicaWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
-	c, err := ca.chunkClient(server)
+func (ca *Caller) StatWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+	c, err := ca.Client(server)
 	if err != nil {
 		return nil, err
 	}
@@ -149,16 +149,16 @@ func (ca *Caller) statReplicaWithin(ctx context.Context, timeout time.Duration, 
 	return reply.GetReplica(), err
 }
 
-// statVerified makes a server read and verify its replica, and repair it in place if requested. It
+// Verify makes a server read and verify its replica, and repair it in place if requested. It
 // returns the resulting state.
-func (ca *Caller) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
-	c, err := ca.chunkClient(server)
+func (ca *Caller) Verify(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
+	c, err := ca.Client(server)
 	if err != nil {
 		return nil, err
 	}
 	timeout := verifyTimeout
-	if rec, err := ca.records.chunkRecord(chunk); err == nil && len(rec.Pins) > 0 {
-		state, err := ca.statReplicaWithin(ctx, measureTimeout, server, chunk)
+	if rec, err := ca.records.Chunk(chunk); err == nil && len(rec.Pins) > 0 {
+		state, err := ca.StatWithin(ctx, measureTimeout, server, chunk)
 		if err != nil {
 			return nil, err
 		}
@@ -179,8 +179,8 @@ func (ca *Caller) Measure(ctx context.Context, id dfs.ChunkID, r *chunks.Record)
 	ctx, cancel := context.WithTimeout(ctx, retentionTimeout)
 	defer cancel()
 	for _, server := range r.Replicas {
-		c, err := ca.chunkClient(server)
-		if err != nil || !ca.fleet.alive(server) || slices.Contains(r.Joining, server) {
+		c, err := ca.Client(server)
+		if err != nil || !ca.fleet.Alive(server) || slices.Contains(r.Joining, server) {
 			continue
 		}
 		if reply, err := c.MeasureReplica(ctx, &dfsv1.MeasureReplicaRequest{Chunk: uint64(id), Version: uint64(r.Version)}); err == nil {
@@ -197,8 +197,8 @@ func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record,
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()
 	for _, server := range r.Replicas {
-		c, err := ca.chunkClient(server)
-		if err != nil || !ca.fleet.alive(server) {
+		c, err := ca.Client(server)
+		if err != nil || !ca.fleet.Alive(server) {
 			continue
 		}
 		if _, err = c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), AsOf: uint64(snapshot)}); err == nil {
@@ -214,34 +214,34 @@ func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record,
 // file length stands.
 func (ca *Caller) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, err := ca.statReplica(ctx, s, id)
+		_, err := ca.Stat(ctx, s, id)
 		return !errors.Is(err, dfserr.ErrNotExist)
 	})
 }
 
-// activate asks the primary of a configuration to make all its replicas equal. The primary always
+// Activate asks the primary of a configuration to make all its replicas equal. The primary always
 // compares the suspects.
-func (ca *Caller) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
+func (ca *Caller) Activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
 	if len(config.GetReplicas()) == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "activate chunk %s", dfs.ChunkID(config.GetChunk()))
 	}
-	c, err := ca.chunkClient(dfs.ServerID(config.GetReplicas()[0].GetServer()))
+	c, err := ca.Client(dfs.ServerID(config.GetReplicas()[0].GetServer()))
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, activateTimeout)
 	defer cancel()
-	req := &dfsv1.ActivateRequest{Config: ca.sealed(config)}
+	req := &dfsv1.ActivateRequest{Config: ca.Sealed(config)}
 	for _, p := range suspects {
-		req.Restarted = append(req.Restarted, uint64(p.server))
+		req.Restarted = append(req.Restarted, uint64(p.Server))
 	}
 	reply, err := c.Activate(ctx, req)
 	return reply.GetReplica(), err
 }
 
-// copyReplica orders target to copy a chunk from source.
-func (ca *Caller) copyReplica(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID) error {
-	c, err := ca.chunkClient(target)
+// Copy orders target to copy a chunk from source.
+func (ca *Caller) Copy(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID) error {
+	c, err := ca.Client(target)
 	if err != nil {
 		return err
 	}
@@ -257,8 +257,8 @@ func (ca *Caller) copyReplica(ctx context.Context, target dfs.ServerID, config *
 
 // replicaItem names a replica to delete or fence. A replica with a higher version is kept.
 type replicaItem struct {
-	chunk   dfs.ChunkID
-	version dfs.Version
+	Chunk   dfs.ChunkID
+	Version dfs.Version
 }
 
 // removal selects what a chunkserver does with unwanted replicas.
@@ -270,33 +270,33 @@ const (
 	fenceOnly            // stop serving them, but keep them
 )
 
-// deleteReplicas makes a server delete or fence replicas, and returns the chunks that it confirms.
-func (ca *Caller) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
+// Delete makes a server delete or fence replicas, and returns the chunks that it confirms.
+func (ca *Caller) Delete(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
 	timeout := deleteTimeout
 	if how == fenceOnly {
 		timeout = fenceTimeout
 	}
 	req := &dfsv1.DeleteReplicasRequest{FenceOnly: how == fenceOnly, Items: make([]*dfsv1.DeleteReplicasRequest_Item, len(items))}
 	for i, it := range items {
-		req.Items[i] = &dfsv1.DeleteReplicasRequest_Item{Chunk: uint64(it.chunk), Version: uint64(it.version)}
+		req.Items[i] = &dfsv1.DeleteReplicasRequest_Item{Chunk: uint64(it.Chunk), Version: uint64(it.Version)}
 	}
 	if how == deleteLazily {
 		req.KeepMs = ca.settings().GarbageGrace.Milliseconds()
 	}
-	return ca.callDeleteReplicas(ctx, server, timeout, req)
+	return ca.callDelete(ctx, server, timeout, req)
 }
 
-// releasePins makes a server release the pins of strays that the items do not list, and returns the
+// ReleasePins makes a server release the pins of strays that the items do not list, and returns the
 // chunks that it confirms.
-func (ca *Caller) releasePins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) (map[dfs.ChunkID]bool, error) {
-	return ca.callDeleteReplicas(ctx, server, deleteTimeout, &dfsv1.DeleteReplicasRequest{Items: items, FenceOnly: true, ReleasePins: true})
+func (ca *Caller) ReleasePins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) (map[dfs.ChunkID]bool, error) {
+	return ca.callDelete(ctx, server, deleteTimeout, &dfsv1.DeleteReplicasRequest{Items: items, FenceOnly: true, ReleasePins: true})
 }
 
-// callDeleteReplicas sends a request, and returns the chunks that the server confirms.
-func (ca *Caller) callDeleteReplicas(
+// callDelete sends a request, and returns the chunks that the server confirms.
+func (ca *Caller) callDelete(
 	ctx context.Context, server dfs.ServerID, timeout time.Duration, req *dfsv1.DeleteReplicasRequest,
 ) (map[dfs.ChunkID]bool, error) {
-	c, err := ca.chunkClient(server)
+	c, err := ca.Client(server)
 	if err != nil {
 		return nil, err
 	}

@@ -87,12 +87,12 @@ func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailure
 	if r.GetServer() == 0 && reporter != 0 {
 		return co.lookupReply(id, r.GetPrefetch(), reporter)
 	}
-	if r.GetServer() == 0 || reporter != 0 && !co.Records.hasReplica(id, reporter) {
+	if r.GetServer() == 0 || reporter != 0 && !co.Records.HasReplica(id, reporter) {
 		return co.failureReply(id, reporter)
 	}
 	reason := r.GetReason()[:min(len(r.GetReason()), maxReasonBytes)]
 	if r.GetCorrupt() {
-		co.repairs.verifyReplica(id, dfs.ServerID(r.GetServer()), reason)
+		co.repairs.VerifyReplica(id, dfs.ServerID(r.GetServer()), reason)
 		if reporter == 0 { // a client, which reads from another replica
 			return co.failureReply(id, reporter)
 		}
@@ -141,7 +141,7 @@ func (co *Coordinator) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfs
 	switch has := func(r *dfsv1.ServerAddr) bool { return dfs.ServerID(r.GetServer()) == reporter }; {
 	case reporter == 0:
 	case slices.ContainsFunc(config.GetReplicas(), has):
-		co.Calls.sealed(config)
+		co.Calls.Sealed(config)
 	default:
 		config.Seed = nil // the seed is file data, and the reporter is not a member
 	}
@@ -175,7 +175,7 @@ const (
 // handleComplaint acts on a complaint and returns the chunk's resulting record, which may be
 // unchanged.
 func (co *Coordinator) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
-	r, err := co.Records.chunkRecord(c.chunk)
+	r, err := co.Records.Chunk(c.chunk)
 	if err != nil || !c.about(&r) {
 		return r, err
 	}
@@ -185,21 +185,21 @@ func (co *Coordinator) handleComplaint(ctx context.Context, c complaint) (chunks
 		outcome = co.checkLiveness(ctx, c.server)
 	}
 	if outcome == resumed { // the reporter can retry
-		return co.Records.chunkRecord(c.chunk)
+		return co.Records.Chunk(c.chunk)
 	}
-	unlock, err := co.locks.Lock(ctx, c.chunk)
+	unlock, err := co.Locks.Lock(ctx, c.chunk)
 	if err != nil {
 		return chunks.Record{}, err
 	}
 	defer unlock()
-	if r, err = co.Records.chunkRecord(c.chunk); err != nil || !c.about(&r) {
+	if r, err = co.Records.Chunk(c.chunk); err != nil || !c.about(&r) {
 		return r, err
 	}
 	if outcome != stopped && !co.acceptComplaint(c, &r) {
-		co.repairs.observe(c.chunk)
+		co.repairs.Observe(c.chunk)
 		return r, nil
 	}
-	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && co.Fleet.busy(c.reporter, c.server) &&
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && co.Fleet.Busy(c.reporter, c.server) &&
 		!co.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
 		return r, nil // the reporter may have timed out only because machines are busy
 	}
@@ -219,14 +219,14 @@ func (co *Coordinator) handleComplaint(ctx context.Context, c complaint) (chunks
 //
 // It accepts a member's complaint about itself, and the primary's complaint about a secondary,
 // because the chain must work together. (handleComplaint asks witnesses which of the two to drop.)
-// Only a replica's own server can establish that it is corrupt (verifyReplica). A client needs only
+// Only a replica's own server can establish that it is corrupt (VerifyReplica). A client needs only
 // the primary: if a secondary does not answer, the client reads elsewhere and the replica stays. A
 // complaint about the primary counts only if the reporter may write and has repeated it for a
 // while, because both sides may just be very busy.
 func (co *Coordinator) acceptComplaint(c complaint, r *chunks.Record) bool {
 	switch {
 	case c.full:
-		return c.reporter == c.server && co.repairs.growsWithout(r, c.server)
+		return c.reporter == c.server && co.repairs.GrowsWithout(r, c.server)
 	case c.reporter == c.server:
 		return true
 	case c.reporter == r.Replicas[0]:
@@ -242,24 +242,24 @@ func (co *Coordinator) acceptComplaint(c complaint, r *chunks.Record) bool {
 }
 
 // excludeReplica commits a configuration without the reported replica and without those on servers
-// that are not alive, if mayReduceTo allows it. The caller holds the chunk's lock.
+// that are not alive, if MayReduceTo allows it. The caller holds the chunk's lock.
 func (co *Coordinator) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
 	// Early in a term, do not drop servers that have not registered yet along with the reported
 	// one. The reported server is awaited only until its serving lease expires.
-	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && co.Fleet.servingLeaseExpired(s) })
-	if co.Fleet.returning(awaited, 3*co.ServingLease) {
+	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && co.Fleet.ServingLeaseExpired(s) })
+	if co.Fleet.Returning(awaited, 3*co.ServingLease) {
 		return r, nil
 	}
-	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !co.Fleet.alive(s) })
-	if !co.defects.mayReduceAsking(ctx, c.chunk, &r, left) {
-		if co.keptLogThrottle.allow(c.chunk, c.server) {
+	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !co.Fleet.Alive(s) })
+	if !co.defects.MayReduceAsking(ctx, c.chunk, &r, left) {
+		if co.keptLogThrottle.Allow(c.chunk, c.server) {
 			co.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
 		}
-		co.repairs.observe(c.chunk)
+		co.repairs.Observe(c.chunk)
 		return r, nil
 	}
-	now, err := co.reconfigure(ctx, c.chunk, r, left, c.reason)
+	now, err := co.Reconfigure(ctx, c.chunk, r, left, c.reason)
 	if err != nil {
 		return r, err
 	}

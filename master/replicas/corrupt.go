@@ -19,7 +19,7 @@ import (
 // been read for a long time. So before a corrupt replica is dropped, one of the remaining ones is
 // verified.
 func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
-	rec, err := r.Records.chunkRecord(c.Chunk)
+	rec, err := r.Records.Chunk(c.Chunk)
 	if err != nil {
 		return err
 	}
@@ -31,10 +31,10 @@ func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error 
 	}
 	err = dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.Chunk)
 	for _, s := range c.Replicas {
-		if !upToDate(s, &rec) || !r.Fleet.alive(s) || r.Defects.defectsOf(c.Chunk, s)&defectReadOnly != 0 {
+		if !upToDate(s, &rec) || !r.Fleet.Alive(s) || r.Defects.Of(c.Chunk, s)&defectReadOnly != 0 {
 			continue
 		}
-		state, verifyErr := r.Calls.statVerified(ctx, s, c.Chunk, false)
+		state, verifyErr := r.Calls.Verify(ctx, s, c.Chunk, false)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
@@ -43,7 +43,7 @@ func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error 
 		case state.GetState() == "valid":
 			return nil
 		case state.GetState() == "corrupt":
-			r.Defects.updateDefects(c.Chunk, s, defectCorrupt, 0)
+			r.Defects.Update(c.Chunk, s, defectCorrupt, 0)
 		}
 	}
 	return err
@@ -56,7 +56,7 @@ const inPlaceParallelism = 2
 // from the intact blocks of the others.
 func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 	in, _ := r.problemScope()
-	_, failed = r.Records.maintain(ctx, in, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	_, failed = r.Records.Maintain(ctx, in, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		some := false
@@ -75,16 +75,16 @@ func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 
 // repairInPlace repairs the corrupt replicas of one chunk.
 func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
-	rec, err := r.Records.chunkRecord(id)
+	rec, err := r.Records.Chunk(id)
 	if err != nil {
 		return err
 	}
 	var whole []dfs.ServerID
 	for _, s := range rec.Replicas {
-		if r.Defects.defectsOf(id, s)&defectCorrupt == 0 || !r.Fleet.alive(s) {
+		if r.Defects.Of(id, s)&defectCorrupt == 0 || !r.Fleet.Alive(s) {
 			continue
 		}
-		state, verifyErr := r.Calls.statVerified(ctx, s, id, true)
+		state, verifyErr := r.Calls.Verify(ctx, s, id, true)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
@@ -96,23 +96,23 @@ func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 	}
 	r.mu.Lock()
 	for _, s := range whole { // clear all together, or the planner would replace the later ones
-		r.Defects.updateDefectsLocked(id, s, 0, defectCorrupt)
+		r.Defects.updateLocked(id, s, 0, defectCorrupt)
 	}
 	r.mu.Unlock()
-	r.changed(id)
+	r.Changed(id)
 	return err
 }
 
-// verifyReplica makes a server verify its whole replica after a report that it is corrupt. The
+// VerifyReplica makes a server verify its whole replica after a report that it is corrupt. The
 // report has no other effect, because the reporter may have faulty memory or be malicious.
 // Corruption that the server confirms is handled as if its scrubber had found it.
-func (r *repairs) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
-	rec, err := r.Records.chunkRecord(chunk)
-	if err != nil || !slices.Contains(rec.Replicas, server) || r.Defects.isCorrupt(chunk, server) || !r.verifyThrottle.allow(chunk, server) {
+func (r *repairs) VerifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
+	rec, err := r.Records.Chunk(chunk)
+	if err != nil || !slices.Contains(rec.Replicas, server) || r.Defects.isCorrupt(chunk, server) || !r.verifyThrottle.Allow(chunk, server) {
 		return
 	}
-	r.background(func(ctx context.Context) {
-		state, err := r.Calls.statVerified(ctx, server, chunk, false)
+	r.Go(func(ctx context.Context) {
+		state, err := r.Calls.Verify(ctx, server, chunk, false)
 		if err != nil {
 			r.Log.Warn("cannot verify replica that was reported as corrupt",
 				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
@@ -121,7 +121,7 @@ func (r *repairs) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason s
 		r.Log.Warn("verified replica that was reported as corrupt",
 			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
 		if state.GetState() == "corrupt" {
-			r.corrupt(chunk, server)
+			r.RecordCorrupt(chunk, server)
 		}
 	})
 }

@@ -29,29 +29,29 @@ type diskIndexes struct {
 	pending map[dfs.ServerID]dfs.Index // guarded by mu
 }
 
-func (n *diskIndexes) record(server dfs.ServerID, index dfs.Index) {
+func (d *diskIndexes) record(server dfs.ServerID, index dfs.Index) {
 	if index == 0 || planted.Bug("what disks have noted is not committed") {
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.pending == nil {
-		n.pending = map[dfs.ServerID]dfs.Index{}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.pending == nil {
+		d.pending = map[dfs.ServerID]dfs.Index{}
 	}
-	n.pending[server] = index
+	d.pending[server] = index
 }
 
 // command removes a batch of pending indexes and returns it as a command, or nil if there are none.
-func (n *diskIndexes) command() *dfsv1.NotedCommand {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (d *diskIndexes) command() *dfsv1.NotedCommand {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	cmd := &dfsv1.NotedCommand{}
-	for id, index := range n.pending {
+	for id, index := range d.pending {
 		if len(cmd.Notes) == diskIndexBatch {
 			break
 		}
 		cmd.Notes = append(cmd.Notes, &dfsv1.NotedCommand_Note{Server: uint64(id), Index: uint64(index)})
-		delete(n.pending, id)
+		delete(d.pending, id)
 	}
 	if len(cmd.Notes) == 0 {
 		return nil

@@ -49,14 +49,14 @@ const (
 // or the server is forgotten. refusal explains why the drain was not started. Errors: ErrSafeMode,
 // which is temporary; ErrNotExist for an unknown server.
 func (mv *Mover) Drain(ctx context.Context, id dfs.ServerID, change Change) (plan *repair.Sketch, refusal string, err error) {
-	s, ok := mv.Fleet.lookup(id)
+	s, ok := mv.Fleet.Lookup(id)
 	if !ok {
 		return nil, "", dfserr.Errorf(dfserr.ErrNotExist, "drain chunkserver %s", id)
 	}
 	if change == Cancel {
-		return nil, "", mv.setDraining(ctx, id, false)
+		return nil, "", mv.SetDraining(ctx, id, false)
 	}
-	if safe := mv.Fleet.safeMode(); safe.On {
+	if safe := mv.Fleet.SafeMode(); safe.On {
 		return nil, "", dfserr.Errorf(dfserr.ErrSafeMode, "drain chunkserver %s: %s", id, safe)
 	}
 	switch {
@@ -71,22 +71,22 @@ func (mv *Mover) Drain(ctx context.Context, id dfs.ServerID, change Change) (pla
 	if refusal := mv.refuseDrain(plan, id); refusal != "" || change == Plan {
 		return plan, refusal, nil
 	}
-	return plan, "", mv.setDraining(ctx, id, true)
+	return plan, "", mv.SetDraining(ctx, id, true)
 }
 
-// setDraining commits whether a server is draining, and updates the soft state to match.
-func (mv *Mover) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
-	err := mv.Records.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
+// SetDraining commits whether a server is draining, and updates the soft state to match.
+func (mv *Mover) SetDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
+	err := mv.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
 	if err != nil {
 		return err
 	}
-	mv.Fleet.setDraining(id, draining)
+	mv.Fleet.SetDraining(id, draining)
 	mv.repairer.mu.Lock()
 	delete(mv.repairer.left, id)
 	delete(mv.repairer.toCopy.drain, id)
 	mv.repairer.mu.Unlock()
 	mv.Log.Info("chunkserver drain state changed", "server", id.String(), "draining", draining)
-	mv.repairer.wake()
+	mv.repairer.Wake()
 	return nil
 }
 
@@ -94,7 +94,7 @@ func (mv *Mover) setDraining(ctx context.Context, id dfs.ServerID, draining bool
 func (mv *Mover) spaces() []repair.Space {
 	var list []repair.Space
 	now := time.Now()
-	for _, s := range mv.Fleet.snapshot() {
+	for _, s := range mv.Fleet.Servers() {
 		if s.Full(dfs.MinChunkSize) {
 			s.Free = 0 // it gets nothing any more
 		}
@@ -113,7 +113,7 @@ func (mv *Mover) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sket
 		spaces[i].Open = spaces[i].Open && spaces[i].Server != id
 	}
 	sketch := repair.NewSketch(spaces)
-	states := maps.Clone(mv.Fleet.states())
+	states := maps.Clone(mv.Fleet.States())
 	leaving := states[id]
 	leaving.Draining = true
 	states[id] = leaving
@@ -128,7 +128,7 @@ func (mv *Mover) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sket
 // eachChunk calls fn for every chunk in the scope, as the planner would see it with the servers in
 // the given states. fn runs under repairs.mu and must not block.
 func (mv *Mover) eachChunk(ctx context.Context, in scope, fn func(c *repair.Chunk), states serverStates) error {
-	return mv.Records.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+	return mv.Records.Walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		mv.repairer.mu.Lock()
 		defer mv.repairer.mu.Unlock()
 		c := mv.repairer.chunkLocked(id, r, bytesOf(v, r), states)

@@ -59,9 +59,9 @@ type Env struct {
 	Fleet   *fleet
 	Records *Store
 	Calls   *Caller
-	locks   async.KeyedLocks[dfs.ChunkID]
-	beganAt dfs.Index       // the applied index at the start of the term
-	ctx     context.Context // ends with the term
+	Locks   async.KeyedLocks[dfs.ChunkID]
+	BeganAt dfs.Index       // the applied index at the start of the term
+	Context context.Context // ends with the term
 
 	settings atomic.Pointer[settings.Values]
 	wg       sync.WaitGroup
@@ -71,7 +71,7 @@ type Env struct {
 
 // newEnv returns the Env of a term that ends with ctx. Its fleet knows the servers in the metadata.
 func newEnv(ctx context.Context, cfg Config, meta Metadata) (*Env, error) {
-	e := &Env{Config: cfg, Meta: meta, ctx: ctx}
+	e := &Env{Config: cfg, Meta: meta, Context: ctx}
 	e.settings.Store(&cfg.InitialSettings)
 	e.Fleet = newFleet(fleetConfig{Config: cfg.Config, WriteLease: cfg.WriteLease, Settings: cfg.InitialSettings}, time.Now())
 	v, err := meta.View()
@@ -80,7 +80,7 @@ func newEnv(ctx context.Context, cfg Config, meta Metadata) (*Env, error) {
 	}
 	defer v.Close()
 	err = v.Servers(func(id dfs.ServerID, s *dfsv1.ServerRecord) bool {
-		e.Fleet.known(id, s)
+		e.Fleet.Known(id, s)
 		return true
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func newEnv(ctx context.Context, cfg Config, meta Metadata) (*Env, error) {
 	if e.Records, err = newStore(meta, v, e.Fleet, cfg.Log); err != nil {
 		return nil, err
 	}
-	e.beganAt = v.Index()
+	e.BeganAt = v.Index()
 	e.Calls = newCaller(cfg.Pool, cfg.Permits, e.Fleet, e.Records, e.Settings)
 	return e, nil
 }
@@ -100,7 +100,7 @@ func (e *Env) Close() {
 	e.mu.Lock()
 	e.end = true
 	e.mu.Unlock()
-	e.Fleet.endAll()
+	e.Fleet.EndAll()
 	e.wg.Wait()
 	e.Calls.Close()
 }
@@ -108,21 +108,21 @@ func (e *Env) Close() {
 // Settings returns the current settings, which the caller must not modify.
 func (e *Env) Settings() *settings.Values { return e.settings.Load() }
 
-// setSettings replaces the settings, and applies them to the fleet.
-func (e *Env) setSettings(v settings.Values) {
+// SetSettings replaces the settings, and applies them to the fleet.
+func (e *Env) SetSettings(v settings.Values) {
 	e.settings.Store(&v)
-	e.Fleet.adopt(clusterConfig(e.Config.Config, &v), v.MinReplicas)
+	e.Fleet.Adopt(clusterConfig(e.Config.Config, &v), v.MinReplicas)
 }
 
-// background runs f in a goroutine that Close waits for. It does nothing once Close has been
+// Go runs f in a goroutine that Close waits for. It does nothing once Close has been
 // called.
-func (e *Env) background(f func(ctx context.Context)) {
+func (e *Env) Go(f func(ctx context.Context)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.end {
 		return
 	}
-	e.wg.Go(func() { f(e.ctx) })
+	e.wg.Go(func() { f(e.Context) })
 }
 
 // ticks yields at every interval until ctx ends. Like a ticker, it drops the ticks that a slow loop
@@ -162,23 +162,23 @@ const maxThrottled = 10_000
 // reported.
 const throttleInterval = 10 * time.Second
 
-// allow reports whether the action may run now, and if so records it.
-func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+// Allow reports whether the action may run now, and if so records it.
+func (t *throttle) Allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	now, k := time.Now(), throttleKey{chunk, server}
-	if at, ok := v.begun[k]; ok && now.Sub(at) < throttleInterval {
+	if at, ok := t.begun[k]; ok && now.Sub(at) < throttleInterval {
 		return false
 	}
-	if len(v.begun) >= maxThrottled {
-		maps.DeleteFunc(v.begun, func(_ throttleKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
+	if len(t.begun) >= maxThrottled {
+		maps.DeleteFunc(t.begun, func(_ throttleKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
 	}
-	if len(v.begun) >= maxThrottled {
+	if len(t.begun) >= maxThrottled {
 		return false
 	}
-	if v.begun == nil {
-		v.begun = map[throttleKey]time.Time{}
+	if t.begun == nil {
+		t.begun = map[throttleKey]time.Time{}
 	}
-	v.begun[k] = now
+	t.begun[k] = now
 	return true
 }

@@ -18,12 +18,12 @@ import (
 // disk. It drops any other copy, which must predate the last writes. It needs no soft state about
 // the copy, so a new leader can finish what the previous one began.
 func (r *repairs) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
-	unlock, err := r.locks.Lock(ctx, id)
+	unlock, err := r.Locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	rec, err := r.Records.chunkRecord(id)
+	rec, err := r.Records.Chunk(id)
 	if err != nil || len(rec.Joining) == 0 || !r.Defects.onFailedDisks(id, &rec) {
 		return err
 	}
@@ -32,15 +32,15 @@ func (r *repairs) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 		return err
 	}
 	if len(keep) < len(rec.Replicas) {
-		if !r.Defects.mayReduceTo(id, &rec, keep) {
+		if !r.Defects.MayReduceTo(id, &rec, keep) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the failed disk", id)
 		}
-		if rec, err = r.configs.reconfigure(ctx, id, rec, keep, "its last replica is on a failed disk"); err != nil {
+		if rec, err = r.configs.Reconfigure(ctx, id, rec, keep, "its last replica is on a failed disk"); err != nil {
 			return err
 		}
 	}
-	err = r.Records.commitActivated(ctx, id, &rec)
-	r.changed(id)
+	err = r.Records.CommitActivated(ctx, id, &rec)
+	r.Changed(id)
 	return err
 }
 
@@ -52,10 +52,10 @@ func (r *repairs) completeReplicas(ctx context.Context, id dfs.ChunkID, rec *chu
 	var complete []dfs.ServerID
 	var ends []logEnd
 	for _, s := range upToDateFirst(rec.Replicas, rec) {
-		if r.Fleet.dead(s) {
+		if r.Fleet.Dead(s) {
 			continue
 		}
-		state, err := r.Calls.statReplica(ctx, s, id)
+		state, err := r.Calls.Stat(ctx, s, id)
 		end := logEnd{state.GetLastVersion(), state.GetSeq()}
 		switch {
 		case upToDate(s, rec):

@@ -21,21 +21,21 @@ import (
 // Fence gives a chunk a new version with the same replicas and activates it, so that no write under
 // the old version can succeed. It returns the new record and the committed length in bytes.
 func (co *Coordinator) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
-	r, err := co.Records.ownedRecord(id)
+	r, err := co.Records.Owned(id)
 	if err == nil {
 		err = co.supersede(ctx, id, r.Version)
 	}
 	if err != nil {
 		return r, 0, err
 	}
-	return co.activateChunk(ctx, id)
+	return co.Activate(ctx, id)
 }
 
 // Retire is Fence for a caller that does not need the chunk and must not wait until it is usable
 // again. If the activation fails, Retire returns once no replica can accept a write without first
 // asking the leader for the new version. It returns ErrNotExist if the chunk was deleted.
 func (co *Coordinator) Retire(ctx context.Context, id dfs.ChunkID) error {
-	r, err := co.Records.chunkRecord(id)
+	r, err := co.Records.Chunk(id)
 	if err == nil {
 		err = co.supersede(ctx, id, r.Version)
 	}
@@ -49,7 +49,7 @@ func (co *Coordinator) Retire(ctx context.Context, id dfs.ChunkID) error {
 func (co *Coordinator) retireOldVersions(ctx context.Context, id dfs.ChunkID) error {
 	pause := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
-		r, _, err := co.activateChunk(ctx, id)
+		r, _, err := co.Activate(ctx, id)
 		if err == nil || isGone(err) || co.oldVersionsFenced(ctx, id, &r) {
 			return nil
 		}
@@ -66,10 +66,10 @@ func (co *Coordinator) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r 
 		return false
 	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		if co.Fleet.servingLeaseExpired(s) {
+		if co.Fleet.ServingLeaseExpired(s) {
 			return false
 		}
-		done, err := co.Calls.deleteReplicas(ctx, s, []replicaItem{{id, r.Version - 1}}, fenceOnly)
+		done, err := co.Calls.Delete(ctx, s, []replicaItem{{Chunk: id, Version: r.Version - 1}}, fenceOnly)
 		return err != nil || !done[id]
 	})
 }
@@ -77,16 +77,16 @@ func (co *Coordinator) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r 
 // supersede gives a chunk a new version with the same replicas, unless its version is already
 // higher than the given one.
 func (co *Coordinator) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
-	unlock, err := co.locks.Lock(ctx, id)
+	unlock, err := co.Locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	r, err := co.Records.chunkRecord(id)
+	r, err := co.Records.Chunk(id)
 	if err != nil || r.Version > version {
 		return err
 	}
-	_, err = co.reconfigure(ctx, id, r, preferring(r.Replicas, co.Fleet.alive), "its writers are gone")
+	_, err = co.Reconfigure(ctx, id, r, preferring(r.Replicas, co.Fleet.Alive), "its writers are gone")
 	if errors.Is(err, dfserr.ErrStaleVersion) {
 		return nil // a truncation has already given it a new version
 	}
@@ -96,20 +96,20 @@ func (co *Coordinator) supersede(ctx context.Context, id dfs.ChunkID, version df
 // ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns
 // ErrNotExist if the chunk was deleted.
 func (co *Coordinator) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
-	r, err := co.Records.chunkRecord(id)
+	r, err := co.Records.Chunk(id)
 	if err != nil || r.TruncateVersion == 0 {
 		return err
 	}
-	co.Fleet.Leases.revokeLease(id)
-	_, _, err = co.activateChunk(ctx, id)
+	co.Fleet.Leases.Revoke(id)
+	_, _, err = co.Activate(ctx, id)
 	return err
 }
 
 // awaitFence waits until no replica outside a chunk's configuration can be served
-// (fleet.awaitFence). A chunk can have exclusions unknown to this leader only if it predates this
+// (fleet.AwaitFence). A chunk can have exclusions unknown to this leader only if it predates this
 // term and has been reconfigured.
 func (co *Coordinator) awaitFence(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	return co.Fleet.Exclusions.awaitFence(ctx, id, r.Birth <= co.beganAt && r.Version != dfs.Version(r.Birth))
+	return co.Fleet.Exclusions.AwaitFence(ctx, id, r.Birth <= co.BeganAt && r.Version != dfs.Version(r.Birth))
 }
 
 // fenceBatch bounds the replicas in one call, and fenceParallel the servers called at a time.
@@ -136,12 +136,12 @@ func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inheri
 		}
 		dropped = append(dropped, id.Chunk)
 		for _, s := range g.Replicas {
-			perServer[s] = append(perServer[s], replicaItem{id.Chunk, dfs.Version(index)})
+			perServer[s] = append(perServer[s], replicaItem{Chunk: id.Chunk, Version: dfs.Version(index)})
 		}
 		// A server that has had a gap in its serving lease looks the chunk up and learns that it is
 		// gone. Any other server gets no further lease until it confirms the fence.
-		co.Fleet.Exclusions.exclude(id.Chunk, g.Replicas)
-		co.Fleet.Exclusions.committed(id.Chunk, g.Replicas)
+		co.Fleet.Exclusions.Add(id.Chunk, g.Replicas)
+		co.Fleet.Exclusions.Committed(id.Chunk, g.Replicas)
 		return true
 	})
 	var ownerless []dfs.ChunkID
@@ -152,7 +152,7 @@ func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inheri
 	if err != nil || len(dropped)+len(ownerless) == 0 {
 		return err
 	}
-	co.background(func(ctx context.Context) {
+	co.Go(func(ctx context.Context) {
 		var g errgroup.Group
 		g.SetLimit(fenceParallel)
 		for server, items := range perServer {
@@ -164,8 +164,8 @@ func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inheri
 		_ = g.Wait() // the functions return no errors
 	})
 	for _, id := range dropped {
-		co.Fleet.Leases.forgetLeases(id)
-		if err := co.Fleet.Exclusions.awaitFence(ctx, id, inherited); err != nil {
+		co.Fleet.Leases.Forget(id)
+		if err := co.Fleet.Exclusions.AwaitFence(ctx, id, inherited); err != nil {
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 		}
 	}
@@ -176,14 +176,14 @@ func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inheri
 // remain exclusions.
 func (co *Coordinator) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
 	for batch := range slices.Chunk(items, fenceBatch) {
-		done, err := co.Calls.deleteReplicas(ctx, server, batch, fenceOnly)
+		done, err := co.Calls.Delete(ctx, server, batch, fenceOnly)
 		if err != nil {
 			co.Log.Debug("cannot fence truncated chunks yet", "server", server.String(), "chunks", len(batch), "error", err)
 			return
 		}
 		for _, it := range batch {
-			if done[it.chunk] {
-				co.Fleet.Exclusions.fenced(it.chunk, server)
+			if done[it.Chunk] {
+				co.Fleet.Exclusions.Fenced(it.Chunk, server)
 			}
 		}
 	}

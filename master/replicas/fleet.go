@@ -43,12 +43,12 @@ type fleet struct {
 	registrations map[dfs.ServerID]*registration // guarded by mu
 	onHost        map[string][]dfs.ServerID      // guarded by mu; the registered servers of each host, ascending
 	gapSum        time.Duration                  // guarded by mu; of all registrations
-	notKeeping    int                            // guarded by mu; registrations without keepsDeleted
+	notKeeping    int                            // guarded by mu; registrations without KeepsDeleted
 	noSnapshots   map[dfs.ServerID]struct{}      // guarded by mu; servers whose last registration did not support snapshots
 	changed       chan struct{}                  // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
 	leaving       map[dfs.ServerID]bool          // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
-	partitions    partitions
+	Partitions    partitions
 	ringMu        sync.Mutex // held while a ring is built; comes before mu
 
 	minReplicas int // guarded by mu; the cluster setting
@@ -58,30 +58,30 @@ type fleet struct {
 type registration struct {
 	stream      cluster.StreamID
 	incarnation uint64
-	// keepsDeleted means that the server keeps replicas of deleted chunks while it has space.
+	// KeepsDeleted means that the server keeps replicas of deleted chunks while it has space.
 	// Earlier releases remove them at once.
-	keepsDeleted  bool
-	host          string    // the host that it calls from; "" for this machine
-	rebooted      bool      // its machine lost power, and its replicas may still lack writes
-	hadMaster     bool      // the process has registered with a master before
-	diskIndex     dfs.Index // its disk index in the metadata before it registered (see diskindex.go)
-	mayLackWrites bool      // a disk is behind that index, is new or has failed, or the machine lost power
+	KeepsDeleted  bool
+	Host          string    // the host that it calls from; "" for this machine
+	Rebooted      bool      // its machine lost power, and its replicas may still lack writes
+	HadMaster     bool      // the process has registered with a master before
+	DiskIndex     dfs.Index // its disk index in the metadata before it registered (see diskindex.go)
+	MayLackWrites bool      // a disk is behind that index, is new or has failed, or the machine lost power
 
 	reportAfter time.Time     // no report is requested before this time
 	heardAt     time.Time     // arrival of the last heartbeat
 	prevHeardAt time.Time     // arrival of the one before
 	gap         time.Duration // the longest recent interval between heartbeats; decays slowly
-	kick        chan struct{} // capacity 1; requests an immediate reply
-	end         chan struct{} // closed when the stream must end
+	Kick        chan struct{} // capacity 1; requests an immediate reply
+	End         chan struct{} // closed when the stream must end
 
-	hasReply atomic.Bool                // the server has processed a reply on this stream
+	HasReply atomic.Bool                // the server has processed a reply on this stream
 	load     atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
 }
 
 // process identifies one incarnation of a chunkserver.
 type process struct {
-	server      dfs.ServerID
-	incarnation uint64
+	Server      dfs.ServerID
+	Incarnation uint64
 }
 
 // fleetConfig configures a fleet.
@@ -120,8 +120,8 @@ func newFleet(cfg fleetConfig, now time.Time) *fleet {
 	return f
 }
 
-// known adds a server from the metadata at the start of the term.
-func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
+// Known adds a server from the metadata at the start of the term.
+func (f *fleet) Known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	if s.GetAddr() == "" {
 		return // it was forgotten
 	}
@@ -132,7 +132,7 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	f.Inherited.unreported[id] = struct{}{}
 }
 
-func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
+func (f *fleet) Adopt(cfg cluster.Config, minReplicas int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.Configure(cfg)
@@ -148,7 +148,7 @@ func clusterConfig(c cluster.Config, v *settings.Values) cluster.Config {
 	return c
 }
 
-func (f *fleet) setDraining(id dfs.ServerID, draining bool) {
+func (f *fleet) SetDraining(id dfs.ServerID, draining bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.SetDraining(id, draining)
@@ -160,9 +160,9 @@ func (f *fleet) announceLocked() {
 	f.changed = make(chan struct{})
 }
 
-// register makes s the server's current registration. s.end is closed when another stream replaces
+// Register makes reg the server's current registration. reg.end is closed when another stream replaces
 // it.
-func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error {
+func (f *fleet) Register(h cluster.Hello, b cluster.Beat, reg *registration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.forgottenLocked(h.Server); err != nil {
@@ -174,18 +174,18 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 	}
 	if old := f.registrations[h.Server]; old != nil {
 		f.dropRegistrationLocked(h.Server, old)
-		close(old.end)
+		close(old.End)
 	}
-	s.stream, s.incarnation, s.kick, s.end = id, h.Incarnation, make(chan struct{}, 1), make(chan struct{})
-	s.heardAt = time.Now()
-	s.prevHeardAt = s.heardAt
-	f.registrations[h.Server] = s
-	addSorted(f.onHost, s.host, h.Server)
-	f.notKeeping += btoi(!s.keepsDeleted)
-	f.Inherited.arrivedLocked(h.Server, s)
+	reg.stream, reg.incarnation, reg.Kick, reg.End = id, h.Incarnation, make(chan struct{}, 1), make(chan struct{})
+	reg.heardAt = time.Now()
+	reg.prevHeardAt = reg.heardAt
+	f.registrations[h.Server] = reg
+	addSorted(f.onHost, reg.Host, h.Server)
+	f.notKeeping += btoi(!reg.KeepsDeleted)
+	f.Inherited.arrivedLocked(h.Server, reg)
 	f.announceLocked()
 	before := f.members.version
-	f.syncLocked(s.heardAt)
+	f.syncLocked(reg.heardAt)
 	if f.members.version != before && len(f.registrations) <= kickAllBelow {
 		for id := range f.registrations {
 			f.kickLocked(id)
@@ -194,16 +194,16 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 	return nil
 }
 
-// dropRegistrationLocked removes s, which is the server's current registration.
-func (f *fleet) dropRegistrationLocked(id dfs.ServerID, s *registration) {
+// dropRegistrationLocked removes reg, which is the server's current registration.
+func (f *fleet) dropRegistrationLocked(id dfs.ServerID, reg *registration) {
 	delete(f.registrations, id)
-	removeSorted(f.onHost, s.host, id)
-	f.notKeeping -= btoi(!s.keepsDeleted)
-	f.gapSum -= s.gap
+	removeSorted(f.onHost, reg.Host, id)
+	f.notKeeping -= btoi(!reg.KeepsDeleted)
+	f.gapSum -= reg.gap
 }
 
-// serverOn returns the chunkserver with the lowest id that calls from a host, or 0.
-func (f *fleet) serverOn(host string) dfs.ServerID {
+// ServerOn returns the chunkserver with the lowest id that calls from a host, or 0.
+func (f *fleet) ServerOn(host string) dfs.ServerID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ids := f.onHost[host]; host != "" && len(ids) > 0 {
@@ -214,7 +214,7 @@ func (f *fleet) serverOn(host string) dfs.ServerID {
 
 // Rack returns the rack of a chunkserver, or "" if it is unknown.
 func (f *fleet) Rack(id dfs.ServerID) string {
-	s, _ := f.lookup(id)
+	s, _ := f.Lookup(id)
 	return s.Rack
 }
 
@@ -222,9 +222,9 @@ func (f *fleet) Rack(id dfs.ServerID) string {
 // In larger clusters they learn of it with their next heartbeat.
 const kickAllBelow = 256
 
-// conflict returns an error if register would refuse the server now, so that the caller can avoid
+// Conflict returns an error if register would refuse the server now, so that the caller can avoid
 // committing its record.
-func (f *fleet) conflict(h cluster.Hello) error {
+func (f *fleet) Conflict(h cluster.Hello) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s, ok := f.state.Lookup(h.Server, time.Now())
@@ -235,12 +235,12 @@ func (f *fleet) conflict(h cluster.Hello) error {
 	return nil
 }
 
-// beat records a heartbeat.
-func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
+// Beat records a heartbeat.
+func (f *fleet) Beat(id dfs.ServerID, reg *registration, b cluster.Beat) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.placing.recent, id)
-	s.heardAt, s.prevHeardAt = time.Now(), s.heardAt
+	reg.heardAt, reg.prevHeardAt = time.Now(), reg.heardAt
 	if before, ok := f.state.Lookup(id, time.Now()); ok {
 		failed := 0
 		for _, d := range b.Disks {
@@ -252,60 +252,60 @@ func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 			f.state.WantReport(id) // the last report does not show which replicas that disk affects
 		}
 	}
-	if err := f.state.Heartbeat(s.stream, b, s.heardAt); err != nil {
+	if err := f.state.Heartbeat(reg.stream, b, reg.heardAt); err != nil {
 		return err
 	}
-	f.recordGapLocked(s)
-	f.syncLocked(s.heardAt)
+	f.recordGapLocked(reg)
+	f.syncLocked(reg.heardAt)
 	return nil
 }
 
-// grant returns the serving lease to send now and whether to ask for a report.
-func (f *fleet) grant(id dfs.ServerID, s *registration) (serving time.Duration, report bool) {
+// GrantServingLease returns the serving lease to send now and whether to ask for a report.
+func (f *fleet) GrantServingLease(id dfs.ServerID, reg *registration) (serving time.Duration, report bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	report = !now.Before(s.reportAfter) && f.state.AskReport(s.stream, now)
+	report = !now.Before(reg.reportAfter) && f.state.AskReport(reg.stream, now)
 	f.Exclusions.pruneLocked(id, now)
 	if !f.Exclusions.withheldLocked(id, now) {
-		serving = f.state.Grant(s.stream)
+		serving = f.state.Grant(reg.stream)
 	}
 	return serving, report
 }
 
-// unregister ends a registration and reports whether it was the server's current one.
-func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
+// Unregister ends a registration and reports whether it was the server's current one.
+func (f *fleet) Unregister(id dfs.ServerID, reg *registration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.registrations[id] != s {
+	if f.registrations[id] != reg {
 		return false
 	}
-	f.dropRegistrationLocked(id, s)
-	f.state.StreamBroken(s.stream)
+	f.dropRegistrationLocked(id, reg)
+	f.state.StreamBroken(reg.stream)
 	f.announceLocked()
 	return true
 }
 
-// gone records that a server's process has exited: its address refused a dial begun at dialedAt.
-func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
+// Gone records that a server's process has exited: its address refused a dial begun at dialedAt.
+func (f *fleet) Gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.ProcessGone(id, incarnation, dialedAt)
 	f.announceLocked()
 }
 
-// tick returns the servers that have become dead and ends their streams. It also drops expired
+// Tick returns the servers that have become dead and ends their streams. It also drops expired
 // leases and exclusions.
-func (f *fleet) tick() (dead []dfs.ServerID) {
+func (f *fleet) Tick() (dead []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	dead = f.state.Tick(now)
 	f.census.published = nil
 	for _, id := range dead {
-		if s := f.registrations[id]; s != nil {
-			f.dropRegistrationLocked(id, s)
-			close(s.end)
+		if reg := f.registrations[id]; reg != nil {
+			f.dropRegistrationLocked(id, reg)
+			close(reg.End)
 		}
 	}
 	for id := range f.Exclusions.excluded {
@@ -325,19 +325,19 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 
 // kickLocked makes the server's stream send a reply soon.
 func (f *fleet) kickLocked(id dfs.ServerID) {
-	if s := f.registrations[id]; s != nil {
-		async.Wake(s.kick)
+	if reg := f.registrations[id]; reg != nil {
+		async.Wake(reg.Kick)
 	}
 }
 
-// endAll ends every heartbeat stream.
-func (f *fleet) endAll() {
+// EndAll ends every heartbeat stream.
+func (f *fleet) EndAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, s := range f.registrations {
-		f.dropRegistrationLocked(id, s)
-		f.state.StreamBroken(s.stream)
-		close(s.end)
+	for id, reg := range f.registrations {
+		f.dropRegistrationLocked(id, reg)
+		f.state.StreamBroken(reg.stream)
+		close(reg.End)
 	}
 }
 
@@ -349,31 +349,31 @@ func aliveNow(s cluster.Server, now time.Time) bool {
 	return s.State == cluster.Live && now.Sub(s.HeardAt) < recentFor
 }
 
-// alive reports whether a server has a stream and was heard within recentFor.
-func (f *fleet) alive(id dfs.ServerID) bool {
-	s, ok := f.lookup(id)
+// Alive reports whether a server has a stream and was heard within recentFor.
+func (f *fleet) Alive(id dfs.ServerID) bool {
+	s, ok := f.Lookup(id)
 	return ok && aliveNow(s, time.Now())
 }
 
-func (f *fleet) dead(id dfs.ServerID) bool {
-	s, ok := f.lookup(id)
+func (f *fleet) Dead(id dfs.ServerID) bool {
+	s, ok := f.Lookup(id)
 	return !ok || s.State == cluster.Dead
 }
 
-// liveReplicas counts the servers that are alive.
-func (f *fleet) liveReplicas(replicas []dfs.ServerID) int {
+// LiveReplicas counts the servers that are alive.
+func (f *fleet) LiveReplicas(replicas []dfs.ServerID) int {
 	n := 0
 	for _, s := range replicas {
-		if f.alive(s) {
+		if f.Alive(s) {
 			n++
 		}
 	}
 	return n
 }
 
-// returning reports whether the term is younger than age and one of the servers has not registered
+// Returning reports whether the term is younger than age and one of the servers has not registered
 // in it yet.
-func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
+func (f *fleet) Returning(ids []dfs.ServerID, age time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -386,30 +386,30 @@ func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
 	})
 }
 
-// age returns the time since the term began.
-func (f *fleet) age() time.Duration { return time.Since(f.startAt) }
+// Age returns the time since the term began.
+func (f *fleet) Age() time.Duration { return time.Since(f.startAt) }
 
-func (f *fleet) lookup(id dfs.ServerID) (cluster.Server, bool) {
+func (f *fleet) Lookup(id dfs.ServerID) (cluster.Server, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.Lookup(id, time.Now())
 }
 
-func (f *fleet) snapshot() []cluster.Server {
+func (f *fleet) Servers() []cluster.Server {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.Snapshot(time.Now())
 }
 
-func (f *fleet) safeMode() cluster.SafeMode {
+func (f *fleet) SafeMode() cluster.SafeMode {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.SafeMode(time.Now())
 }
 
-// allKeepDeleted reports whether all connected servers keep replicas of deleted chunks while they
+// AllKeepDeleted reports whether all connected servers keep replicas of deleted chunks while they
 // have space.
-func (f *fleet) allKeepDeleted() bool {
+func (f *fleet) AllKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.notKeeping == 0
@@ -434,9 +434,9 @@ func (f *fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
 	}
 }
 
-// setLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
+// SetLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
 // server's registration.
-func (reg *registration) setLoad(l *dfsv1.Load) {
+func (reg *registration) SetLoad(l *dfsv1.Load) {
 	if !meter.Valid(l) {
 		l = nil
 	}
@@ -455,10 +455,10 @@ func (f *fleet) Loads() map[dfs.ServerID]*dfsv1.Load {
 	return loads
 }
 
-// liveness returns a server's state, and whether it is gone or silent with an expired serving
+// Liveness returns a server's state, and whether it is gone or silent with an expired serving
 // lease. changed is closed when either may have changed, except through a heartbeat or the passing
 // of time.
-func (f *fleet) liveness(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
+func (f *fleet) Liveness(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -472,13 +472,13 @@ func (f *fleet) liveness(id dfs.ServerID) (s cluster.Server, over bool, changed 
 const frozenGap = 3 * time.Second
 
 // recordGapLocked records the interval between the last two heartbeats of a current registration.
-func (f *fleet) recordGapLocked(s *registration) {
-	f.gapSum -= s.gap
-	s.gap -= s.gap / 32
-	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
-		s.gap = max(s.gap, gap)
+func (f *fleet) recordGapLocked(reg *registration) {
+	f.gapSum -= reg.gap
+	reg.gap -= reg.gap / 32
+	if gap := reg.heardAt.Sub(reg.prevHeardAt); gap < frozenGap {
+		reg.gap = max(reg.gap, gap)
 	}
-	f.gapSum += s.gap
+	f.gapSum += reg.gap
 }
 
 // gapLocked returns how long a server may be silent because its machine or the master is busy. That
@@ -486,15 +486,15 @@ func (f *fleet) recordGapLocked(s *registration) {
 // would let one slow server among a thousand delay the detection of every failure.
 func (f *fleet) gapLocked(id dfs.ServerID) time.Duration {
 	gap := f.gapSum / time.Duration(max(1, len(f.registrations)))
-	if s := f.registrations[id]; s != nil {
-		gap = max(gap, s.gap)
+	if reg := f.registrations[id]; reg != nil {
+		gap = max(gap, reg.gap)
 	}
 	return gap
 }
 
-// busy reports whether the heartbeats of either server have been so late that a timeout between
+// Busy reports whether the heartbeats of either server have been so late that a timeout between
 // them is weak evidence of a failure.
-func (f *fleet) busy(a, b dfs.ServerID) bool {
+func (f *fleet) Busy(a, b dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return max(f.gapLocked(a), f.gapLocked(b)) >= recentFor/2

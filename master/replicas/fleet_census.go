@@ -172,9 +172,9 @@ func sameStanding(a, b *cluster.Server) bool {
 // serverStates is the state of all servers, by id.
 type serverStates map[dfs.ServerID]cluster.Server
 
-// states returns all servers by id, in a map that callers share and must not modify. The space,
+// States returns all servers by id, in a map that callers share and must not modify. The space,
 // load and HeardAt of a live server may be one tick old. Everything else is current.
-func (f *fleet) states() map[dfs.ServerID]cluster.Server {
+func (f *fleet) States() map[dfs.ServerID]cluster.Server {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
@@ -188,9 +188,9 @@ func (f *fleet) states() map[dfs.ServerID]cluster.Server {
 	return c.published
 }
 
-// hasFreeSpace reports whether every chunkserver that is alive has the given free space. It ignores
+// HasFreeSpace reports whether every chunkserver that is alive has the given free space. It ignores
 // servers whose disks have all failed, because they get no writes.
-func (f *fleet) hasFreeSpace(bytes int64) bool {
+func (f *fleet) HasFreeSpace(bytes int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
@@ -198,7 +198,7 @@ func (f *fleet) hasFreeSpace(bytes int64) bool {
 	return !ok || least >= bytes
 }
 
-func (f *fleet) totals() cluster.Totals {
+func (f *fleet) Totals() cluster.Totals {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
@@ -207,8 +207,8 @@ func (f *fleet) totals() cluster.Totals {
 	return t
 }
 
-// liveServers returns the first servers that are alive, in order of id, up to limit.
-func (f *fleet) liveServers(limit int) (ids []dfs.ServerID) {
+// LiveServers returns the first servers that are alive, in order of id, up to limit.
+func (f *fleet) LiveServers(limit int) (ids []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
@@ -223,7 +223,7 @@ func (f *fleet) liveServers(limit int) (ids []dfs.ServerID) {
 	return ids
 }
 
-func (f *fleet) inRack(rack string) []uint64 {
+func (f *fleet) InRack(rack string) []uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())

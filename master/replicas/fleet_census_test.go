@@ -26,7 +26,7 @@ type memberView struct {
 // receive applies one reply, and returns the number of addresses in it.
 func (v *memberView) receive(f *fleet) int {
 	reply := &dfsv1.HeartbeatReply{}
-	f.addMembers(reply, &v.sent)
+	f.AddMembers(reply, &v.sent)
 	if len(reply.GetMembers()) > 0 {
 		v.addrs = map[uint64]string{}
 	}
@@ -46,10 +46,10 @@ func TestCensusEqualsRecount(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 1))
 			f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 			for id := range dfs.ServerID(4) {
-				f.known(id+1, &dfsv1.ServerRecord{Addr: "recorded"})
+				f.Known(id+1, &dfsv1.ServerRecord{Addr: "recorded"})
 			}
 			planner := placement.NewPlacer(nil, placement.Options{})
-			views := []*memberView{{sent: sentLists{takesChanges: true}}, {}}
+			views := []*memberView{{sent: sentLists{TakesChanges: true}}, {}}
 			for step := range 500 {
 				disturb(f, rnd)
 				if rnd.IntN(3) == 0 {
@@ -66,7 +66,7 @@ func TestCensusEqualsRecount(t *testing.T) {
 				checkRegistrations(f, check)
 				checkServers(f, planner, check)
 				addrs := map[uint64]string{}
-				for _, s := range f.snapshot() {
+				for _, s := range f.Servers() {
 					addrs[uint64(s.ID)] = s.Addr
 				}
 				v := views[rnd.IntN(len(views))]
@@ -88,31 +88,31 @@ func disturb(f *fleet, rnd *rand.Rand) {
 		})
 	}
 	reg := f.registrations[id]
-	s, _ := f.lookup(id)
+	s, _ := f.Lookup(id)
 	switch n := rnd.IntN(24); {
 	case n < 4:
 		hello := cluster.Hello{Server: id, Incarnation: 1 + rnd.Uint64N(2), Addr: fmt.Sprint(id, rnd.IntN(2)), Rack: fmt.Sprint(rnd.IntN(3))}
-		_ = f.register(hello, beat, &registration{keepsDeleted: rnd.IntN(8) > 0, host: fmt.Sprint(rnd.IntN(3))}) // it may conflict
+		_ = f.Register(hello, beat, &registration{KeepsDeleted: rnd.IntN(8) > 0, Host: fmt.Sprint(rnd.IntN(3))}) // it may conflict
 	case n < 11 && reg != nil:
-		_ = f.beat(id, reg, beat) // the stream is current
+		_ = f.Beat(id, reg, beat) // the stream is current
 	case n == 11 && reg != nil:
-		f.unregister(id, reg)
+		f.Unregister(id, reg)
 	case n == 12:
-		f.gone(id, s.Incarnation, time.Now())
+		f.Gone(id, s.Incarnation, time.Now())
 	case n == 13:
 		f.state.SetDraining(id, !s.Draining)
 	case n == 14:
-		f.reported(id, s.Incarnation)
+		f.Reported(id, s.Incarnation)
 	case n == 15:
-		f.invalidateReport(id)
+		f.InvalidateReport(id)
 	case n == 16:
-		f.tick()
-	case n == 17 && reg == nil && len(f.snapshot()) > 1:
+		f.Tick()
+	case n == 17 && reg == nil && len(f.Servers()) > 1:
 		f.state.Forget(id)
 	case n == 18:
-		f.adopt(cluster.Config{DeadAfter: time.Duration(1+rnd.IntN(12)) * time.Second}, 2)
+		f.Adopt(cluster.Config{DeadAfter: time.Duration(1+rnd.IntN(12)) * time.Second}, 2)
 	case n == 19:
-		f.place(dfs.ChunkID(rnd.Uint64()), 3, id, dfs.MinChunkSize)
+		f.Place(dfs.ChunkID(rnd.Uint64()), 3, id, dfs.MinChunkSize)
 	default:
 		time.Sleep(time.Duration(rnd.IntN(4)) * 250 * time.Millisecond) // often ends exactly at a timeout
 	}
@@ -124,7 +124,7 @@ func checkSums(f *fleet, check checkFunc) {
 	var heads headcount
 	var alive []dfs.ServerID
 	totals, racks, inRack, roomy, unregistered := cluster.Totals{}, map[string]bool{}, []uint64{}, true, 0
-	for _, s := range f.snapshot() {
+	for _, s := range f.Servers() {
 		e := censusEntry{Server: s, alive: aliveNow(s, time.Now())}
 		heads.add(&e, dfs.MinChunkSize, 1)
 		roomy = roomy && (!e.alive || !s.Ready() || s.AllDisksFailed() || !s.Full(2*dfs.MiB))
@@ -142,31 +142,31 @@ func checkSums(f *fleet, check checkFunc) {
 			totals.Capacity, totals.Free, totals.Used = totals.Capacity+s.Capacity, totals.Free+s.Free, totals.Used+s.Used
 		}
 	}
-	check("totals", f.totals(), totals)
+	check("totals", f.Totals(), totals)
 	check("headcount", f.census.heads, heads)
 	check("unregistered", f.census.unregistered, unregistered)
-	check("hasFreeSpace", f.hasFreeSpace(2*dfs.MiB), roomy)
-	check("inRack", f.inRack("1"), inRack)
-	check("liveServers", f.liveServers(3), alive[:min(3, len(alive))])
+	check("hasFreeSpace", f.HasFreeSpace(2*dfs.MiB), roomy)
+	check("inRack", f.InRack("1"), inRack)
+	check("liveServers", f.LiveServers(3), alive[:min(3, len(alive))])
 }
 
 func checkRegistrations(f *fleet, check checkFunc) {
 	keep, gap, onHost := true, time.Duration(0), dfs.ServerID(0)
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(f.registrations))) {
 		reg := f.registrations[id]
-		keep, gap = keep && reg.keepsDeleted, gap+reg.gap
-		if reg.host == "1" {
+		keep, gap = keep && reg.KeepsDeleted, gap+reg.gap
+		if reg.Host == "1" {
 			onHost = id
 		}
 	}
-	check("allKeepDeleted", f.allKeepDeleted(), keep)
+	check("allKeepDeleted", f.AllKeepDeleted(), keep)
 	check("gapSum", f.gapSum, gap)
-	check("serverOn", f.serverOn("1"), onHost)
+	check("serverOn", f.ServerOn("1"), onHost)
 }
 
 func checkServers(f *fleet, planner *placement.Placer, check checkFunc) {
-	f.updateRepairPlacer(planner, nil)
-	all, states, now := f.snapshot(), f.states(), time.Now()
+	f.UpdateRepairPlacer(planner, nil)
+	all, states, now := f.Servers(), f.States(), time.Now()
 	check("the number of states and nodes", []int{len(states), planner.Len()}, []int{len(all), len(all)})
 	for _, s := range all {
 		seen, takes := states[s.ID], aliveNow(s, now) && s.Ready()

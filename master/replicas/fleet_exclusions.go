@@ -55,8 +55,8 @@ func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
 	ex.fleet.announceLocked()
 }
 
-// exclude records that servers are leaving a chunk's configuration. Call it before the commit.
-func (ex *Exclusions) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
+// Add records that servers are leaving a chunk's configuration. Call it before the commit.
+func (ex *Exclusions) Add(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	ex.fleet.mu.Lock()
 	defer ex.fleet.mu.Unlock()
 	now := time.Now()
@@ -75,9 +75,9 @@ func (ex *Exclusions) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// committed records that exclusions are in the metadata. From now on, a server that has had a gap
+// Committed records that exclusions are in the metadata. From now on, a server that has had a gap
 // in its serving lease discovers them by itself.
-func (ex *Exclusions) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
+func (ex *Exclusions) Committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	ex.fleet.mu.Lock()
 	defer ex.fleet.mu.Unlock()
 	now := time.Now()
@@ -90,9 +90,9 @@ func (ex *Exclusions) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
+// Fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
 // configuration after all.
-func (ex *Exclusions) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
+func (ex *Exclusions) Fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	ex.fleet.mu.Lock()
 	defer ex.fleet.mu.Unlock()
 	m := ex.excluded[id]
@@ -110,14 +110,14 @@ func (ex *Exclusions) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 
 // exclusion is a replica that may still be served although it has left its chunk's configuration.
 type exclusion struct {
-	chunk  dfs.ChunkID
-	server dfs.ServerID
-	// unsure means that it is unknown whether the exclusion was committed.
-	unsure bool
+	Chunk  dfs.ChunkID
+	Server dfs.ServerID
+	// Unsure means that it is unknown whether the exclusion was committed.
+	Unsure bool
 }
 
-// exclusions returns at most limit unresolved exclusions.
-func (ex *Exclusions) exclusions(limit int) []exclusion {
+// Pending returns at most limit unresolved exclusions.
+func (ex *Exclusions) Pending(limit int) []exclusion {
 	ex.fleet.mu.Lock()
 	defer ex.fleet.mu.Unlock()
 	var list []exclusion
@@ -132,11 +132,11 @@ func (ex *Exclusions) exclusions(limit int) []exclusion {
 	return list
 }
 
-// awaitFence waits until no replica outside the chunk's configuration can be served. For every
+// AwaitFence waits until no replica outside the chunk's configuration can be served. For every
 // exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
 // inherited it also waits out the previous leader's leases, because that leader may have made
 // exclusions that this one does not know.
-func (ex *Exclusions) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
+func (ex *Exclusions) AwaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
 		ex.fleet.mu.Lock()
 		now, until := time.Now(), time.Time{}
@@ -165,12 +165,12 @@ func (ex *Exclusions) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherit
 // AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from
 // the previous leader.
 func (f *fleet) AwaitFormerLeases(ctx context.Context) error {
-	return f.Exclusions.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
+	return f.Exclusions.AwaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }
 
-// servingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader
+// ServingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader
 // before it uses a replica again.
-func (f *fleet) servingLeaseExpired(id dfs.ServerID) bool {
+func (f *fleet) ServingLeaseExpired(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

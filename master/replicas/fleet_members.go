@@ -31,22 +31,22 @@ func (m *memberList) changed(id dfs.ServerID) {
 
 // sentLists is what one heartbeat stream has been sent.
 type sentLists struct {
-	// takesChanges means that the server understands replies with changes. Earlier releases need
+	// TakesChanges means that the server understands replies with changes. Earlier releases need
 	// the whole member list after a change, and the admissions in every reply.
-	takesChanges bool
+	TakesChanges bool
 	members      uint64 // the version of the member list; 0 before the first reply
 	admissions   *[]*dfsv1.Admission
 }
 
-// addMembers adds to a reply what its stream lacks of the member list.
-func (f *fleet) addMembers(reply *dfsv1.HeartbeatReply, sent *sentLists) {
+// AddMembers adds to a reply what its stream lacks of the member list.
+func (f *fleet) AddMembers(reply *dfsv1.HeartbeatReply, sent *sentLists) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
 	m := &f.members
 	switch missed := m.version - sent.members; {
 	case missed == 0:
-	case sent.takesChanges && sent.members != 0 && missed <= uint64(len(m.log)):
+	case sent.TakesChanges && sent.members != 0 && missed <= uint64(len(m.log)):
 		reply.MemberChanges = f.addressesLocked(m.log[len(m.log)-int(missed):])
 	default:
 		if m.whole == nil {
@@ -69,12 +69,12 @@ func (f *fleet) addressesLocked(ids []dfs.ServerID) []*dfsv1.ServerAddr {
 	return list
 }
 
-// addAdmissions adds the admissions to a reply, unless its stream already has them. list is
+// AddAdmissions adds the admissions to a reply, unless its stream already has them. list is
 // immutable, and nil in a cluster without certificates.
-func (sent *sentLists) addAdmissions(reply *dfsv1.HeartbeatReply, list *[]*dfsv1.Admission) {
+func (sent *sentLists) AddAdmissions(reply *dfsv1.HeartbeatReply, list *[]*dfsv1.Admission) {
 	switch {
 	case list == nil:
-	case sent.takesChanges && list == sent.admissions:
+	case sent.TakesChanges && list == sent.admissions:
 		reply.SameAdmissions = true
 	default:
 		reply.Admissions = *list

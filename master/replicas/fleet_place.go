@@ -13,15 +13,15 @@ import (
 
 // choice is the result of place or others.
 type choice struct {
-	servers []dfs.ServerID // primary first
+	Servers []dfs.ServerID // primary first
 	headcount
 }
 
 // headcount counts servers by whether they can take a replica.
 type headcount struct {
-	known  int // servers that ever registered
-	live   int // known servers that are alive and not draining
-	full   int // live servers without space; place sets 0 if enough will have space once the coming ones arrive
+	Known  int // servers that ever registered
+	Live   int // known servers that are alive and not draining
+	Full   int // live servers without space; place sets 0 if enough will have space once the coming ones arrive
 	coming int // servers that are away or not ready, and neither dead nor known to be full
 }
 
@@ -51,8 +51,8 @@ type growth struct {
 	now, before int64     // bytes in the current and the previous period of growthFor
 }
 
-// at adds more bytes at time t and returns the recent total.
-func (g *growth) at(t time.Time, more int64) int64 {
+// At adds more bytes at time t and returns the recent total.
+func (g *growth) At(t time.Time, more int64) int64 {
 	if age := t.Sub(g.since); age >= growthFor {
 		if g.before = g.now; age >= 2*growthFor {
 			g.before = 0
@@ -63,15 +63,15 @@ func (g *growth) at(t time.Time, more int64) int64 {
 	return g.now + g.before
 }
 
-// place chooses up to n servers for a new chunk of the given size. It prefers servers that are
+// Place chooses up to n servers for a new chunk of the given size. It prefers servers that are
 // alive and will still have space once their recently placed chunks are written. If there are too
 // few, it accepts servers with space for a half, a quarter and so on of the chunk, because chunks
 // are seldom full. Finally it accepts servers whose heartbeat is slightly late.
-func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int64) choice {
+func (f *fleet) Place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int64) choice {
 	req := placement.Request{Chunk: chunk, Replicas: n, Near: near, NeedBytes: chunkSize}
 	c, ok := f.tryPlace(req, false)
 	if !ok {
-		f.updateRing()
+		f.UpdateRing()
 		c, _ = f.tryPlace(req, true)
 	}
 	return c
@@ -85,19 +85,19 @@ func (f *fleet) tryPlace(req placement.Request, final bool) (choice, bool) {
 	now := time.Now()
 	f.syncLocked(now)
 	need := dfs.MinReplicas(req.Replicas, f.minReplicas)
-	c := choice{servers: f.placing.choose(req, need), headcount: f.census.heads}
-	if !final && f.placing.outdated && (len(f.census.servers) <= smallRing || len(c.servers) < req.Replicas) {
+	c := choice{Servers: f.placing.choose(req, need), headcount: f.census.heads}
+	if !final && f.placing.outdated && (len(f.census.servers) <= smallRing || len(c.Servers) < req.Replicas) {
 		return choice{}, false
 	}
-	f.placing.turns.Record(c.servers, now)
-	for _, id := range c.servers {
-		f.placing.growth[id].at(now, req.NeedBytes)
+	f.placing.turns.Record(c.Servers, now)
+	for _, id := range c.Servers {
+		f.placing.growth[id].At(now, req.NeedBytes)
 		f.placing.recent[id]++
 		f.placing.placer.Set(f.newChunkNodeLocked(id, now))
 		f.noteForRepairLocked(f.census.servers[id])
 	}
-	if c.live-c.full+c.coming >= need {
-		c.full = 0
+	if c.Live-c.Full+c.coming >= need {
+		c.Full = 0
 	}
 	return c, true
 }
@@ -126,8 +126,8 @@ func (p *placing) choose(req placement.Request, need int) []dfs.ServerID {
 // ring serves, and only a server's position, rack and share are out of date.
 const smallRing = 64
 
-// updateRing builds a new ring if the present one is outdated. It does not hold f.mu meanwhile.
-func (f *fleet) updateRing() {
+// UpdateRing builds a new ring if the present one is outdated. It does not hold f.mu meanwhile.
+func (f *fleet) UpdateRing() {
 	f.ringMu.Lock()
 	defer f.ringMu.Unlock()
 	ring, nodes, outdated := f.ringInput()
@@ -164,34 +164,34 @@ func (f *fleet) ringInput() (ring *placement.Ring, nodes []placement.Node, outda
 // add adds a server to the counts, or subtracts it if sign is -1. It is full if it has less than
 // freeBytes. A draining server takes no replicas, and counts only as known.
 func (c *headcount) add(s *censusEntry, freeBytes int64, sign int) {
-	c.known += sign
+	c.Known += sign
 	full := s.Ready() && s.Full(freeBytes)
 	switch {
 	case s.Draining:
 	case s.alive && s.Ready():
-		c.live += sign
-		c.full += sign * btoi(full)
+		c.Live += sign
+		c.Full += sign * btoi(full)
 	case s.State != cluster.Dead && !full:
 		c.coming += sign
 	}
 }
 
-// others counts the servers that are not members of a chunk, and stops once enough of them have
+// Others counts the servers that are not members of a chunk, and stops once enough of them have
 // space. A server with less than freeBytes is full, and one that is briefly away counts as live.
-func (f *fleet) others(members []dfs.ServerID, freeBytes int64, enough int) headcount {
+func (f *fleet) Others(members []dfs.ServerID, freeBytes int64, enough int) headcount {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.syncLocked(time.Now())
 	var c headcount
 	for id, s := range f.census.servers {
-		if c.live-c.full+c.coming >= enough {
+		if c.Live-c.Full+c.coming >= enough {
 			break
 		}
 		if !slices.Contains(members, id) {
 			c.add(s, freeBytes, 1)
 		}
 	}
-	c.live += c.coming
+	c.Live += c.coming
 	return c
 }
 
@@ -205,7 +205,7 @@ func (f *fleet) nodeLocked(id dfs.ServerID) placement.Node {
 	}
 	return placement.Node{
 		ID: id, Weight: s.weight, Rack: s.Rack, Load: s.Chunks + f.placing.recent[id], Full: !s.alive || !s.Ready(), Draining: s.Draining,
-		Slow: s.Slow(), FreeBytes: max(1, s.MaxDiskFree()), Fill: s.Fill(), Unreachable: f.partitions.of(id),
+		Slow: s.Slow(), FreeBytes: max(1, s.MaxDiskFree()), Fill: s.Fill(), Unreachable: f.Partitions.of(id),
 	}
 }
 
@@ -216,7 +216,7 @@ func (f *fleet) newChunkNodeLocked(id dfs.ServerID, now time.Time) placement.Nod
 	n := f.nodeLocked(id)
 	if s := f.census.servers[id]; s != nil {
 		n.Full, n.Late = n.Full || n.FreeBytes < dfs.MinChunkSize, s.late
-		n.FreeBytes = max(1, n.FreeBytes-f.placing.growth[id].at(now, 0))
+		n.FreeBytes = max(1, n.FreeBytes-f.placing.growth[id].At(now, 0))
 		n.Busy = f.placing.turns.Busy(id, s.WriteRate, now)
 	}
 	return n

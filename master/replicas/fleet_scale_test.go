@@ -22,16 +22,16 @@ func roomyBeat() cluster.Beat {
 // connect registers a server as a new process does: its first heartbeat has no disks.
 func connect(tb testing.TB, f *fleet, id dfs.ServerID, racks int) {
 	tb.Helper()
-	reg := &registration{keepsDeleted: true, host: id.String()}
+	reg := &registration{KeepsDeleted: true, Host: id.String()}
 	hello := cluster.Hello{Server: id, Incarnation: 1, Addr: id.String(), Rack: fmt.Sprint(int(id) % racks)}
-	if err := f.register(hello, cluster.Beat{}, reg); err != nil {
+	if err := f.Register(hello, cluster.Beat{}, reg); err != nil {
 		tb.Fatal(err)
 	}
 	beatFrom(tb, f, id)
 }
 
 func beatFrom(tb testing.TB, f *fleet, id dfs.ServerID) {
-	if err := f.beat(id, f.registrations[id], roomyBeat()); err != nil {
+	if err := f.Beat(id, f.registrations[id], roomyBeat()); err != nil {
 		tb.Fatal(err)
 	}
 }
@@ -48,7 +48,7 @@ func largeFleet(tb testing.TB, servers, racks int) *fleet {
 	for id := range dfs.ServerID(servers) {
 		connect(tb, f, id+1, racks)
 	}
-	f.updateRing()
+	f.UpdateRing()
 	return f
 }
 
@@ -57,20 +57,20 @@ func TestWorkDoesNotGrowWithServers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		allocated := func(servers int) uint64 {
 			f, planner := largeFleet(t, servers, 5), placement.NewPlacer(nil, placement.Options{})
-			view := memberView{sent: sentLists{takesChanges: true}}
+			view := memberView{sent: sentLists{TakesChanges: true}}
 			round := func(i int) {
 				id := dfs.ServerID(1 + i%servers)
 				beatFrom(t, f, id)
-				f.grant(id, f.registrations[id])
+				f.GrantServingLease(id, f.registrations[id])
 				view.receive(f)
-				if got := f.place(dfs.ChunkID(i), 3, id, dfs.DefaultChunkSize).servers; len(got) != 3 {
+				if got := f.Place(dfs.ChunkID(i), 3, id, dfs.DefaultChunkSize).Servers; len(got) != 3 {
 					t.Fatalf("chunk %d is on %v", i, got)
 				}
-				f.hasFreeSpace(dfs.GiB)
-				f.totals()
-				f.others(nil, dfs.GiB, 2)
-				f.states()
-				f.updateRepairPlacer(planner, nil)
+				f.HasFreeSpace(dfs.GiB)
+				f.Totals()
+				f.Others(nil, dfs.GiB, 2)
+				f.States()
+				f.UpdateRepairPlacer(planner, nil)
 			}
 			for i := range servers { // fills maps and buffers
 				round(i)
@@ -119,10 +119,10 @@ func TestLateHeartbeats(t *testing.T) {
 				beats(4, c.late)
 				beats(10, func(dfs.ServerID) bool { return false })
 				beats(6, func(id dfs.ServerID) bool { return id == silent })
-				if _, stopped, _ := f.liveness(silent); stopped != c.stopped {
+				if _, stopped, _ := f.Liveness(silent); stopped != c.stopped {
 					t.Errorf("after 3 s of silence, the server counts as stopped: %v", stopped)
 				}
-				if busy := f.busy(3, silent); busy == c.stopped {
+				if busy := f.Busy(3, silent); busy == c.stopped {
 					t.Errorf("a timeout of the server is put down to load: %v", busy)
 				}
 			})
@@ -135,21 +135,21 @@ func TestRegistrationsShareRingBuilds(t *testing.T) {
 		const servers = 300
 		f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 		for id := range dfs.ServerID(servers) {
-			f.known(id+1, &dfsv1.ServerRecord{Addr: (id + 1).String()})
+			f.Known(id+1, &dfsv1.ServerRecord{Addr: (id + 1).String()})
 		}
 		rings, planner := map[*placement.Ring]bool{}, placement.NewPlacer(nil, placement.Options{})
 		for id := range dfs.ServerID(servers) {
 			connect(t, f, id+1, 1)
-			if got := f.place(dfs.ChunkID(id), 3, 0, dfs.DefaultChunkSize).servers; len(got) != min(3, int(id)+1) {
+			if got := f.Place(dfs.ChunkID(id), 3, 0, dfs.DefaultChunkSize).Servers; len(got) != min(3, int(id)+1) {
 				t.Fatalf("with %d servers a chunk is on %v", id+1, got)
 			}
-			f.updateRepairPlacer(planner, nil)
+			f.UpdateRepairPlacer(planner, nil)
 			rings[planner.Ring()] = true
 		}
 		if len(rings) > 3 {
 			t.Errorf("%d rings were built between two ticks", len(rings))
 		}
-		f.updateRing()
+		f.UpdateRing()
 		if got := len(slices.Collect(f.placing.placer.Ring().Walk(1))); got != servers {
 			t.Errorf("after a tick the ring has %d servers", got)
 		}
@@ -159,7 +159,7 @@ func TestRegistrationsShareRingBuilds(t *testing.T) {
 func TestReconnectionChangesNoRingAndNoList(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := largeFleet(t, 10, 2)
-		current, previous := memberView{sent: sentLists{takesChanges: true}}, memberView{}
+		current, previous := memberView{sent: sentLists{TakesChanges: true}}, memberView{}
 		expect := func(when string, toCurrent, toPrevious int) {
 			t.Helper()
 			if a, b := current.receive(f), previous.receive(f); a != toCurrent || b != toPrevious {
@@ -169,14 +169,14 @@ func TestReconnectionChangesNoRingAndNoList(t *testing.T) {
 		expect("first", 10, 10)
 		ring := f.placing.placer.Ring()
 		for range 5 {
-			f.unregister(1, f.registrations[1])
-			if got := f.place(1, 10, 1, dfs.DefaultChunkSize).servers; slices.Contains(got, 1) {
+			f.Unregister(1, f.registrations[1])
+			if got := f.Place(1, 10, 1, dfs.DefaultChunkSize).Servers; slices.Contains(got, 1) {
 				t.Errorf("a chunk is on %v although server 1 is away", got)
 			}
 			time.Sleep(time.Second)
 			connect(t, f, 1, 2)
 			beatFromAll(t, f)
-			f.updateRing()
+			f.UpdateRing()
 			expect("after a reconnection", 0, 0)
 		}
 		if f.placing.placer.Ring() != ring {
@@ -194,10 +194,10 @@ func TestReconnectionChangesNoRingAndNoList(t *testing.T) {
 func TestAdmissionsAreSentWhenChanged(t *testing.T) {
 	one, two := &[]*dfsv1.Admission{{Name: "a"}}, &[]*dfsv1.Admission{{Name: "a"}, {Name: "b"}}
 	for takesChanges, want := range map[bool][]int{true: {1, 0, 2, 0}, false: {1, 1, 2, 2}} {
-		sent := sentLists{takesChanges: takesChanges}
+		sent := sentLists{TakesChanges: takesChanges}
 		for i, list := range []*[]*dfsv1.Admission{one, one, two, two} {
 			reply := &dfsv1.HeartbeatReply{}
-			sent.addAdmissions(reply, list)
+			sent.AddAdmissions(reply, list)
 			if len(reply.GetAdmissions()) != want[i] || reply.GetSameAdmissions() != (want[i] == 0) {
 				t.Errorf("takesChanges %v: reply %d is %v", takesChanges, i, reply)
 			}
@@ -223,7 +223,7 @@ func BenchmarkPlace(b *testing.B) {
 						beatFromAll(b, f)
 						b.StartTimer()
 					}
-					if got := f.place(chunk, 3, 0, dfs.MinChunkSize).servers; len(got) != 3 {
+					if got := f.Place(chunk, 3, 0, dfs.MinChunkSize).Servers; len(got) != 3 {
 						b.Fatalf("chunk %d is on %v", chunk, got)
 					}
 				}
@@ -236,13 +236,13 @@ func BenchmarkPlace(b *testing.B) {
 func BenchmarkHeartbeat(b *testing.B) {
 	for _, servers := range []int{10, 1000} {
 		b.Run(fmt.Sprintf("servers=%d", servers), func(b *testing.B) {
-			f, sent := largeFleet(b, servers, 5), sentLists{takesChanges: true}
+			f, sent := largeFleet(b, servers, 5), sentLists{TakesChanges: true}
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				id := dfs.ServerID(1 + i%servers)
 				beatFrom(b, f, id)
-				f.grant(id, f.registrations[id])
-				f.addMembers(&dfsv1.HeartbeatReply{}, &sent)
+				f.GrantServingLease(id, f.registrations[id])
+				f.AddMembers(&dfsv1.HeartbeatReply{}, &sent)
 			}
 		})
 	}

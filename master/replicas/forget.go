@@ -19,7 +19,7 @@ import (
 // checks. An unknown server counts as already forgotten. If the server returns later, it is treated
 // as new.
 func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (refusal string, err error) {
-	s, ok := rs.Fleet.lookup(id)
+	s, ok := rs.Fleet.Lookup(id)
 	if !ok {
 		return "", nil
 	}
@@ -30,11 +30,11 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 		return fmt.Sprintf("the master has had no heartbeat from it for %v, and declares it dead after %v. Try again then",
 			silent, rs.Settings().DeadAfter), nil
 	}
-	if !rs.Fleet.beginForget(id) {
+	if !rs.Fleet.BeginForget(id) {
 		return "", dfserr.Errorf(dfserr.ErrBusy, "forget chunkserver %s", id)
 	}
 	forgotten := false
-	defer func() { rs.Fleet.endForget(id, forgotten) }()
+	defer func() { rs.Fleet.EndForget(id, forgotten) }()
 	listed, last, err := rs.chunksOf(ctx, id)
 	switch {
 	case err != nil:
@@ -65,10 +65,10 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 // chunksOf counts the chunks that list a server (listed), and those among them that have no replica
 // on any other server that is not dead (last).
 func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last int64, err error) {
-	err = rs.Records.walk(ctx, onServers(id), func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
+	err = rs.Records.Walk(ctx, onServers(id), func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
 		listed++
 		if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-			return s != id && states[s].State != cluster.Dead && rs.Repairer.Defects.defectsOf(c, s)&defectMissing == 0
+			return s != id && states[s].State != cluster.Dead && rs.Repairer.Defects.Of(c, s)&defectMissing == 0
 		}) {
 			last++
 		}

@@ -18,18 +18,18 @@ import (
 type Remover struct {
 	*Env
 	repairs    *repairs
-	unrecorded *unrecorded
+	Unrecorded *unrecorded
 }
 
 // newRemover returns the Remover of a term.
 func newRemover(e *Env, repairs *repairs) *Remover {
-	return &Remover{Env: e, repairs: repairs, unrecorded: newUnrecorded(maxUnrecordedBytes)}
+	return &Remover{Env: e, repairs: repairs, Unrecorded: newUnrecorded(maxUnrecordedBytes)}
 }
 
 // Start starts the background loops.
 func (rm *Remover) Start() {
-	rm.background(rm.garbageLoop)
-	rm.background(rm.unrecordedLoop)
+	rm.Go(rm.garbageLoop)
+	rm.Go(rm.unrecordedLoop)
 }
 
 // The leader hands deleted chunks over to their chunkservers at once. A chunkserver counts those
@@ -82,7 +82,7 @@ func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration
 func (rm *Remover) garbageLoop(ctx context.Context) {
 	var w garbageWalk
 	for range ticks(ctx, max(time.Millisecond, min(garbageEvery, rm.Settings().GarbageGrace))) {
-		if rm.Fleet.safeMode().On {
+		if rm.Fleet.SafeMode().On {
 			continue
 		}
 		if err := rm.handOver(ctx, &w); err != nil && ctx.Err() == nil {
@@ -111,7 +111,7 @@ func (rm *Remover) handOver(ctx context.Context, w *garbageWalk) error {
 		return err
 	}
 	wait := time.Duration(0)
-	if !rm.Fleet.allKeepDeleted() {
+	if !rm.Fleet.AllKeepDeleted() {
 		wait = min(removedAfter, rm.Settings().GarbageGrace)
 	}
 	upTo := w.indexAgo(began, index, wait)
@@ -172,7 +172,7 @@ func (rm *Remover) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []gar
 func (rm *Remover) discard(ctx context.Context, page []garbageItem) (gone int, err error) {
 	perServer := map[dfs.ServerID][]int{}
 	left := make([]int, len(page))
-	states := rm.Fleet.states()
+	states := rm.Fleet.States()
 	for i, g := range page {
 		for _, s := range g.Replicas {
 			if st, ok := states[s]; ok && st.State != cluster.Dead {
@@ -195,9 +195,9 @@ func (rm *Remover) discard(ctx context.Context, page []garbageItem) (gone int, e
 		g.Go(func() error {
 			items := make([]replicaItem, len(indexes))
 			for i, n := range indexes {
-				items[i] = replicaItem{page[n].id.Chunk, page[n].Version}
+				items[i] = replicaItem{Chunk: page[n].id.Chunk, Version: page[n].Version}
 			}
-			done, err := rm.Calls.deleteReplicas(ctx, server, items, deleteLazily)
+			done, err := rm.Calls.Delete(ctx, server, items, deleteLazily)
 			if err != nil {
 				rm.Log.Debug("cannot delete replicas", "server", server.String(), "error", err)
 				return nil
@@ -219,7 +219,7 @@ func (rm *Remover) discard(ctx context.Context, page []garbageItem) (gone int, e
 	for i, n := range left {
 		if n == 0 {
 			cmd.Items = append(cmd.Items, &dfsv1.GarbageDoneCommand_Item{Index: uint64(page[i].id.Index), Chunk: uint64(page[i].id.Chunk)})
-			rm.Fleet.Leases.forgetLeases(page[i].id.Chunk)
+			rm.Fleet.Leases.Forget(page[i].id.Chunk)
 		}
 	}
 	if len(cmd.GetItems()) == 0 {

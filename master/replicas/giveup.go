@@ -16,15 +16,15 @@ import (
 // changes nothing. refusal explains why the chunk stays, and what to do. A chunk that has been
 // given up already is no error.
 func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awaited []Remnant, refusal string, err error) {
-	if rs.Fleet.safeMode().On {
+	if rs.Fleet.SafeMode().On {
 		return nil, justStarted, nil
 	}
-	unlock, err := rs.locks.Lock(ctx, id)
+	unlock, err := rs.Locks.Lock(ctx, id)
 	if err != nil {
 		return nil, "", err
 	}
 	defer unlock()
-	r, err := rs.Records.chunkRecord(id)
+	r, err := rs.Records.Chunk(id)
 	if isGone(err) {
 		return nil, "", rs.checkGivenUp(id)
 	}
@@ -34,7 +34,7 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	all := rs.remnants(id, &r)
 	awaited = slices.DeleteFunc(slices.Clone(all), func(m Remnant) bool { return m.State != cluster.Dead })
 	// The leader remembers only some strays, so every chunkserver is asked.
-	for _, s := range rs.Fleet.snapshot() {
+	for _, s := range rs.Fleet.Servers() {
 		if !slices.ContainsFunc(all, func(m Remnant) bool { return m.ID == s.ID }) {
 			all = append(all, Remnant{s, defectStale})
 		}
@@ -56,11 +56,11 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 		return awaited, refusal, nil
 	}
 	cmd := &dfsv1.GiveUpCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version)}
-	if err := rs.Records.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_GiveUp{GiveUp: cmd}}); err != nil {
+	if err := rs.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_GiveUp{GiveUp: cmd}}); err != nil {
 		return nil, "", err
 	}
 	rs.Log.Warn("an administrator has given up a chunk of snapshots", "chunk", id.String())
-	rs.Repairer.changed(id)
+	rs.Repairer.Changed(id)
 	return awaited, "", nil
 }
 

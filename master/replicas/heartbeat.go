@@ -54,31 +54,31 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := rc.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
-	if err := rc.configs.admitRelease(hello, first.GetKeepsSnapshots()); err != nil {
+	if err := rc.configs.AdmitRelease(hello, first.GetKeepsSnapshots()); err != nil {
 		return err
 	}
-	if before, _ := rc.Fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
+	if before, _ := rc.Fleet.Lookup(hello.Server); before.Incarnation != hello.Incarnation {
 		// Clean up after the previous process before the new one can get any work: end its copies,
 		// and drop a connection that is waiting to be retried.
-		rc.repairs.serverLost(hello.Server)
+		rc.repairs.ServerLost(hello.Server)
 		rc.Pool.Forget(hello.Addr)
 	}
 	rebooted := !first.GetSameRun() && !planted.Bug("a loss of power is taken for a restart")
 	if rebooted {
-		rc.defects.recordPowerLoss(hello.Server)
+		rc.defects.RecordPowerLoss(hello.Server)
 	}
-	reg := &registration{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, diskIndex: dfs.Index(known.GetNoted())}
-	reg.hadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
-	reg.mayLackWrites = reg.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
-	if err := rc.Fleet.register(hello, beatOf(first), reg); err != nil {
+	reg := &registration{KeepsDeleted: first.GetKeepsDeleted(), Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
+	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
+	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
+	if err := rc.Fleet.Register(hello, beatOf(first), reg); err != nil {
 		return err
 	}
 	rc.Log.Info("chunkserver registered", "server", hello.Server.String(), "addr", hello.Addr, "rack", hello.Rack)
-	rc.repairs.wake()
+	rc.repairs.Wake()
 	err = rc.heartbeats(stream, hello, reg, first)
-	if rc.Fleet.unregister(hello.Server, reg) {
+	if rc.Fleet.Unregister(hello.Server, reg) {
 		rc.Log.Warn("chunkserver's heartbeat stream ended", "server", hello.Server.String(), "addr", hello.Addr, "error", err)
-		rc.background(func(ctx context.Context) { rc.watchProcess(ctx, hello) })
+		rc.Go(func(ctx context.Context) { rc.watchProcess(ctx, hello) })
 	}
 	return err
 }
@@ -149,7 +149,7 @@ func (rc *Receiver) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterI
 // checkHighestIndex stops this master if a chunkserver has seen a higher index than this master's.
 // This master is then an old copy, or has been replaced.
 func (rc *Receiver) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) error {
-	at, err := rc.Records.index()
+	at, err := rc.Records.Index()
 	if err != nil || highestIndex <= at {
 		return err
 	}
@@ -170,7 +170,7 @@ func (rc *Receiver) recordServer(ctx context.Context, h cluster.Hello, first *df
 	if h.Server == 0 || h.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: an id and an address are required", h.Server, h.Addr)
 	}
-	v, err := rc.Records.read(ctx)
+	v, err := rc.Records.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +189,7 @@ func (rc *Receiver) recordServer(ctx context.Context, h cluster.Hello, first *df
 		rc.Log.Error("chunkserver rejected", "error", err)
 		return nil, err
 	}
-	if err := cmp.Or(rc.Fleet.conflict(h), rc.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
+	if err := cmp.Or(rc.Fleet.Conflict(h), rc.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
 		return nil, err
 	}
 	_, err = rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{
@@ -205,12 +205,12 @@ const cloneTimeout = 10 * time.Minute
 // checkClone refuses a chunkserver that may be a clone of the one at the recorded address: either
 // its disks are out of date, or the recorded server has had no time to register with this leader.
 func (rc *Receiver) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
-	before, ok := rc.Fleet.lookup(h.Server)
+	before, ok := rc.Fleet.Lookup(h.Server)
 	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
 	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0 means that the cluster has been relocated
 		return nil
 	}
-	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rc.Fleet.returning([]dfs.ServerID{h.Server}, reregisterGrace) {
+	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rc.Fleet.Returning([]dfs.ServerID{h.Server}, reregisterGrace) {
 		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it may still be running at %s", h.Server, h.Addr, known.GetAddr())
 	}
 	if highestIndex >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > cloneTimeout {
@@ -285,7 +285,7 @@ func (rc *Receiver) heartbeats(
 		err error
 	}
 	requests := make(chan received)
-	rc.background(func(context.Context) {
+	rc.Go(func(context.Context) {
 		for {
 			req, err := stream.Recv()
 			select {
@@ -299,14 +299,14 @@ func (rc *Receiver) heartbeats(
 		}
 	})
 	lost := make(chan error, 1)
-	rc.background(func(context.Context) {
+	rc.Go(func(context.Context) {
 		if err := awaitUnreachable(ctx, func(ctx context.Context) error { return rc.checkReachable(ctx, h) }); err != nil {
 			lost <- err
 		}
 	})
-	sent := sentLists{takesChanges: first.GetTakesChanges()}
+	sent := sentLists{TakesChanges: first.GetTakesChanges()}
 	number := first.GetNumber()
-	reg.setLoad(first.GetLoad())
+	reg.SetLoad(first.GetLoad())
 	if err := rc.processHeartbeat(id, first); err != nil {
 		return err
 	}
@@ -332,26 +332,26 @@ func (rc *Receiver) heartbeats(
 			if err := checkBeat(r.req); err != nil {
 				return err
 			}
-			if err := rc.Fleet.beat(id, reg, beatOf(r.req)); err != nil {
+			if err := rc.Fleet.Beat(id, reg, beatOf(r.req)); err != nil {
 				return err
 			}
 			if err := rc.processHeartbeat(id, r.req); err != nil {
 				return err
 			}
-			reg.hasReply.Store(r.req.GetSwitched())
+			reg.HasReply.Store(r.req.GetSwitched())
 			if r.req.GetSwitched() && !r.req.GetSettling() {
-				rc.Fleet.switched(reg)
+				rc.Fleet.Switched(reg)
 			}
 			rc.diskIndexes.record(id, dfs.Index(r.req.GetNoted()))
-			reg.setLoad(r.req.GetLoad())
+			reg.SetLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
-		case <-reg.kick:
+		case <-reg.Kick:
 			// Something changed that the server should learn before its next heartbeat is due.
 		case err := <-lost:
 			return err
-		case <-reg.end:
+		case <-reg.End:
 			return dfserr.Errorf(dfserr.ErrUnavailable, "heartbeat stream of chunkserver %s was replaced or timed out", id)
-		case <-rc.ctx.Done():
+		case <-rc.Context.Done():
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", rc.Addr)
 		case <-ctx.Done():
 			return ctx.Err()
@@ -361,27 +361,27 @@ func (rc *Receiver) heartbeats(
 
 // processHeartbeat handles the lists of leases and of born, unsynced and corrupt chunks.
 func (rc *Receiver) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
-	for _, c := range rc.Fleet.Leases.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
+	for _, c := range rc.Fleet.Leases.Renew(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
 		// If the server is no longer the primary, its lease is not renewed. It finds out when it
 		// uses the old version.
-		r, err := rc.Records.chunkRecord(c)
+		r, err := rc.Records.Chunk(c)
 		if err != nil || r.Replicas[0] != id {
 			continue
 		}
-		rc.defects.recordReportedUnsynced(c, id) // even if the grant fails
-		if _, _, err := rc.Fleet.Leases.grantLease(c, r.Inode, r.Version, id); err != nil {
+		rc.defects.RecordReportedUnsynced(c, id) // even if the grant fails
+		if _, _, err := rc.Fleet.Leases.Grant(c, r.Inode, r.Version, id); err != nil {
 			rc.Log.Debug("cannot grant a lease that a heartbeat reports", "chunk", c.String(), "server", id.String(), "error", err)
 		}
 	}
 	rc.births.add(id, req.GetBorn())
 	for _, c := range req.GetUnsynced() {
-		rc.defects.recordReportedUnsynced(dfs.ChunkID(c), id)
+		rc.defects.RecordReportedUnsynced(dfs.ChunkID(c), id)
 	}
-	if !req.GetSettling() && rc.Fleet.Inherited.unsyncedReported(id) {
-		rc.repairs.wake() // the scan may now find that no inherited unsynced chunk is unknown
+	if !req.GetSettling() && rc.Fleet.Inherited.UnsyncedReported(id) {
+		rc.repairs.Wake() // the scan may now find that no inherited unsynced chunk is unknown
 	}
 	for _, c := range req.GetCorruptChunks() {
-		rc.repairs.corrupt(dfs.ChunkID(c), id)
+		rc.repairs.RecordCorrupt(dfs.ChunkID(c), id)
 	}
 	return nil
 }
@@ -389,7 +389,7 @@ func (rc *Receiver) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatReques
 // heartbeatReply builds the reply to the request with the given number. The server measures its
 // serving lease from when it sent that request, which is earlier than the time that grant uses.
 func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, sent *sentLists) *dfsv1.HeartbeatReply {
-	serving, report := rc.Fleet.grant(id, reg)
+	serving, report := rc.Fleet.GrantServingLease(id, reg)
 	reply := &dfsv1.HeartbeatReply{
 		ClusterId:      uint64(rc.ClusterID),
 		Number:         number,
@@ -398,21 +398,21 @@ func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *registration, number ui
 		ReportChunks:   report,
 		IntervalMs:     rc.HeartbeatInterval.Milliseconds(),
 		MinReplicas:    uint32(rc.Settings().MinReplicas),
-		Noted:          uint64(reg.diskIndex),
+		Noted:          uint64(reg.DiskIndex),
 		Device:         rc.Device,
 		Room:           rc.MinFreeBytes,
 		Masters:        rc.Masters(),
 		TimeNs:         time.Now().UnixNano(),
 	}
-	reply.Sound, reply.Short = rc.defects.recoveryStatus(id, reg)
-	if index, err := rc.Records.index(); err == nil { // other callers notice a failure of the store
+	reply.Sound, reply.Short = rc.defects.RecoveryStatus(id, reg)
+	if index, err := rc.Records.Index(); err == nil { // other callers notice a failure of the store
 		reply.Index = uint64(index)
 	}
-	sent.addAdmissions(reply, rc.Admissions())
+	sent.AddAdmissions(reply, rc.Admissions())
 	if rc.Permits != nil {
 		rc.Permits.Keys(id, reply)
 	}
-	rc.Fleet.addMembers(reply, sent)
+	rc.Fleet.AddMembers(reply, sent)
 	return reply
 }
 
@@ -431,14 +431,14 @@ func (rc *Receiver) watchProcess(ctx context.Context, h cluster.Hello) {
 	defer cancel()
 	pause := rpc.Backoff{First: watchFirst, Last: watchLast}
 	for {
-		if s, ok := rc.Fleet.lookup(h.Server); !ok || s.State != cluster.Unknown || s.Incarnation != h.Incarnation {
+		if s, ok := rc.Fleet.Lookup(h.Server); !ok || s.State != cluster.Unknown || s.Incarnation != h.Incarnation {
 			return
 		}
 		dialedAt := time.Now()
-		if err := rc.Calls.probe(ctx, h.Server, h.Addr); rpc.IsRefused(err) {
+		if err := rc.Calls.Probe(ctx, h.Server, h.Addr); rpc.IsRefused(err) {
 			rc.Log.Warn("chunkserver process has exited", "server", h.Server.String(), "addr", h.Addr)
-			rc.Fleet.gone(h.Server, h.Incarnation, dialedAt)
-			rc.repairs.wake()
+			rc.Fleet.Gone(h.Server, h.Incarnation, dialedAt)
+			rc.repairs.Wake()
 			return
 		}
 		if pause.Wait(ctx) != nil {

@@ -33,9 +33,9 @@ func (in *Inherited) awaitsUnsyncedLocked(now time.Time) bool {
 	return in.fleet.state.SafeMode(now).On
 }
 
-// unsyncedReported records that a server has reported all unsynced chunks of which it is the
+// UnsyncedReported records that a server has reported all unsynced chunks of which it is the
 // primary. It returns true the first time.
-func (in *Inherited) unsyncedReported(id dfs.ServerID) bool {
+func (in *Inherited) UnsyncedReported(id dfs.ServerID) bool {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	_, unreported := in.unreported[id]
@@ -43,8 +43,8 @@ func (in *Inherited) unsyncedReported(id dfs.ServerID) bool {
 	return unreported
 }
 
-// settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
-func (in *Inherited) settling() dfs.ServerID {
+// Settling returns a live server that has not reported all its unsynced chunks in this term, or 0.
+func (in *Inherited) Settling() dfs.ServerID {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	now := time.Now()
@@ -56,34 +56,34 @@ func (in *Inherited) settling() dfs.ServerID {
 	return 0
 }
 
-// switched records that a server has given up any serving lease from earlier leaders, and has
+// Switched records that a server has given up any serving lease from earlier leaders, and has
 // reported the write leases that it holds.
-func (f *fleet) switched(s *registration) {
+func (f *fleet) Switched(reg *registration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.state.Switched(s.stream) {
+	if f.state.Switched(reg.stream) {
 		f.announceLocked()
 	}
 }
 
-// hasInherited reports whether callers must check mayInheritUnsynced for chunks that are not known
+// Incomplete reports whether callers must check MayInheritUnsynced for chunks that are not known
 // to have unsynced data.
-func (in *Inherited) hasInherited() bool {
+func (in *Inherited) Incomplete() bool {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	return in.incomplete
 }
 
-// endInherited records that a full scan found no chunk for which mayInheritUnsynced holds.
-func (in *Inherited) endInherited() {
+// End records that a full scan found no chunk for which MayInheritUnsynced holds.
+func (in *Inherited) End() {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	in.incomplete = false
 }
 
-// mayInheritUnsynced reports whether a chunk may have unreported unsynced data from before this
+// MayInheritUnsynced reports whether a chunk may have unreported unsynced data from before this
 // term, which began at the given index. It is false if all members are dead, because nothing can be synced then.
-func (in *Inherited) mayInheritUnsynced(r *chunks.Record, beganAt dfs.Index) bool {
+func (in *Inherited) MayInheritUnsynced(r *chunks.Record, beganAt dfs.Index) bool {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	if _, unreported := in.unreported[r.Replicas[0]]; !unreported && (!r.NeedsActivation || r.Version > dfs.Version(beganAt)) {
@@ -93,9 +93,9 @@ func (in *Inherited) mayInheritUnsynced(r *chunks.Record, beganAt dfs.Index) boo
 	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.fleet.state.Liveness(s, now) != cluster.Dead })
 }
 
-// keepInherited records the chunk as unsynced if it may have such data from before this term. Call
+// Keep records the chunk as unsynced if it may have such data from before this term. Call
 // it before replacing the configuration r, because the next primary does not know of that data.
-func (in *Inherited) keepInherited(id dfs.ChunkID, r *chunks.Record) {
+func (in *Inherited) Keep(id dfs.ChunkID, r *chunks.Record) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	if _, unreported := in.unreported[r.Replicas[0]]; unreported || in.incomplete {

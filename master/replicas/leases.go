@@ -34,7 +34,7 @@ func (co *Coordinator) AcquireLease(
 		return nil, chunks.Record{}, err
 	}
 	for {
-		rec, err := co.Records.chunkRecord(id)
+		rec, err := co.Records.Chunk(id)
 		if err != nil {
 			return nil, rec, err
 		}
@@ -42,21 +42,21 @@ func (co *Coordinator) AcquireLease(
 			return nil, rec, dfserr.Errorf(dfserr.ErrNotPrimary, "server %s asks for the lease on chunk %s, whose primary in version %d is %s",
 				server, id, rec.Version, rec.Replicas[0])
 		}
-		if known, ok := co.Fleet.lookup(server); !ok || known.State != cluster.Live {
+		if known, ok := co.Fleet.Lookup(server); !ok || known.State != cluster.Live {
 			return nil, rec, dfserr.Errorf(dfserr.ErrUnavailable, "server %s asks for the lease on chunk %s without a heartbeat stream", server, id)
 		}
 		if err := co.awaitFence(ctx, id, &rec); err != nil {
 			return nil, rec, err
 		}
-		lease, first, err := co.Fleet.Leases.grantLease(id, rec.Inode, rec.Version, server)
+		lease, first, err := co.Fleet.Leases.Grant(id, rec.Inode, rec.Version, server)
 		if err != nil {
 			return nil, rec, err
 		}
 		// Any later change of the chunk sees the lease in the table. Reading the record again
 		// detects an earlier change.
-		again, err := co.Records.chunkRecord(id)
+		again, err := co.Records.Chunk(id)
 		if err != nil || again.Version != rec.Version {
-			co.Fleet.Leases.revokeLease(id)
+			co.Fleet.Leases.Revoke(id)
 			if err != nil {
 				return nil, rec, err
 			}
@@ -67,7 +67,7 @@ func (co *Coordinator) AcquireLease(
 			return nil, rec, err
 		}
 		if dfs.Index(rec.Version) < fencedAt { // a fenced writer may know this version
-			co.Fleet.Leases.revokeLease(id)
+			co.Fleet.Leases.Revoke(id)
 			if err := co.supersede(ctx, id, rec.Version); err != nil {
 				return nil, rec, err
 			}
@@ -81,7 +81,7 @@ func (co *Coordinator) AcquireLease(
 			continue
 		}
 		return &dfsv1.AcquireLeaseReply{
-			Config: co.Calls.sealed(co.Records.config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
+			Config: co.Calls.Sealed(co.Records.Config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
 			MinReplicas: uint32(co.Settings().MinReplicas), First: first, ReadOnly: may == readOnly,
 		}, again, nil
 	}
@@ -90,10 +90,10 @@ func (co *Coordinator) AcquireLease(
 // Unused reports whether a chunk was created in this term, has never had a lease, and still has its
 // first configuration. Its lease need not wait until a replica is fenced.
 func (co *Coordinator) Unused(id dfs.ChunkID) bool {
-	if fresh, _ := co.Fleet.Leases.used(id); !fresh {
+	if fresh, _ := co.Fleet.Leases.Used(id); !fresh {
 		return false
 	}
-	r, err := co.Records.chunkRecord(id)
+	r, err := co.Records.Chunk(id)
 	return err == nil && r.Version == dfs.Version(r.Birth)
 }
 
@@ -113,8 +113,8 @@ func (co *Coordinator) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 // primaries may accept writes without requesting a lease, except early in a term
 // (AwaitFormerLeases).
 func (co *Coordinator) Unsynced(inode dfs.InodeID) []dfs.ChunkID {
-	return slices.DeleteFunc(co.Fleet.Leases.unsyncedOf(inode), func(id dfs.ChunkID) bool {
-		r, err := co.Records.chunkRecord(id)
+	return slices.DeleteFunc(co.Fleet.Leases.UnsyncedOf(inode), func(id dfs.ChunkID) bool {
+		r, err := co.Records.Chunk(id)
 		return err == nil && r.Inode != inode // the file has lost it to a snapshot
 	})
 }
@@ -124,7 +124,7 @@ func (co *Coordinator) Unsynced(inode dfs.InodeID) []dfs.ChunkID {
 // released after a sync, those whose state is still unknown early in a term, and the last chunk of
 // an open tail.
 func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.Inode, first int64, count int) ([]*dfsv1.ChunkConfig, error) {
-	ids := co.Fleet.Leases.unsyncedOf(id)
+	ids := co.Fleet.Leases.UnsyncedOf(id)
 	if n.TailOpen {
 		last, ok, err := v.FileChunk(id, n.Chunks-1)
 		if err != nil {
@@ -134,13 +134,13 @@ func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace
 			ids = append(ids, last)
 		}
 	}
-	if co.Fleet.Inherited.hasInherited() {
+	if co.Fleet.Inherited.Incomplete() {
 		var inner error
 		left := count
 		err := v.FileChunks(id, first, func(_ int64, c dfs.ChunkID) bool {
 			var r chunks.Record
 			var ok bool
-			if r, ok, inner = v.Chunk(c); ok && co.Fleet.Inherited.mayInheritUnsynced(&r, co.beganAt) && !slices.Contains(ids, c) {
+			if r, ok, inner = v.Chunk(c); ok && co.Fleet.Inherited.MayInheritUnsynced(&r, co.BeganAt) && !slices.Contains(ids, c) {
 				ids = append(ids, c)
 				left--
 			}
@@ -157,7 +157,7 @@ func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace
 			return nil, err
 		}
 		if config == nil {
-			co.Fleet.Leases.forgetLeases(c)
+			co.Fleet.Leases.Forget(c)
 			continue
 		}
 		if config.GetIndex() >= first && config.GetInode() == uint64(id) {
@@ -171,6 +171,6 @@ func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace
 // Reachable reports whether a chunk has a replica on a server that is alive. It is true for a
 // deleted chunk.
 func (co *Coordinator) Reachable(id dfs.ChunkID) bool {
-	r, err := co.Records.chunkRecord(id)
-	return err != nil || co.Fleet.liveReplicas(r.Replicas) > 0
+	r, err := co.Records.Chunk(id)
+	return err != nil || co.Fleet.LiveReplicas(r.Replicas) > 0
 }

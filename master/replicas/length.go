@@ -42,9 +42,9 @@ func (co *Coordinator) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot 
 
 // exactLength implements Length and LengthAsOf.
 func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
-	record := co.Records.ownedRecord
+	record := co.Records.Owned
 	if asOf != 0 {
-		record = co.Records.chunkRecord
+		record = co.Records.Chunk
 	}
 	err = co.askPrimary(ctx, id, record, "get its length from", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
 		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
@@ -103,7 +103,7 @@ func timeToAnswer(ctx context.Context) time.Duration {
 }
 
 func (co *Coordinator) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.Record, call primaryCall) error {
-	c, err := co.Calls.chunkClient(r.Replicas[0])
+	c, err := co.Calls.Client(r.Replicas[0])
 	if err != nil {
 		return err
 	}

@@ -41,27 +41,27 @@ const (
 // returns earlier keeps its replicas.
 func (co *Coordinator) checkLiveness(ctx context.Context, id dfs.ServerID) checkOutcome {
 	co.livenessChecks.mu.Lock()
-	s := co.livenessChecks.m[id]
-	if s == nil {
-		s = &livenessCheck{done: make(chan struct{})}
+	check := co.livenessChecks.m[id]
+	if check == nil {
+		check = &livenessCheck{done: make(chan struct{})}
 		if co.livenessChecks.m == nil {
 			co.livenessChecks.m = map[dfs.ServerID]*livenessCheck{}
 		}
-		co.livenessChecks.m[id] = s
-		co.background(func(ctx context.Context) {
-			s.outcome = co.runLivenessCheck(ctx, id)
+		co.livenessChecks.m[id] = check
+		co.Go(func(ctx context.Context) {
+			check.outcome = co.runLivenessCheck(ctx, id)
 			co.livenessChecks.mu.Lock()
 			delete(co.livenessChecks.m, id)
 			co.livenessChecks.mu.Unlock()
-			close(s.done)
+			close(check.done)
 		})
 	}
 	co.livenessChecks.mu.Unlock()
 	select {
-	case <-s.done:
-		return s.outcome
+	case <-check.done:
+		return check.outcome
 	case <-ctx.Done():
-	case <-co.ctx.Done(): // the check may never have started
+	case <-co.Context.Done(): // the check may never have started
 	}
 	return responsive
 }
@@ -72,19 +72,19 @@ func (co *Coordinator) runLivenessCheck(ctx context.Context, id dfs.ServerID) ch
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begun, answered := time.Now(), make(chan struct{})
-	co.background(func(context.Context) {
+	co.Go(func(context.Context) {
 		if co.pingUntilAnswered(ctx, id) {
 			close(answered)
 		}
 	})
 	heard := responsive
-	if s, _, _ := co.Fleet.liveness(id); begun.Sub(s.HeardAt) >= 2*co.HeartbeatInterval {
+	if s, _, _ := co.Fleet.Liveness(id); begun.Sub(s.HeardAt) >= 2*co.HeartbeatInterval {
 		heard = resumed
 	}
 	tick := time.NewTicker(max(time.Millisecond, co.HeartbeatInterval/8)) // heartbeats do not signal changed, so poll
 	defer tick.Stop()
 	for {
-		s, over, changed := co.Fleet.liveness(id)
+		s, over, changed := co.Fleet.Liveness(id)
 		switch {
 		case s.HeardAt.After(begun):
 			return heard
@@ -104,7 +104,7 @@ func (co *Coordinator) runLivenessCheck(ctx context.Context, id dfs.ServerID) ch
 
 // pingUntilAnswered pings a server until it answers or ctx ends.
 func (co *Coordinator) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool {
-	for !rpc.Answers(co.Calls.ping(ctx, id)) {
+	for !rpc.Answers(co.Calls.Ping(ctx, id)) {
 		if async.Sleep(ctx, pingRetryDelay) != nil {
 			return false
 		}

@@ -33,8 +33,8 @@ func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, stat
 	if rec.Born && len(rec.Seed) > 0 {
 		return true
 	}
-	suspects := func(s dfs.ServerID) bool { return r.Defects.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
-	unborn := !rec.Born && !r.Fleet.Leases.inUse(id)
+	suspects := func(s dfs.ServerID) bool { return r.Defects.ofLocked(id, s)&(defectStale|defectUnsynced) != 0 }
+	unborn := !rec.Born && !r.Fleet.Leases.InUse(id)
 	return (rec.NeedsActivation || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
 }
 
@@ -67,26 +67,26 @@ type job struct {
 
 // startJob runs a job in the background if more chunks need it than are backing off, so that new
 // work does not wait for chunks that cannot be fixed now.
-func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (failed int64)) {
-	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
+func (r *repairs) startJob(j *job, wanted int, do func(ctx context.Context) (failed int64)) {
+	if int64(wanted) <= j.failed.Load() || !j.busy.CompareAndSwap(false, true) {
 		return
 	}
-	r.background(func(ctx context.Context) {
+	r.Go(func(ctx context.Context) {
 		began := time.Now()
 		failed := do(ctx)
-		c.failed.Store(failed)
-		c.busy.Store(false)
+		j.failed.Store(failed)
+		j.busy.Store(false)
 		if failed > 0 && async.Sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
-			c.failed.Store(0)
+			j.failed.Store(0)
 		}
-		async.Wake(r.trigger) // also picks up work that was found meanwhile
+		async.Wake(r.wakeScan) // also picks up work that was found meanwhile
 	})
 }
 
 // activateChunks activates every chunk that needs it.
 func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
 	in, _ := r.problemScope()
-	_, failed = r.Records.maintain(ctx, in, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	_, failed = r.Records.Maintain(ctx, in, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.needsActivationLocked(id, rec, states)
@@ -103,42 +103,42 @@ const (
 
 // synchronize makes the replicas of a chunk equal, by an activation or by adoptCopies.
 func (r *repairs) synchronize(ctx context.Context, id dfs.ChunkID) error {
-	if rec, err := r.Records.chunkRecord(id); err == nil && len(rec.Joining) > 0 && r.Defects.onFailedDisks(id, &rec) {
+	if rec, err := r.Records.Chunk(id); err == nil && len(rec.Joining) > 0 && r.Defects.onFailedDisks(id, &rec) {
 		return r.adoptCopies(ctx, id)
 	}
-	_, _, err := r.configs.activateChunk(ctx, id)
+	_, _, err := r.configs.Activate(ctx, id)
 	return err
 }
 
 // hasMissingLocked reports whether the replica of any member of a chunk is missing.
 func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
-	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.Defects.defectsOfLocked(id, s)&defectMissing != 0 })
+	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.Defects.ofLocked(id, s)&defectMissing != 0 })
 }
 
 // dropMissing removes the servers whose replicas are missing from the configurations. It asks each
 // server once more, because the replica may have been created since its chunk report.
 func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	in, _ := r.problemScope()
-	_, failed = r.Records.maintain(ctx, in, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+	_, failed = r.Records.Maintain(ctx, in, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.hasMissingLocked(id, rec)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
-		rec, err := r.Records.chunkRecord(id)
+		rec, err := r.Records.Chunk(id)
 		if err != nil {
 			return err
 		}
 		for _, s := range rec.Replicas {
-			if r.Defects.defectsOf(id, s)&defectMissing == 0 {
+			if r.Defects.Of(id, s)&defectMissing == 0 {
 				continue
 			}
-			if _, err := r.Calls.statReplica(ctx, s, id); err == nil {
-				r.Defects.updateDefects(id, s, 0, defectMissing)
+			if _, err := r.Calls.Stat(ctx, s, id); err == nil {
+				r.Defects.Update(id, s, 0, defectMissing)
 				continue
 			} else if !isGone(err) {
 				return err
 			}
-			if err := r.Records.markBorn(ctx, id, &rec); err != nil {
+			if err := r.Records.MarkBorn(ctx, id, &rec); err != nil {
 				return err
 			}
 			if _, err := r.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
@@ -150,12 +150,12 @@ func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// release removes a dead server from the configurations of its chunks, or with Plan only checks
+// Release removes a dead server from the configurations of its chunks, or with Plan only checks
 // whether it could. It returns the number of chunks that must keep the server because no live
 // replica is as good.
-func (r *repairs) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
+func (r *repairs) Release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
-	_, failed := r.Records.maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+	_, failed := r.Records.Maintain(ctx, onServers(server), releaseParallelism, func(_ dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
 		return slices.Contains(rec.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
 		gone, err := r.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
@@ -173,12 +173,12 @@ func (r *repairs) release(ctx context.Context, server dfs.ServerID, change Chang
 // releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
 // replica has. It reports whether the server is out or, with Plan, could be removed.
 func (r *repairs) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
-	unlock, err := r.locks.Lock(ctx, id)
+	unlock, err := r.Locks.Lock(ctx, id)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	rec, err := r.Records.chunkRecord(id)
+	rec, err := r.Records.Chunk(id)
 	if isGone(err) {
 		return true, nil
 	}
@@ -186,12 +186,12 @@ func (r *repairs) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.S
 		return err == nil, err
 	}
 	left := slices.DeleteFunc(slices.Clone(rec.Replicas), func(s dfs.ServerID) bool { return s == server })
-	if !r.Defects.mayReduceTo(id, &rec, left) {
+	if !r.Defects.MayReduceTo(id, &rec, left) {
 		return false, nil
 	}
 	if change == Plan {
 		return true, nil
 	}
-	_, err = r.configs.reconfigure(ctx, id, rec, left, why)
+	_, err = r.configs.Reconfigure(ctx, id, rec, left, why)
 	return err == nil, err
 }

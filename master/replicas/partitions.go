@@ -25,18 +25,18 @@ type partitions struct {
 const maxPartitions = 1024
 
 // of returns the servers that are partitioned from id, in either direction.
-func (a *partitions) of(id dfs.ServerID) []dfs.ServerID {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.from[id]
+func (p *partitions) of(id dfs.ServerID) []dfs.ServerID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.from[id]
 }
 
-// pairs returns all partitioned pairs, sorted.
-func (a *partitions) pairs() (list [][2]dfs.ServerID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, x := range slices.Sorted(maps.Keys(a.from)) {
-		for _, y := range a.from[x] {
+// Pairs returns all partitioned pairs, sorted.
+func (p *partitions) Pairs() (list [][2]dfs.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, x := range slices.Sorted(maps.Keys(p.from)) {
+		for _, y := range p.from[x] {
 			if x < y {
 				list = append(list, [2]dfs.ServerID{x, y})
 			}
@@ -45,40 +45,40 @@ func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	return list
 }
 
-// add records a partitioned pair. It returns false if the pair is known or the table is full.
-func (a *partitions) add(x, y dfs.ServerID) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if slices.Contains(a.from[x], y) || a.n >= maxPartitions {
+// Add records a partitioned pair. It returns false if the pair is known or the table is full.
+func (p *partitions) Add(x, y dfs.ServerID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if slices.Contains(p.from[x], y) || p.n >= maxPartitions {
 		return false
 	}
-	if a.from == nil {
-		a.from = map[dfs.ServerID][]dfs.ServerID{}
+	if p.from == nil {
+		p.from = map[dfs.ServerID][]dfs.ServerID{}
 	}
-	a.n++
+	p.n++
 	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
-		list := append(slices.Clone(a.from[pair[0]]), pair[1])
+		list := append(slices.Clone(p.from[pair[0]]), pair[1])
 		slices.Sort(list)
-		a.from[pair[0]] = list
+		p.from[pair[0]] = list
 	}
 	return true
 }
 
-// remove deletes a pair that add has recorded.
-func (a *partitions) remove(x, y dfs.ServerID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.n--
+// Remove deletes a pair that add has recorded.
+func (p *partitions) Remove(x, y dfs.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.n--
 	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
-		a.from[pair[0]] = slices.DeleteFunc(slices.Clone(a.from[pair[0]]), func(s dfs.ServerID) bool { return s == pair[1] })
-		if len(a.from[pair[0]]) == 0 {
-			delete(a.from, pair[0])
+		p.from[pair[0]] = slices.DeleteFunc(slices.Clone(p.from[pair[0]]), func(s dfs.ServerID) bool { return s == pair[1] })
+		if len(p.from[pair[0]]) == 0 {
+			delete(p.from, pair[0])
 		}
 	}
 }
 
-// partitionChanged tells the placers that a pair was added or removed.
-func (f *fleet) partitionChanged(x, y dfs.ServerID) {
+// PartitionChanged tells the placers that a pair was added or removed.
+func (f *fleet) PartitionChanged(x, y dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

@@ -66,7 +66,7 @@ func (co *Coordinator) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
 	if err := co.awaitUnsyncedKnown(ctx); err != nil {
 		return err
 	}
-	below, err := co.chunksBelow(dir, co.Fleet.Leases.unsyncedChunks())
+	below, err := co.chunksBelow(dir, co.Fleet.Leases.UnsyncedChunks())
 	if err != nil || planted.Bug("a snapshot is not synced") {
 		return err
 	}
@@ -84,7 +84,7 @@ func (co *Coordinator) awaitUnsyncedKnown(ctx context.Context) error {
 		return err
 	}
 	for began, timeout := time.Now(), timeToAnswer(ctx); ; {
-		safe, settling := co.Fleet.safeMode(), co.Fleet.Inherited.settling()
+		safe, settling := co.Fleet.SafeMode(), co.Fleet.Inherited.Settling()
 		switch {
 		case !safe.On && settling == 0:
 			return nil
@@ -129,7 +129,7 @@ func (co *Coordinator) forEachPrimary(ctx context.Context, files map[dfs.ChunkID
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(drainParallel)
 	record := func(id dfs.ChunkID) (chunks.Record, error) {
-		r, err := co.Records.ownedRecord(id)
+		r, err := co.Records.Owned(id)
 		if err == nil && co.outOfReach(id, &r) {
 			err = errOutOfReach
 		}
@@ -163,7 +163,7 @@ func (co *Coordinator) Pause(dir dfs.InodeID) (*Pause, error) {
 		return nil, err
 	}
 	p := &Pause{co: co, dir: dir, over: make(chan struct{}), writable: map[dfs.ChunkID]struct{}{}}
-	for _, id := range co.Fleet.Leases.unsyncedChunks() {
+	for _, id := range co.Fleet.Leases.UnsyncedChunks() {
 		p.writable[id] = struct{}{}
 	}
 	co.pauses.active = append(co.pauses.active, p)
@@ -211,7 +211,7 @@ func (co *Coordinator) HoldWrites(ctx context.Context, inode dfs.InodeID) error 
 	}
 	files := map[dfs.ChunkID]dfs.InodeID{}
 	for _, id := range co.Unsynced(inode) {
-		if co.Fleet.Leases.mayOrder(id) {
+		if co.Fleet.Leases.MayOrder(id) {
 			files[id] = inode
 		}
 	}

@@ -15,24 +15,24 @@ import (
 // host, or 0. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas are temporary; ErrNoSpace lasts until
 // space is freed or added.
 func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]uint64, error) {
-	if safe := rs.Fleet.safeMode(); safe.On {
+	if safe := rs.Fleet.SafeMode(); safe.On {
 		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "place a chunk: %s", safe)
 	}
 	want := int(max(1, replication))
-	c := rs.Fleet.place(rs.nextChunk.guess(rs.Meta), want, dfs.ServerID(near), chunkSize)
+	c := rs.Fleet.Place(rs.nextChunk.guess(rs.Meta), want, dfs.ServerID(near), chunkSize)
 	need := dfs.MinReplicas(want, rs.Settings().MinReplicas)
 	switch {
-	case len(c.servers) >= need:
-		return dfs.Recast[uint64](c.servers), nil
-	case c.live == 0:
+	case len(c.Servers) >= need:
+		return dfs.Recast[uint64](c.Servers), nil
+	case c.Live == 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is live, but %d replicas are needed",
-			c.known, need)
-	case c.full > 0:
+			c.Known, need)
+	case c.Full > 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed",
-			c.full, c.live, need)
+			c.Full, c.Live, need)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers are reachable, but %d are needed",
-		c.live, c.known, need)
+		c.Live, c.Known, need)
 }
 
 // MayGrow returns ErrNoSpace if a chunk has too few replicas to be written and full servers prevent
@@ -46,15 +46,15 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	for i, r := range c.GetReplicas() {
 		members[i] = dfs.ServerID(r.GetServer())
 	}
-	measured := rs.Repairer.measuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
+	measured := rs.Repairer.MeasuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
 	freeBytes := max(measured, dfs.MinChunkSize)
-	if rs.Repairer.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
+	if rs.Repairer.HadNoSpace(dfs.ChunkID(c.GetChunk())) {
 		freeBytes = 2 * max(measured, c.GetChunkSize()) // a copy failed with less: a log exceeds its chunk, and may raise the reserve
 	}
-	if others := rs.Fleet.others(members, freeBytes, need-have); others.full > 0 && have+others.live-others.full < need {
+	if others := rs.Fleet.Others(members, freeBytes, need-have); others.Full > 0 && have+others.Live-others.Full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
 			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
-			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)
+			dfs.ChunkID(c.GetChunk()), have, need, others.Full, others.Live)
 	}
 	return nil
 }

@@ -16,8 +16,8 @@ func fleetOf(t *testing.T, free ...int64) *fleet {
 	f := newFleet(fleetConfig{Settings: settings.Default()}, time.Now())
 	for i, n := range free {
 		id := dfs.ServerID(i + 1)
-		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},
-			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &registration{keepsDeleted: true})
+		err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},
+			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &registration{KeepsDeleted: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -31,12 +31,12 @@ func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
 	const freeBytes = 100 * dfs.MiB
 	for chunk := range dfs.ChunkID(50) {
 		f := fleetOf(t, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes)
-		first := f.place(2*chunk+1, 3, 0, dfs.DefaultChunkSize).servers
-		second := f.place(2*chunk+2, 3, 0, dfs.DefaultChunkSize).servers
+		first := f.Place(2*chunk+1, 3, 0, dfs.DefaultChunkSize).Servers
+		second := f.Place(2*chunk+2, 3, 0, dfs.DefaultChunkSize).Servers
 		if len(first) != 3 || len(second) != 3 || slices.ContainsFunc(second, func(s dfs.ServerID) bool { return slices.Contains(first, s) }) {
 			t.Fatalf("chunks %d and the next are on %v and %v", 2*chunk+1, first, second)
 		}
-		if third := f.place(2*chunk+3, 3, 0, dfs.DefaultChunkSize).servers; len(third) != 3 {
+		if third := f.Place(2*chunk+3, 3, 0, dfs.DefaultChunkSize).Servers; len(third) != 3 {
 			t.Fatalf("when all may be full soon a chunk gets %v", third)
 		}
 	}

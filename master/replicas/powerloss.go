@@ -10,7 +10,7 @@ import (
 
 // A machine may have lost power before this term. Only chunkservers that have been running since
 // then can report which chunks had unsynced data. If a chunk has no such witness, its replica on
-// that machine may lack the last writes. While witnesses may still register, stateOf works this out
+// that machine may lack the last writes. While witnesses may still register, StateOf works this out
 // on every call. After that the leader records defectUnsynced, which an activation clears.
 
 // arrival is how a server from the metadata registered in this term.
@@ -32,38 +32,38 @@ const (
 )
 
 // arrivedLocked records how a server has registered.
-func (in *Inherited) arrivedLocked(id dfs.ServerID, s *registration) {
+func (in *Inherited) arrivedLocked(id dfs.ServerID, reg *registration) {
 	if _, unreported := in.unreported[id]; !unreported {
 		return
 	}
 	switch before, again := in.arrivals[id]; {
-	case s.rebooted:
+	case reg.Rebooted:
 		in.arrivals[id], in.marks[id] = afterPowerLoss, unmarked
-	case s.hadMaster && (!again || before == running): // otherwise the master that it had was this leader
+	case reg.HadMaster && (!again || before == running): // otherwise the master that it had was this leader
 		in.arrivals[id] = running
 	default:
 		in.arrivals[id] = restarted
 	}
 }
 
-// rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
+// Rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
 // none for a chunk with a single replica.
-func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
+func (f *fleet) Rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range servers {
-		if s := f.registrations[id]; s != nil && s.rebooted && len(servers) > 1 {
+		if reg := f.registrations[id]; reg != nil && reg.Rebooted && len(servers) > 1 {
 			list = append(list, id)
 		}
 	}
 	return list
 }
 
-// mayLackUnsynced reports whether a server's replica may lack unsynced writes although
+// MayLackUnsynced reports whether a server's replica may lack unsynced writes although
 // defectUnsynced is not recorded yet. That is so if the server lost power before this term, and no
 // witness with an up-to-date replica has reported. It is false if the chunk has no other replica,
 // or another of its machines also lost power, because only synced data is guaranteed then.
-func (in *Inherited) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
+func (in *Inherited) MayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	if in.marks[server] == marked || len(r.Replicas) == 1 {
@@ -76,8 +76,8 @@ func (in *Inherited) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool
 	})
 }
 
-// beginMarking returns the servers that markPowerLoss should handle now.
-func (in *Inherited) beginMarking() (servers []dfs.ServerID) {
+// BeginMarking returns the servers that markPowerLoss should handle now.
+func (in *Inherited) BeginMarking() (servers []dfs.ServerID) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	if in.awaitsUnsyncedLocked(time.Now()) {
@@ -92,9 +92,9 @@ func (in *Inherited) beginMarking() (servers []dfs.ServerID) {
 	return servers
 }
 
-// endMarking records that the servers' defects are complete, unless they were discarded in the
+// EndMarking records that the servers' defects are complete, unless they were discarded in the
 // meantime.
-func (in *Inherited) endMarking(servers []dfs.ServerID) {
+func (in *Inherited) EndMarking(servers []dfs.ServerID) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	for _, id := range servers {
@@ -104,17 +104,17 @@ func (in *Inherited) endMarking(servers []dfs.ServerID) {
 	}
 }
 
-// recovery reports whether a server has sent its chunk report, and whether it is still recovering
+// Recovery reports whether a server has sent its chunk report, and whether it is still recovering
 // from a power loss. The recovery ends once its replicas have been marked, no more witnesses are
 // expected, and none of the replicas is unsynced any more.
-func (in *Inherited) recovery(id dfs.ServerID, s *registration, noneUnsynced bool) (reported, rebooted bool) {
+func (in *Inherited) Recovery(id dfs.ServerID, reg *registration, noneUnsynced bool) (reported, rebooted bool) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
 	now := time.Now()
 	server, _ := in.fleet.state.Lookup(id, now)
-	if s.rebooted && noneUnsynced && in.marks[id] == marked && !in.awaitsUnsyncedLocked(now) {
-		s.rebooted = false
+	if reg.Rebooted && noneUnsynced && in.marks[id] == marked && !in.awaitsUnsyncedLocked(now) {
+		reg.Rebooted = false
 		delete(in.marks, id)
 	}
-	return server.Reported, s.rebooted
+	return server.Reported, reg.Rebooted
 }

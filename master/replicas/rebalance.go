@@ -86,7 +86,7 @@ func (mv *Mover) Rebalance(ctx context.Context, change Change) (now, plan *repai
 		mv.endBalance(0)
 		return nil, nil, nil
 	}
-	if safe := mv.Fleet.safeMode(); safe.On {
+	if safe := mv.Fleet.SafeMode(); safe.On {
 		return nil, nil, dfserr.Errorf(dfserr.ErrSafeMode, "rebalance: %s", safe)
 	}
 	now = repair.NewSketch(mv.spaces())
@@ -99,7 +99,7 @@ func (mv *Mover) Rebalance(ctx context.Context, change Change) (now, plan *repai
 	if !mv.balance.running {
 		mv.balance = balance{running: true, run: mv.balance.run + 1, left: plan.Replicas, leftBytes: plan.Bytes, moving: map[dfs.ChunkID]repair.Move{}}
 		run := mv.balance.run
-		mv.background(func(ctx context.Context) {
+		mv.Go(func(ctx context.Context) {
 			mv.runRebalance(ctx, run, plan, moves)
 			mv.endBalance(run)
 		})
@@ -116,7 +116,7 @@ func (mv *Mover) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Mo
 		if m, ok := sketch.Rebalance(c); ok && len(moves) < maxMoves {
 			moves = append(moves, m)
 		}
-	}, mv.Fleet.states())
+	}, mv.Fleet.States())
 	return sketch, moves, err
 }
 
@@ -134,7 +134,7 @@ func (mv *Mover) endBalance(run uint64) {
 	moved := b.moved
 	mv.repairer.mu.Unlock()
 	for id := range moving {
-		mv.repairer.observe(id)
+		mv.repairer.Observe(id)
 	}
 	mv.Log.Info("rebalance finished", "moved", moved)
 }
@@ -221,13 +221,13 @@ func (mv *Mover) makeMoves(ctx context.Context, run uint64, moves []repair.Move)
 		if mv.urgent() {
 			begunAt = time.Now()
 		} else {
-			looked := 0
+			checked := 0
 			moves = slices.DeleteFunc(moves, func(m repair.Move) bool {
 				now := time.Now()
-				if inFlight >= maxMoving || looked >= maxCheckedPerTick || !pace.allows(m, now) {
+				if inFlight >= maxMoving || checked >= maxCheckedPerTick || !pace.allows(m, now) {
 					return false
 				}
-				looked++
+				checked++
 				begun, later := mv.beginMove(run, m)
 				if begun {
 					inFlight++
@@ -274,11 +274,11 @@ func (mv *Mover) urgent() bool {
 // beginMove hands a move to the planner, or drops it if the chunk has changed. later means that the
 // caller should retry, because the chunk is being written or awaits activation.
 func (mv *Mover) beginMove(run uint64, m repair.Move) (begun, later bool) {
-	rec, err := mv.Records.chunkRecord(m.Chunk)
+	rec, err := mv.Records.Chunk(m.Chunk)
 	if err != nil || !slices.Contains(rec.Replicas, m.From) || slices.Contains(rec.Replicas, m.To) {
 		return false, false
 	}
-	if rec.NeedsActivation || mv.Fleet.Leases.beingWritten(m.Chunk) {
+	if rec.NeedsActivation || mv.Fleet.Leases.BeingWritten(m.Chunk) {
 		return false, true
 	}
 	mv.repairer.mu.Lock()
@@ -288,7 +288,7 @@ func (mv *Mover) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	}
 	mv.balance.moving[m.Chunk] = m
 	mv.repairer.mu.Unlock()
-	mv.repairer.observe(m.Chunk)
+	mv.repairer.Observe(m.Chunk)
 	return true, false
 }
 
@@ -302,12 +302,12 @@ func (mv *Mover) finishMoves(run uint64) (done int64, left int, running bool) {
 	if !running {
 		return 0, 0, false
 	}
-	states := mv.Fleet.states()
+	states := mv.Fleet.States()
 	for _, m := range moving {
-		rec, err := mv.Records.chunkRecord(m.Chunk)
+		rec, err := mv.Records.Chunk(m.Chunk)
 		gone := err != nil || !slices.Contains(rec.Replicas, m.From)
 		from, to := states[m.From], states[m.To]
-		size := max(m.Size, mv.repairer.measuredSize(m.Chunk, rec.Version))
+		size := max(m.Size, mv.repairer.MeasuredSize(m.Chunk, rec.Version))
 		possible := from.State == cluster.Live && to.State == cluster.Live && !to.Draining && (slices.Contains(rec.Replicas, m.To) || !to.Full(size))
 		if !gone && possible {
 			left++
@@ -322,7 +322,7 @@ func (mv *Mover) finishMoves(run uint64) (done int64, left int, running bool) {
 		mv.balance.left, mv.balance.leftBytes = max(0, mv.balance.left-1), max(0, mv.balance.leftBytes-m.Size)
 		mv.repairer.mu.Unlock()
 		if !gone {
-			mv.repairer.observe(m.Chunk)
+			mv.repairer.Observe(m.Chunk)
 		}
 	}
 	return done, left, true

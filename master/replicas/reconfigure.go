@@ -18,15 +18,15 @@ import (
 // reading the record until the commit, so that reports about one chunk coalesce and a deletion
 // never races with a copy.
 
-// reconfigure replaces the configuration in r with the given servers, primary first, and starts
+// Reconfigure replaces the configuration in r with the given servers, primary first, and starts
 // fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
-func (co *Coordinator) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
-	return co.reconfigureLosing(ctx, id, r, replicas, why, nil)
+func (co *Coordinator) Reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
+	return co.ReconfigureLosing(ctx, id, r, replicas, why, nil)
 }
 
-// reconfigureLosing is reconfigure to replicas that may lack the mutations from the version
+// ReconfigureLosing is reconfigure to replicas that may lack the mutations from the version
 // revertedTo on, unless that is nil. Later snapshots then lose their state of the chunk.
-func (co *Coordinator) reconfigureLosing(
+func (co *Coordinator) ReconfigureLosing(
 	ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string, revertedTo *uint64,
 ) (chunks.Record, error) {
 	var dropped []dfs.ServerID
@@ -36,51 +36,51 @@ func (co *Coordinator) reconfigureLosing(
 		}
 	}
 	replicas = upToDateFirst(replicas, &r)
-	co.Fleet.Exclusions.exclude(id, dropped)
-	co.Fleet.Inherited.keepInherited(id, &r)
+	co.Fleet.Exclusions.Add(id, dropped)
+	co.Fleet.Inherited.Keep(id, &r)
 	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas), RevertedTo: revertedTo}
-	if err := co.Records.commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}}); err != nil {
+	if err := co.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}}); err != nil {
 		if errors.Is(err, dfserr.ErrStaleVersion) || isGone(err) {
 			// The command was definitely refused, so its outcome is no longer in doubt.
-			co.Fleet.Exclusions.committed(id, dropped)
+			co.Fleet.Exclusions.Committed(id, dropped)
 		}
 		co.resolveSoon(id, dropped)
 		return r, err
 	}
-	co.Fleet.Exclusions.committed(id, dropped)
+	co.Fleet.Exclusions.Committed(id, dropped)
 	co.resolveSoon(id, dropped)
-	co.Fleet.Leases.revokeLease(id)
-	co.defects.dropped(id, dropped)
-	now, err := co.Records.chunkRecord(id)
+	co.Fleet.Leases.Revoke(id)
+	co.defects.Dropped(id, dropped)
+	now, err := co.Records.Chunk(id)
 	if err != nil {
 		return r, err
 	}
 	level := hclog.Info
-	if co.repairs.sumsUp(why) {
+	if co.repairs.SumsUp(why) {
 		level = hclog.Debug
 	}
 	co.Log.Log(level, "chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,
 		"replicas", len(now.Replicas), "dropped", len(dropped), "reason", why)
-	co.repairs.changed(id)
+	co.repairs.Changed(id)
 	return now, nil
 }
 
 // resolveSoon resolves the exclusions of the dropped servers in the background.
 func (co *Coordinator) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
 	for _, s := range dropped {
-		co.background(func(ctx context.Context) { co.resolveExclusion(ctx, exclusion{chunk: id, server: s}) })
+		co.Go(func(ctx context.Context) { co.resolveExclusion(ctx, exclusion{Chunk: id, Server: s}) })
 	}
 }
 
 // maxResolve bounds the exclusions retried per tick.
 const maxResolve = 64
 
-// retryExclusions resolves pending exclusions in the background, unless their chunks are locked.
-func (co *Coordinator) retryExclusions() {
-	for _, e := range co.Fleet.Exclusions.exclusions(maxResolve) {
-		if unlock, ok := co.locks.TryLock(e.chunk); ok {
+// RetryExclusions resolves pending exclusions in the background, unless their chunks are locked.
+func (co *Coordinator) RetryExclusions() {
+	for _, e := range co.Fleet.Exclusions.Pending(maxResolve) {
+		if unlock, ok := co.Locks.TryLock(e.Chunk); ok {
 			unlock()
-			co.background(func(ctx context.Context) { co.resolveExclusion(ctx, e) })
+			co.Go(func(ctx context.Context) { co.resolveExclusion(ctx, e) })
 		}
 	}
 }
@@ -90,57 +90,57 @@ func (co *Coordinator) retryExclusions() {
 // tickLoop retries until its serving lease expires. No lock is needed: only versions below the
 // current one are fenced, so a copy that joins meanwhile is unaffected.
 func (co *Coordinator) resolveExclusion(ctx context.Context, e exclusion) {
-	if e.unsure {
+	if e.Unsure {
 		// Once a later command of this leader is applied, the outcome of the uncertain one is
 		// final.
-		_, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(e.chunk)}}})
+		_, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(e.Chunk)}}})
 		if err != nil && !isGone(err) {
 			return
 		}
-		co.Fleet.Exclusions.committed(e.chunk, []dfs.ServerID{e.server})
+		co.Fleet.Exclusions.Committed(e.Chunk, []dfs.ServerID{e.Server})
 	}
-	r, err := co.Records.chunkRecord(e.chunk)
-	item := replicaItem{chunk: e.chunk, version: r.Version - 1}
+	r, err := co.Records.Chunk(e.Chunk)
+	item := replicaItem{Chunk: e.Chunk, Version: r.Version - 1}
 	switch {
 	case isGone(err):
-		index, err := co.Records.index()
+		index, err := co.Records.Index()
 		if err != nil {
 			return
 		}
-		item.version = dfs.Version(index)
+		item.Version = dfs.Version(index)
 	case err != nil:
 		return
-	case slices.Contains(r.Replicas, e.server):
-		co.Fleet.Exclusions.fenced(e.chunk, e.server)
+	case slices.Contains(r.Replicas, e.Server):
+		co.Fleet.Exclusions.Fenced(e.Chunk, e.Server)
 		return
 	}
-	done, err := co.Calls.deleteReplicas(ctx, e.server, []replicaItem{item}, fenceOnly)
+	done, err := co.Calls.Delete(ctx, e.Server, []replicaItem{item}, fenceOnly)
 	if err != nil {
-		co.Log.Debug("excluded replica not fenced yet", "chunk", e.chunk.String(), "server", e.server.String(), "error", err)
+		co.Log.Debug("excluded replica not fenced yet", "chunk", e.Chunk.String(), "server", e.Server.String(), "error", err)
 		return
 	}
-	if done[e.chunk] {
-		co.Fleet.Exclusions.fenced(e.chunk, e.server)
-		co.repairs.recordStray(e.chunk, repair.Stray{Server: e.server, Version: item.version})
+	if done[e.Chunk] {
+		co.Fleet.Exclusions.Fenced(e.Chunk, e.Server)
+		co.repairs.RecordStray(e.Chunk, repair.Stray{Server: e.Server, Version: item.Version})
 	}
 }
 
-// activateChunk makes the primary activate the chunk's configuration, and commits the result: the
+// Activate makes the primary activate the chunk's configuration, and commits the result: the
 // replicas exist, a seed is stored and a pending truncation is applied. It returns the record and
 // the primary's committed length. The caller must not hold the chunk's lock.
-func (co *Coordinator) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
+func (co *Coordinator) Activate(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
 	for {
-		r, err := co.Records.chunkRecord(id)
+		r, err := co.Records.Chunk(id)
 		if err != nil {
 			return r, 0, err
 		}
 		if err := co.awaitFence(ctx, id, &r); err != nil {
 			return r, 0, err
 		}
-		suspects := co.defects.suspects(id, &r)
-		state, err := co.Calls.activate(ctx, co.Records.config(id, &r), suspects)
+		suspects := co.defects.Suspects(id, &r)
+		state, err := co.Calls.Activate(ctx, co.Records.Config(id, &r), suspects)
 		if err == nil {
-			co.defects.clearCompared(id, suspects)
+			co.defects.ClearCompared(id, suspects)
 			return co.activated(ctx, id, r, state)
 		}
 		if ctx.Err() != nil {
@@ -156,7 +156,7 @@ func (co *Coordinator) activateChunk(ctx context.Context, id dfs.ChunkID) (chunk
 // as the subject of a complaint. It reports whether the configuration has changed since r, so that
 // a retry is worthwhile.
 func (co *Coordinator) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Record, cause error) (chunks.Record, bool) {
-	if now, err := co.Records.chunkRecord(id); err != nil || now.Version != r.Version {
+	if now, err := co.Records.Chunk(id); err != nil || now.Version != r.Version {
 		return now, err == nil
 	}
 	unreachable := errors.Is(cause, dfserr.ErrUnavailable) || errors.Is(cause, dfserr.ErrRefused) || errors.Is(cause, context.DeadlineExceeded)
@@ -179,6 +179,6 @@ func (co *Coordinator) activated(ctx context.Context, id dfs.ChunkID, r chunks.R
 	if _, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: cmd}}); err != nil {
 		return r, length, err
 	}
-	now, err := co.Records.chunkRecord(id)
+	now, err := co.Records.Chunk(id)
 	return now, length, err
 }

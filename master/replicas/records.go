@@ -37,27 +37,27 @@ type Store struct {
 	fleet *fleet
 	log   hclog.Logger
 
-	indexing atomic.Bool // buildIndex has not ended
+	Indexing atomic.Bool // BuildIndex has not ended
 }
 
 // newStore returns the Store of a term that begins with the state v.
 func newStore(meta Metadata, v *fsm.View, f *fleet, log hclog.Logger) (*Store, error) {
 	st := &Store{meta: meta, fleet: f, log: log}
 	incomplete, err := lacksIndex(v)
-	st.indexing.Store(incomplete)
+	st.Indexing.Store(incomplete)
 	return st, err
 }
 
-// read returns the state after a read barrier. The view must be closed.
-func (st *Store) read(ctx context.Context) (*fsm.View, error) {
+// Read returns the state after a read barrier. The view must be closed.
+func (st *Store) Read(ctx context.Context) (*fsm.View, error) {
 	if _, err := st.meta.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}
 	return st.meta.View()
 }
 
-// index returns the index of the last applied command.
-func (st *Store) index() (dfs.Index, error) {
+// Index returns the index of the last applied command.
+func (st *Store) Index() (dfs.Index, error) {
 	v, err := st.meta.View()
 	if err != nil {
 		return 0, err
@@ -66,13 +66,13 @@ func (st *Store) index() (dfs.Index, error) {
 	return v.Index(), nil
 }
 
-func (st *Store) hasApplied(index dfs.Index) bool {
-	at, err := st.index()
+func (st *Store) HasApplied(index dfs.Index) bool {
+	at, err := st.Index()
 	return err == nil && at >= index
 }
 
-// chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
-func (st *Store) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
+// Chunk reads a chunk's record from the applied state, or returns ErrNotExist.
+func (st *Store) Chunk(id dfs.ChunkID) (chunks.Record, error) {
 	v, err := st.meta.View()
 	if err != nil {
 		return chunks.Record{}, err
@@ -85,18 +85,18 @@ func (st *Store) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 	return r, err
 }
 
-// ownedRecord is chunkRecord for a caller that works on a live file. For it, a chunk that only
+// Owned is Chunk for a caller that works on a live file. For it, a chunk that only
 // snapshots need does not exist.
-func (st *Store) ownedRecord(id dfs.ChunkID) (chunks.Record, error) {
-	r, err := st.chunkRecord(id)
+func (st *Store) Owned(id dfs.ChunkID) (chunks.Record, error) {
+	r, err := st.Chunk(id)
 	if err == nil && r.Inode == 0 {
 		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
 	}
 	return r, err
 }
 
-func (st *Store) hasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
-	r, err := st.chunkRecord(id)
+func (st *Store) HasReplica(id dfs.ChunkID, server dfs.ServerID) bool {
+	r, err := st.Chunk(id)
 	return err == nil && slices.Contains(r.Replicas, server)
 }
 
@@ -132,17 +132,17 @@ func preferring[T any](list []T, preferred func(T) bool) []T {
 // commitTimeout bounds the wait of commit.
 const commitTimeout = 30 * time.Second
 
-// commit proposes a command and waits for the result even if ctx ends, for a caller that must make
+// Commit proposes a command and waits for the result even if ctx ends, for a caller that must make
 // the soft state match the metadata.
-func (st *Store) commit(ctx context.Context, cmd *dfsv1.Command) error {
+func (st *Store) Commit(ctx context.Context, cmd *dfsv1.Command) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()
 	_, err := st.meta.Propose(ctx, cmd)
 	return err
 }
 
-// commitActivated commits that all replicas of the chunk's configuration are up to date.
-func (st *Store) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+// CommitActivated commits that all replicas of the chunk's configuration are up to date.
+func (st *Store) CommitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	_, err := st.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
 		Chunk:         uint64(id),
 		InStepVersion: uint64(r.Version),
@@ -150,8 +150,8 @@ func (st *Store) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.
 	return err
 }
 
-// markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
-func (st *Store) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+// MarkBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
+func (st *Store) MarkBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	if r.Born {
 		return nil
 	}
@@ -159,8 +159,8 @@ func (st *Store) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record)
 	return err
 }
 
-// config converts a chunk's record to a configuration for a client or a chunkserver.
-func (st *Store) config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
+// Config converts a chunk's record to a configuration for a client or a chunkserver.
+func (st *Store) Config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	c := fsm.ConfigOf(id, r)
 	st.fleet.Fill(c)
 	return c

@@ -42,7 +42,7 @@ func (f *fleet) MayJoin(id dfs.ServerID, host string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	reg := f.registrations[id]
-	if reg == nil || reg.host == host || reg.host == "" || host == "" {
+	if reg == nil || reg.Host == host || reg.Host == "" || host == "" {
 		return nil
 	}
 	s, _ := f.state.Lookup(id, time.Now())
@@ -53,9 +53,9 @@ func (f *fleet) MayJoin(id dfs.ServerID, host string) error {
 		id, s.Addr)
 }
 
-// beginForget blocks a dead server from registering until endForget. It returns false if the server
+// BeginForget blocks a dead server from registering until EndForget. It returns false if the server
 // is no longer dead, or another call is already forgetting it.
-func (f *fleet) beginForget(id dfs.ServerID) bool {
+func (f *fleet) BeginForget(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.leaving[id] || f.state.Liveness(id, time.Now()) != cluster.Dead {
@@ -65,8 +65,8 @@ func (f *fleet) beginForget(id dfs.ServerID) bool {
 	return true
 }
 
-// endForget ends beginForget, and drops the server's state if it was forgotten.
-func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
+// EndForget ends BeginForget, and drops the server's state if it was forgotten.
+func (f *fleet) EndForget(id dfs.ServerID, forgotten bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endLeavingLocked(id, forgotten)
@@ -80,15 +80,15 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	f.announceLocked()
 }
 
-// endReplacement ends beginForget, and keeps the server's state. taken means that another machine
+// EndReplacement ends BeginForget, and keeps the server's state. taken means that another machine
 // has the id now.
-func (f *fleet) endReplacement(id dfs.ServerID, taken bool) {
+func (f *fleet) EndReplacement(id dfs.ServerID, taken bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endLeavingLocked(id, taken)
 }
 
-// endLeavingLocked ends beginForget. With gone, forgottenLocked refuses one more registration,
+// endLeavingLocked ends BeginForget. With gone, forgottenLocked refuses one more registration,
 // which may already have been in progress.
 func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 	if gone {
@@ -111,7 +111,7 @@ func (f *fleet) forgottenLocked(id dfs.ServerID) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "register chunkserver %s: it was being forgotten", id)
 }
 
-func (f *fleet) setSnapshotSupport(id dfs.ServerID, supports bool) {
+func (f *fleet) SetSnapshotSupport(id dfs.ServerID, supports bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if supports {

@@ -56,17 +56,17 @@ func (m Remnant) Worth() string {
 // remnants returns the members of a chunk's configuration and its strays.
 func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
 	servers := slices.Clone(r.Replicas)
-	for _, s := range rs.Repairer.straysOf(id) {
+	for _, s := range rs.Repairer.StraysOf(id) {
 		if !slices.Contains(servers, s.Server) {
 			servers = append(servers, s.Server)
 		}
 	}
 	for _, s := range servers {
-		server, known := rs.Fleet.lookup(s)
+		server, known := rs.Fleet.Lookup(s)
 		if !known {
 			server = cluster.Server{ID: s, State: cluster.Dead}
 		}
-		all = append(all, Remnant{server, rs.Repairer.Defects.stateOf(id, s, r)})
+		all = append(all, Remnant{server, rs.Repairer.Defects.StateOf(id, s, r)})
 	}
 	return all
 }
@@ -84,7 +84,7 @@ func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 		}
 		members = append(members, m.ID)
 	}
-	return rs.Repairer.Defects.mayReduceTo(id, r, members)
+	return rs.Repairer.Defects.MayReduceTo(id, r, members)
 }
 
 // needsRevert reports whether a chunk has available replicas but is waiting for better ones.

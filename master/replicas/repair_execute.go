@@ -21,7 +21,7 @@ func (r *repairs) executeLoop(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		select {
-		case <-r.act:
+		case <-r.wakeExecute:
 		case <-tick.C:
 			r.updateLimits()
 			r.pollCopies()
@@ -29,7 +29,7 @@ func (r *repairs) executeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if r.Fleet.safeMode().On {
+		if r.Fleet.SafeMode().On {
 			continue
 		}
 		r.mu.Lock()
@@ -38,17 +38,17 @@ func (r *repairs) executeLoop(ctx context.Context) {
 			idle := r.changes == r.scanned
 			r.mu.Unlock()
 			if !idle {
-				async.Wake(r.trigger)
+				async.Wake(r.wakeScan)
 			}
 			continue
 		}
 		commands := slices.DeleteFunc(r.planner.Next(time.Now()), func(c repair.Command) bool { return !r.beginLocked(c) })
 		r.mu.Unlock()
 		for _, c := range commands {
-			r.background(func(ctx context.Context) { r.execute(ctx, c) })
+			r.Go(func(ctx context.Context) { r.execute(ctx, c) })
 		}
 		if len(commands) > 0 {
-			async.Wake(r.hungry)
+			async.Wake(r.wakeFeed)
 		}
 	}
 }
@@ -92,10 +92,10 @@ func (r *repairs) logCopies() {
 // reasonRepair begins the reason for a configuration that the repair planner has asked for.
 const reasonRepair = "repair: "
 
-// sumsUp reports whether logCopies stands in for the log line of a reconfiguration with the given
+// SumsUp reports whether logCopies stands in for the log line of a reconfiguration with the given
 // reason.
-func (r *repairs) sumsUp(why string) bool {
-	return strings.HasPrefix(why, reasonRepair) && r.status().Chunks > fewChunks
+func (r *repairs) SumsUp(why string) bool {
+	return strings.HasPrefix(why, reasonRepair) && r.Status().Chunks > fewChunks
 }
 
 // copyPollInterval is how often the leader polls the target of a copy, because the target's
@@ -113,8 +113,8 @@ func (r *repairs) pollCopies() {
 		}
 		c.pollAt = now.Add(copyPollInterval)
 		r.inFlight[id] = c
-		r.background(func(ctx context.Context) {
-			state, err := r.Calls.statReplica(ctx, c.target, id)
+		r.Go(func(ctx context.Context) {
+			state, err := r.Calls.Stat(ctx, c.target, id)
 			if err != nil || dfs.Version(state.GetVersion()) < c.version || state.GetState() != "valid" {
 				return // in progress, or failed, in which case the planner's timeout ends it
 			}
@@ -167,7 +167,7 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	case repair.Reconfigure:
 		err = r.trim(ctx, c)
 	case repair.Delete:
-		err = r.garbage.dropStrays(ctx, &strayPass{server: c.Target}, []replicaItem{{c.Chunk, c.Version}}, unexplained)
+		err = r.garbage.DropStrays(ctx, &strayPass{Server: c.Target}, []replicaItem{{Chunk: c.Chunk, Version: c.Version}}, unexplained)
 		kept = r.isStray(c.Chunk, c.Target)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -181,18 +181,18 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	delete(r.steps, stepOf(c))
 	r.mu.Unlock()
 	if (err != nil || again) && ctx.Err() == nil {
-		r.observe(c.Chunk)
+		r.Observe(c.Chunk)
 	}
 }
 
 // isStray reports whether a server is known to have a replica outside the chunk's configuration.
 func (r *repairs) isStray(id dfs.ChunkID, server dfs.ServerID) bool {
-	return slices.ContainsFunc(r.straysOf(id), func(s repair.Stray) bool { return s.Server == server })
+	return slices.ContainsFunc(r.StraysOf(id), func(s repair.Stray) bool { return s.Server == server })
 }
 
 // orderCopy makes the target start a copy. The target reports the result through ReplicaCopied.
 func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
-	rec, err := r.Records.chunkRecord(c.Chunk)
+	rec, err := r.Records.Chunk(c.Chunk)
 	if err != nil {
 		return err
 	}
@@ -208,11 +208,11 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 			return err
 		}
 		if !fits {
-			r.observe(c.Chunk)
+			r.Observe(c.Chunk)
 			return nil
 		}
 	}
-	return r.Calls.copyReplica(ctx, c.Target, r.Records.config(c.Chunk, &rec), c.Source)
+	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source)
 }
 
 // trim executes a Reconfigure command, which usually shrinks the configuration. It first checks
@@ -224,19 +224,19 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	if err := r.activateBeforeTrim(ctx, c); err != nil {
 		return err
 	}
-	unlock, err := r.locks.Lock(ctx, c.Chunk)
+	unlock, err := r.Locks.Lock(ctx, c.Chunk)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	rec, err := r.Records.chunkRecord(c.Chunk)
+	rec, err := r.Records.Chunk(c.Chunk)
 	if err != nil {
 		return err
 	}
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
 	}
-	_, err = r.configs.reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
+	_, err = r.configs.Reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err
 }
 
@@ -244,7 +244,7 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 // ensures that the remaining replicas have everything: one that was just copied, or lost power, may
 // lack the last writes.
 func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) error {
-	rec, err := r.Records.chunkRecord(c.Chunk)
+	rec, err := r.Records.Chunk(c.Chunk)
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) erro
 	if !slices.ContainsFunc(rec.Replicas, dropped) {
 		return nil
 	}
-	rec, _, err = r.configs.activateChunk(ctx, c.Chunk)
+	rec, _, err = r.configs.Activate(ctx, c.Chunk)
 	if err == nil && slices.ContainsFunc(c.Replicas, joining) {
 		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replicas are not synchronized yet", c.Chunk)
 	}
@@ -284,27 +284,27 @@ func (r *repairs) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedReq
 // finishCopy adds a complete copy to the configuration. In the background it then activates the chunk
 // and ends the copy order.
 func (r *repairs) finishCopy(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
-	if !r.copying(id, target) {
+	if !r.Copying(id, target) {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s on server %s was not ordered by this master, or has timed out", id, target)
 	}
 	if err := r.admitReplica(ctx, id, target); err != nil {
 		r.endCopy(id, target, true)
 		return err
 	}
-	r.background(func(ctx context.Context) {
+	r.Go(func(ctx context.Context) {
 		// An activation would drop a member that is away. In that case the chunk's next use
 		// activates it.
-		rec, err := r.Records.chunkRecord(id)
-		if err == nil && noMemberAway(&rec, r.Fleet.states(), untilDead) {
+		rec, err := r.Records.Chunk(id)
+		if err == nil && noMemberAway(&rec, r.Fleet.States(), untilDead) {
 			if err := r.synchronize(ctx, id); err != nil && ctx.Err() == nil {
 				r.Log.Debug("new configuration is not active yet", "chunk", id.String(), "error", err)
 			}
-			rec, err = r.Records.chunkRecord(id)
+			rec, err = r.Records.Chunk(id)
 		}
 		// If the activation dropped the target again, the copy counts as failed, so that it is not
 		// retried at once.
 		r.endCopy(id, target, err == nil && !slices.Contains(rec.Replicas, target))
-		r.changed(id)
+		r.Changed(id)
 	})
 	return nil
 }
@@ -318,19 +318,19 @@ func (r *repairs) endCopy(id dfs.ChunkID, target dfs.ServerID, failed bool) {
 // admitReplica commits the configuration that follows a complete copy (repair.Joined). It adds the
 // target and omits dead and bad members.
 func (r *repairs) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
-	unlock, err := r.locks.Lock(ctx, id)
+	unlock, err := r.Locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	rec, err := r.Records.chunkRecord(id)
+	rec, err := r.Records.Chunk(id)
 	if err != nil {
 		return err
 	}
 	if slices.Contains(rec.Replicas, target) {
 		return nil
 	}
-	states := r.Fleet.states()
+	states := r.Fleet.States()
 	r.mu.Lock()
 	c := r.chunkLocked(id, &rec, 0, states)
 	r.mu.Unlock()
@@ -344,11 +344,11 @@ func (r *repairs) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.S
 			left = append(left, m.Server)
 		}
 	}
-	if len(left) < len(rec.Replicas) && !r.Defects.mayReduceTo(id, &rec, left) {
+	if len(left) < len(rec.Replicas) && !r.Defects.MayReduceTo(id, &rec, left) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
-	if _, err = r.configs.reconfigure(ctx, id, rec, replicas, reasonRepair+"replica copied"); err == nil {
-		r.replaced(id, target)
+	if _, err = r.configs.Reconfigure(ctx, id, rec, replicas, reasonRepair+"replica copied"); err == nil {
+		r.Replaced(id, target)
 	}
 	return err
 }

@@ -43,7 +43,7 @@ func (r *repairs) feedLoop(ctx context.Context) {
 	large := false
 	for {
 		select {
-		case <-r.hungry:
+		case <-r.wakeFeed:
 		case <-tick.C:
 			if _, large = r.chunkCount(); large {
 				r.updateFeeds(&feeds)
@@ -51,7 +51,7 @@ func (r *repairs) feedLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !large || r.Fleet.safeMode().On {
+		if !large || r.Fleet.SafeMode().On {
 			continue
 		}
 		for kind := range feeds {
@@ -60,8 +60,8 @@ func (r *repairs) feedLoop(ctx context.Context) {
 					r.Log.Warn("cannot read the chunks that need repair", "error", err)
 					break
 				}
-				async.Wake(r.act)
-				async.Wake(r.hungry) // after every page the most urgent feed has the next turn
+				async.Wake(r.wakeExecute)
+				async.Wake(r.wakeFeed) // after every page the most urgent feed has the next turn
 				break
 			}
 		}
@@ -74,9 +74,9 @@ func (r *repairs) updateFeeds(feeds *[feedKinds]feed) {
 	var servers [feedKinds][]dfs.ServerID
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	states := r.Fleet.states()
+	states := r.Fleet.States()
 	for _, id := range r.troubledLocked(states) {
-		if states[id].State == cluster.Dead || r.Defects.hasDefectsLocked(id) {
+		if states[id].State == cluster.Dead || r.Defects.anyOnLocked(id) {
 			servers[feedLost] = append(servers[feedLost], id)
 		}
 		if states[id].Draining {
@@ -127,7 +127,7 @@ func (r *repairs) advance(f *feed, kind feedKind) error {
 	if ids = slices.Compact(ids); len(ids) > scanPage { // more might not fit into the queue
 		ids, end = ids[:scanPage], ids[scanPage-1]
 	}
-	states := r.Fleet.states()
+	states := r.Fleet.States()
 	err = readRecords(v, ids, func(id dfs.ChunkID, rec *chunks.Record) {
 		r.mu.Lock()
 		defer r.mu.Unlock()

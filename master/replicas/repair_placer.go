@@ -10,11 +10,11 @@ import (
 // This file gives repair its view of the servers. The planner has a placer of its own, because it
 // must not hold fleet.mu while it plans. That placer shares the fleet's ring.
 
-// updateRepairPlacer brings the planner's placer up to date. It shows the servers as they will be
+// UpdateRepairPlacer brings the planner's placer up to date. It shows the servers as they will be
 // once the strays recently chosen for deletion, which freed counts, are gone.
-func (f *fleet) updateRepairPlacer(p *placement.Placer, freed map[dfs.ServerID]*growth) {
+func (f *fleet) UpdateRepairPlacer(p *placement.Placer, freed map[dfs.ServerID]*growth) {
 	if f.smallRingOutdated() {
-		f.updateRing()
+		f.UpdateRing()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -23,7 +23,7 @@ func (f *fleet) updateRepairPlacer(p *placement.Placer, freed map[dfs.ServerID]*
 	node := func(id dfs.ServerID) placement.Node {
 		n := f.nodeLocked(id)
 		if g := freed[id]; g != nil {
-			n.Fill -= shareOf(g.at(now, 0), &n)
+			n.Fill -= shareOf(g.At(now, 0), &n)
 		}
 		return n
 	}
@@ -47,7 +47,7 @@ func (f *fleet) smallRingOutdated() bool {
 	return f.placing.outdated && len(f.census.servers) <= smallRing
 }
 
-// noteForRepairLocked makes the next updateRepairPlacer update a server.
+// noteForRepairLocked makes the next UpdateRepairPlacer update a server.
 func (f *fleet) noteForRepairLocked(e *censusEntry) {
 	if !e.forRepair {
 		e.forRepair = true

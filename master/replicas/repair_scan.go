@@ -74,18 +74,18 @@ func (r *repairs) watchLocked(id dfs.ChunkID) {
 	}
 }
 
-// wakeFull requests a full scan.
-func (r *repairs) wakeFull() {
+// ScanAll requests a full scan.
+func (r *repairs) ScanAll() {
 	r.mu.Lock()
 	r.coverage.fullWanted = true
 	r.mu.Unlock()
-	r.wake()
+	r.Wake()
 }
 
 // troubledLocked returns the servers on which some replica may not count as good, ascending.
 func (r *repairs) troubledLocked(states serverStates) (ids []dfs.ServerID) {
 	for id, s := range states {
-		if s.State != cluster.Live || !s.Reported || s.Draining || r.Defects.hasDefectsLocked(id) {
+		if s.State != cluster.Live || !s.Reported || s.Draining || r.Defects.anyOnLocked(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -115,15 +115,15 @@ func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
 	total, large := r.chunkCount()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	states := r.Fleet.states()
+	states := r.Fleet.States()
 	troubled = r.troubledLocked(states)
 	if !large || !r.coverage.complete {
 		return allChunks(), troubled
 	}
 	in = onServers(slices.Concat(troubled, r.coverage.servers)...)
-	in.servers = slices.Compact(in.servers)
+	in.Servers = slices.Compact(in.Servers)
 	lookups := int64(len(r.coverage.watched))
-	for _, id := range in.servers {
+	for _, id := range in.Servers {
 		if s := states[id]; s.Incarnation != 0 {
 			lookups += s.Chunks
 		} else { // it has sent no heartbeat in this term
@@ -133,7 +133,7 @@ func (r *repairs) problemScope() (in scope, troubled []dfs.ServerID) {
 	if lookups*lookupCost > total && !r.PartialScans {
 		return allChunks(), troubled
 	}
-	in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
+	in.IDs = slices.Sorted(maps.Keys(r.coverage.watched))
 	return in, troubled
 }
 
@@ -169,8 +169,8 @@ func (r *repairs) scanLoop(ctx context.Context) {
 	// The pause comes first, so that a burst of changes costs only one scan.
 	for pause := scanMinPause; r.rest(ctx, pause) == nil && r.awaitTrigger(ctx); {
 		pause = scanMinPause
-		if r.Fleet.safeMode().On {
-			async.Wake(r.trigger)
+		if r.Fleet.SafeMode().On {
+			async.Wake(r.wakeScan)
 			pause = repairTick
 			continue
 		}
@@ -178,21 +178,21 @@ func (r *repairs) scanLoop(ctx context.Context) {
 		in, troubled := r.problemScope()
 		r.mu.Lock()
 		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.totals.Chunks)*scanIntervalPerChunk)
-		in.all = in.all || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
+		in.All = in.All || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
 		r.mu.Unlock()
 		total, _ := r.chunkCount()
-		if in.all && (began.Before(fullAllowedAt) || total > fewChunks && reports.postpones(r.Fleet.states(), began)) {
-			async.Wake(r.trigger)
+		if in.All && (began.Before(fullAllowedAt) || total > fewChunks && reports.postpones(r.Fleet.States(), began)) {
+			async.Wake(r.wakeScan)
 			continue
 		}
 		if err := r.scan(ctx, in, troubled); err != nil && ctx.Err() == nil {
 			r.Log.Warn("cannot scan chunk records", "error", err)
 		}
 		factor := time.Duration(scanPauseFactor)
-		if r.status().Missing > 0 {
+		if r.Status().Missing > 0 {
 			factor = 1 // an operator may be waiting to see the missing chunks return
 		}
-		if rest := factor * time.Since(began); in.all {
+		if rest := factor * time.Since(began); in.All {
 			fullAt, fullAllowedAt = time.Now(), time.Now().Add(rest)
 		} else {
 			pause = max(pause, rest)
@@ -222,14 +222,14 @@ func (r *repairs) largeRepairEnded() bool {
 
 // awaitTrigger waits until a scan is requested or due, and returns false if ctx ends first.
 func (r *repairs) awaitTrigger(ctx context.Context) bool {
-	every := max(scanEvery, time.Duration(r.status().Chunks)*scanIntervalPerChunk)
-	if len(drainingIn(r.Fleet.states())) > 0 {
+	every := max(scanEvery, time.Duration(r.Status().Chunks)*scanIntervalPerChunk)
+	if len(drainingIn(r.Fleet.States())) > 0 {
 		every = drainScanEvery
 	}
 	wait := time.NewTimer(every)
 	defer wait.Stop()
 	select {
-	case <-r.trigger:
+	case <-r.wakeScan:
 	case <-wait.C:
 	case <-ctx.Done():
 	}
@@ -257,27 +257,27 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 		return err
 	}
 	reporting, registering := r.awaitedServers()
-	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.Fleet.states()), inherited: r.Fleet.Inherited.hasInherited()}
+	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.Fleet.States()), inherited: r.Fleet.Inherited.Incomplete()}
 	r.mu.Lock()
 	r.updatePlacerLocked()
 	found.severalRacks = r.placer.Ring().Racks() > 1
 	began := r.changes
-	r.coverage.begin(in.all, found.severalRacks)
-	if !in.all { // a partial scan must not miss what changed after its scope was chosen
-		in.ids = slices.Sorted(maps.Keys(r.coverage.watched))
-		in.servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.servers, r.troubledLocked(r.Fleet.states())))))
+	r.coverage.begin(in.All, found.severalRacks)
+	if !in.All { // a partial scan must not miss what changed after its scope was chosen
+		in.IDs = slices.Sorted(maps.Keys(r.coverage.watched))
+		in.Servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.Servers, r.troubledLocked(r.Fleet.States())))))
 	}
 	r.mu.Unlock()
 	covered := onServers(troubled...)
-	err := r.Records.walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) {
-		unknown := found.inherited && r.Fleet.Inherited.mayInheritUnsynced(rec, r.beganAt)
+	err := r.Records.Walk(ctx, in, func(v *fsm.View, id dfs.ChunkID, rec *chunks.Record, states serverStates) {
+		unknown := found.inherited && r.Fleet.Inherited.MayInheritUnsynced(rec, r.BeganAt)
 		found.unknown = found.unknown || unknown
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if problem := r.examineLocked(&found, v, id, rec, states); (problem || unknown) && !covered.hasMember(rec) {
+		if problem := r.examineLocked(&found, v, id, rec, states); (problem || unknown) && !covered.HasMember(rec) {
 			r.watchLocked(id)
 		}
-	}, func() { async.Wake(r.act) })
+	}, func() { async.Wake(r.wakeExecute) })
 	if err != nil {
 		r.mu.Lock()
 		r.coverage.complete = false
@@ -285,15 +285,15 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 		return err
 	}
 	examined := found.totals.Chunks
-	if !in.all {
+	if !in.All {
 		found.totals.Chunks, _ = r.chunkCount()
-		maps.DeleteFunc(found.left, func(id dfs.ServerID, _ int64) bool { return !slices.Contains(in.servers, id) })
+		maps.DeleteFunc(found.left, func(id dfs.ServerID, _ int64) bool { return !slices.Contains(in.Servers, id) })
 	}
 	if found.inherited && !found.unknown {
-		r.Fleet.Inherited.endInherited()
+		r.Fleet.Inherited.End()
 	}
 	r.mu.Lock()
-	r.coverage.end(in.all, troubled)
+	r.coverage.end(in.All, troubled)
 	r.scanned, r.coverage.examined = began, examined
 	premature := reporting && found.totals.Under > 0 || (reporting || registering) && found.findings[repair.Waiting] > 0
 	if r.counted = r.counted || !premature; r.coverage.fullWanted || !r.counted {
@@ -304,7 +304,7 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 	r.planner.TakeDropped()
 	if r.strayN < maxStrays/2 {
 		for id := range r.strayOverflow {
-			r.Fleet.wantReport(id)
+			r.Fleet.WantReport(id)
 		}
 		clear(r.strayOverflow)
 	}
@@ -322,8 +322,8 @@ func (r *repairs) scan(ctx context.Context, in scope, troubled []dfs.ServerID) e
 // whether it expects a server to register. Safe mode ends before both. The replicas on such servers
 // count as away, so the totals of a scan would raise a false alarm.
 func (r *repairs) awaitedServers() (reporting, registering bool) {
-	age := r.Fleet.age()
-	for _, s := range r.Fleet.states() {
+	age := r.Fleet.Age()
+	for _, s := range r.Fleet.States() {
 		reporting = reporting || s.State == cluster.Live && !s.Reported && age < reportWait
 		registering = registering || s.State != cluster.Dead && s.Incarnation == 0 && age < reregisterGrace
 	}
@@ -386,7 +386,7 @@ func (r *repairs) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states serve
 		return false
 	}
 	for _, s := range rec.Replicas {
-		if st, ok := states[s]; !ok || st.State != cluster.Live || !st.Reported || st.Draining || r.Defects.defectsOfLocked(id, s) != 0 {
+		if st, ok := states[s]; !ok || st.State != cluster.Live || !st.Reported || st.Draining || r.Defects.ofLocked(id, s) != 0 {
 			return false
 		}
 	}

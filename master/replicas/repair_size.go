@@ -50,8 +50,8 @@ func (r *repairs) measuredLocked(id dfs.ChunkID, version dfs.Version) int64 {
 	return 0
 }
 
-// measuredSize is measuredLocked for a caller without the lock.
-func (r *repairs) measuredSize(id dfs.ChunkID, version dfs.Version) int64 {
+// MeasuredSize is measuredLocked for a caller without the lock.
+func (r *repairs) MeasuredSize(id dfs.ChunkID, version dfs.Version) int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.measuredLocked(id, version)
@@ -70,7 +70,7 @@ func (r *repairs) plannedSizeLocked(id dfs.ChunkID, rec *chunks.Record, estimate
 // share of the limits. If the target has no room for it, measure withdraws the copy and returns
 // false. The planner then chooses a target for the measured size.
 func (r *repairs) measure(ctx context.Context, c repair.Command, rec *chunks.Record) (fits bool, err error) {
-	state, err := r.Calls.statReplicaWithin(ctx, measureTimeout, c.Source, c.Chunk)
+	state, err := r.Calls.StatWithin(ctx, measureTimeout, c.Source, c.Chunk)
 	if err != nil {
 		return false, err
 	}

@@ -28,14 +28,14 @@ type Replacement struct {
 // all configurations. refusal explains why it did not, and what to do: the server is alive, or has
 // data that no other server has. Partial work before an error is harmless, and another call
 // continues it.
-func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Replacement, refusal string, err error) {
-	old, refusal := find(rs.Fleet.snapshot(), node)
+func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (r *Replacement, refusal string, err error) {
+	old, refusal := find(rs.Fleet.Servers(), node)
 	if refusal != "" {
 		return nil, refusal, nil
 	}
 	name, deadAfter := fmt.Sprintf("chunkserver %s at %s", old.ID, old.Addr), rs.Settings().DeadAfter
 	switch {
-	case rs.Fleet.safeMode().On:
+	case rs.Fleet.SafeMode().On:
 		return nil, "the master has just started and does not know yet which replicas the other chunkservers have. Try again in a minute", nil
 	case old.State == cluster.Live && old.Draining && rs.Repairer.Mover.ChunksLeft(old.ID) == 0:
 		return nil, fmt.Sprintf("%s is empty but still running. Stop it, and try again when it has been down for %v", name, deadAfter), nil
@@ -48,19 +48,19 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 		return nil, fmt.Sprintf("the master has had no heartbeat from %s for %v, and declares it dead after %v. Try again then",
 			name, time.Since(old.HeardAt).Round(time.Second), deadAfter), nil
 	}
-	if !rs.Fleet.beginForget(old.ID) {
+	if !rs.Fleet.BeginForget(old.ID) {
 		return nil, "", dfserr.Errorf(dfserr.ErrBusy, "replace %s", name)
 	}
-	s = &Replacement{ID: old.ID, Rack: old.Rack, fleet: rs.Fleet}
-	only, err := rs.Repairer.release(ctx, old.ID, Plan)
+	r = &Replacement{ID: old.ID, Rack: old.Rack, fleet: rs.Fleet}
+	only, err := rs.Repairer.Release(ctx, old.ID, Plan)
 	if err == nil && only == 0 {
-		only, err = rs.Repairer.release(ctx, old.ID, Begin)
+		only, err = rs.Repairer.Release(ctx, old.ID, Begin)
 	}
 	if err == nil && only == 0 && old.Draining {
-		err = rs.Repairer.Mover.setDraining(ctx, old.ID, false)
+		err = rs.Repairer.Mover.SetDraining(ctx, old.ID, false)
 	}
 	if err != nil || only > 0 {
-		s.End(false)
+		r.End(false)
 	}
 	if only > 0 {
 		refusal = fmt.Sprintf(
@@ -72,12 +72,12 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (s *Repla
 	if err != nil || refusal != "" {
 		return nil, refusal, err
 	}
-	return s, "", nil
+	return r, "", nil
 }
 
 // End lets the id register again. taken means that only the new machine can, because the old one's
 // certificate is no longer valid; a registration that was already in progress is then refused.
-func (s *Replacement) End(taken bool) { s.fleet.endReplacement(s.ID, taken) }
+func (r *Replacement) End(taken bool) { r.fleet.EndReplacement(r.ID, taken) }
 
 // find returns the chunkserver named by an id, with or without leading zeros, or by an address,
 // with or without its port. Among servers with the same address it prefers the dead one.

@@ -57,42 +57,42 @@ type Defects struct {
 	byServer map[dfs.ServerID]*serverDefects // guarded by mu
 }
 
-// defectsOfLocked returns the recorded defects of a server's replica.
-func (ds *Defects) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
+// ofLocked returns the recorded defects of a server's replica.
+func (ds *Defects) ofLocked(id dfs.ChunkID, server dfs.ServerID) defect {
 	if d := ds.byServer[server]; d != nil {
 		return d.byChunk[id]
 	}
 	return 0
 }
 
-// hasDefectsLocked reports whether any replica of a server has a recorded defect.
-func (ds *Defects) hasDefectsLocked(server dfs.ServerID) bool {
+// anyOnLocked reports whether any replica of a server has a recorded defect.
+func (ds *Defects) anyOnLocked(server dfs.ServerID) bool {
 	d := ds.byServer[server]
 	return d != nil && len(d.byChunk) > 0
 }
 
-// defectsOf is defectsOfLocked for callers that do not hold mu.
-func (ds *Defects) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
+// Of is ofLocked for callers that do not hold mu.
+func (ds *Defects) Of(id dfs.ChunkID, server dfs.ServerID) defect {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	return ds.defectsOfLocked(id, server)
+	return ds.ofLocked(id, server)
 }
 
 // isCorrupt reports whether some of a replica's bytes may be permanently lost: it is corrupt,
 // read-only or missing.
 func (ds *Defects) isCorrupt(id dfs.ChunkID, server dfs.ServerID) bool {
-	return ds.defectsOf(id, server)&(defectCorrupt|defectReadOnly|defectMissing) != 0
+	return ds.Of(id, server)&(defectCorrupt|defectReadOnly|defectMissing) != 0
 }
 
-// updateDefects adds and removes defects of a replica, and reports whether anything changed.
-func (ds *Defects) updateDefects(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+// Update adds and removes defects of a replica, and reports whether anything changed.
+func (ds *Defects) Update(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	return ds.updateDefectsLocked(id, server, add, remove)
+	return ds.updateLocked(id, server, add, remove)
 }
 
-func (ds *Defects) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
-	before := ds.defectsOfLocked(id, server)
+func (ds *Defects) updateLocked(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+	before := ds.ofLocked(id, server)
 	now := before&^remove | add
 	if now == before {
 		return false
@@ -107,21 +107,21 @@ func (ds *Defects) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add,
 	return true
 }
 
-// reported replaces the defects from a server's earlier reports with those just found. The defects
+// Reported replaces the defects from a server's earlier reports with those just found. The defects
 // and the server's Reported flag change together under mu, so code that trusts a replica must read
 // both under mu.
-func (ds *Defects) reported(by process, found map[dfs.ChunkID]defect) {
+func (ds *Defects) Reported(by process, found map[dfs.ChunkID]defect) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	server := by.server
-	ds.Fleet.reported(server, by.incarnation)
+	server := by.Server
+	ds.Fleet.Reported(server, by.Incarnation)
 	if d := ds.byServer[server]; d != nil {
 		for id, before := range d.byChunk {
-			ds.updateDefectsLocked(id, server, 0, before&(defectReadOnly|defectStale|defectMissing)&^found[id])
+			ds.updateLocked(id, server, 0, before&(defectReadOnly|defectStale|defectMissing)&^found[id])
 		}
 	}
 	for id, now := range found {
-		ds.updateDefectsLocked(id, server, now, 0)
+		ds.updateLocked(id, server, now, 0)
 	}
 }
 
@@ -132,24 +132,24 @@ func (ds *Defects) recoveredLocked(server dfs.ServerID) (noneStale, noneUnsynced
 	return d == nil || d.stale == 0, d == nil || d.unsynced == 0
 }
 
-// stateOf returns the state of a server's replica: its worst defect, or 0 if it is whole. A replica
+// StateOf returns the state of a server's replica: its worst defect, or 0 if it is whole. A replica
 // that has joined but has not been activated yet counts as stale.
-func (ds *Defects) stateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
+func (ds *Defects) StateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	return ds.stateOfLocked(id, server, r)
 }
 
-// stateOfLocked is stateOf with repairs.mu held.
+// stateOfLocked is StateOf with repairs.mu held.
 func (ds *Defects) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
 	if planted.Bug("a replica counts because it is listed") {
 		return 0
 	}
-	d := ds.defectsOfLocked(id, server)
+	d := ds.ofLocked(id, server)
 	if !upToDate(server, r) {
 		d |= defectStale
 	}
-	if ds.Fleet.Inherited.mayLackUnsynced(server, r) {
+	if ds.Fleet.Inherited.MayLackUnsynced(server, r) {
 		d |= defectUnsynced
 	}
 	return d.worst()
@@ -158,7 +158,7 @@ func (ds *Defects) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.
 // wholeReplicas counts the whole replicas on servers that are alive.
 func (ds *Defects) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
 	for _, s := range r.Replicas {
-		n += btoi(ds.Fleet.alive(s) && ds.stateOf(id, s, r) == 0)
+		n += btoi(ds.Fleet.Alive(s) && ds.StateOf(id, s, r) == 0)
 	}
 	return n
 }
@@ -172,7 +172,7 @@ func (ds *Defects) healthLocked(id dfs.ChunkID, server dfs.ServerID, states map[
 	case s.State != cluster.Live || !s.Reported:
 		return repair.Away
 	}
-	switch d := ds.defectsOfLocked(id, server); d.worst() {
+	switch d := ds.ofLocked(id, server); d.worst() {
 	case defectMissing:
 		return repair.Dead
 	case defectStale, defectUnsynced: // until an activation has compared it
@@ -221,9 +221,9 @@ func (ds *Defects) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.Server
 	return good, corrupt
 }
 
-func (ds *Defects) hasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
+func (ds *Defects) HasUsableSecondary(id dfs.ChunkID, r *chunks.Record) bool {
 	return slices.ContainsFunc(r.Replicas[1:], func(s dfs.ServerID) bool {
-		return ds.Fleet.alive(s) && upToDate(s, r) && ds.defectsOf(id, s)&^defectUnsynced == 0
+		return ds.Fleet.Alive(s) && upToDate(s, r) && ds.Of(id, s)&^defectUnsynced == 0
 	})
 }
 
@@ -233,8 +233,8 @@ func (ds *Defects) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	some := false
 	for _, s := range r.Replicas {
 		switch {
-		case !upToDate(s, r) || ds.Fleet.dead(s):
-		case ds.stateOf(id, s, r) == defectReadOnly:
+		case !upToDate(s, r) || ds.Fleet.Dead(s):
+		case ds.StateOf(id, s, r) == defectReadOnly:
 			some = true
 		default:
 			return false
@@ -247,14 +247,14 @@ func (ds *Defects) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 // writes, when all its available replicas have lost power.
 const unsyncedTimeout = 15 * time.Minute
 
-// mayReduceTo reports whether a configuration of the servers in left may replace that of r. The
+// MayReduceTo reports whether a configuration of the servers in left may replace that of r. The
 // best remaining replica must be at least as good as the best one that may return. A replica that
 // may be newer is never replaced automatically; an administrator must decide that (Revert).
-func (ds *Defects) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+func (ds *Defects) MayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
 	return ds.mayReduceGiven(id, r, left, nil)
 }
 
-// mayReduceGiven is mayReduceTo with the answers of servers that have sent no chunk report.
+// mayReduceGiven is MayReduceTo with the answers of servers that have sent no chunk report.
 func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID, answers map[dfs.ServerID]answer) bool {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -263,7 +263,7 @@ func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.S
 	best, unsyncedCount := defectMissing, 0
 	for i, s := range r.Replicas {
 		states[i] = ds.stateOfLocked(id, s, r)
-		server, _ := ds.Fleet.lookup(s)
+		server, _ := ds.Fleet.Lookup(s)
 		known := server.Reported
 		if a, ok := answers[s]; ok && !known && a.incarnation == server.Incarnation {
 			known, states[i] = true, max(states[i], a.defects.worst())
@@ -277,11 +277,11 @@ func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.S
 		return false
 	}
 	for i, s := range r.Replicas {
-		server, _ := ds.Fleet.lookup(s)
+		server, _ := ds.Fleet.Lookup(s)
 		// A failed disk may hold the only readable copy when the others are corrupt or on failed
 		// disks too. Repair copies it, or finds it corrupt.
 		if best >= defectCorrupt && states[i] == defectReadOnly && !counts[i] &&
-			ds.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
+			ds.ofLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
 			return false
 		}
 		if counts[i] || states[i] >= best {
@@ -298,33 +298,33 @@ func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.S
 	return true
 }
 
-// suspects returns the processes whose replica of a chunk must be compared with the others.
-func (ds *Defects) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
+// Suspects returns the processes whose replica of a chunk must be compared with the others.
+func (ds *Defects) Suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
 	for _, s := range r.Replicas {
-		if ds.defectsOf(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
-			server, _ := ds.Fleet.lookup(s)
-			list = append(list, process{s, server.Incarnation})
+		if ds.Of(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
+			server, _ := ds.Fleet.Lookup(s)
+			list = append(list, process{Server: s, Incarnation: server.Incarnation})
 		}
 	}
 	return list
 }
 
-// clearCompared clears the defects that an activation has resolved, unless the replica's server has
+// ClearCompared clears the defects that an activation has resolved, unless the replica's server has
 // restarted in the meantime.
-func (ds *Defects) clearCompared(id dfs.ChunkID, compared []process) {
+func (ds *Defects) ClearCompared(id dfs.ChunkID, compared []process) {
 	for _, p := range compared {
-		if server, _ := ds.Fleet.lookup(p.server); server.Incarnation == p.incarnation {
-			ds.updateDefects(id, p.server, 0, defectUnsynced|defectStale|defectMissing)
+		if server, _ := ds.Fleet.Lookup(p.Server); server.Incarnation == p.Incarnation {
+			ds.Update(id, p.Server, 0, defectUnsynced|defectStale|defectMissing)
 		}
 	}
 }
 
-// dropped handles replicas that have left a chunk's configuration. A read-only one cannot be
+// Dropped handles replicas that have left a chunk's configuration. A read-only one cannot be
 // deleted, so its other defects would keep the server's other disks suspect forever.
-func (ds *Defects) dropped(id dfs.ChunkID, servers []dfs.ServerID) {
+func (ds *Defects) Dropped(id dfs.ChunkID, servers []dfs.ServerID) {
 	for _, s := range servers {
-		if ds.defectsOf(id, s)&defectReadOnly != 0 {
-			ds.updateDefects(id, s, 0, defectUnsynced|defectStale)
+		if ds.Of(id, s)&defectReadOnly != 0 {
+			ds.Update(id, s, 0, defectUnsynced|defectStale)
 		}
 	}
 }

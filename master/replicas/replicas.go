@@ -11,7 +11,7 @@
 //
 //   - A write lease is granted only once no replica outside the configuration can serve reads (see
 //     fleet).
-//   - Replicas are not dropped in favour of worse ones while a better one may return (mayReduceTo),
+//   - Replicas are not dropped in favour of worse ones while a better one may return (MayReduceTo),
 //     unless an administrator orders it (Revert).
 //   - A lease is read-only while a snapshot holds the chunk's present state or is being taken of
 //     it.
@@ -75,81 +75,81 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	}
 	r := newRepairs(e)
 	rs := &Replicas{Env: e, Repairer: r, Configs: newCoordinator(e, r, r.Defects), garbage: newRemover(e, r)}
-	r.connect(rs.Configs, rs.garbage)
+	r.Connect(rs.Configs, rs.garbage)
 	rs.Reports = newReceiver(e, rs.Configs, r, r.Defects, rs.garbage)
 	return rs, nil
 }
 
 // Start starts the background loops.
 func (rs *Replicas) Start() {
-	rs.background(rs.tickLoop)
+	rs.Go(rs.tickLoop)
 	rs.garbage.Start()
 	rs.Repairer.Start()
 	rs.Reports.Start()
-	if rs.Records.indexing.Load() {
-		rs.background(rs.Records.buildIndex)
+	if rs.Records.Indexing.Load() {
+		rs.Go(rs.Records.BuildIndex)
 	}
 }
 
 // Adopt applies new settings. All of them can change while the master runs.
 func (rs *Replicas) Adopt(v settings.Values) {
-	rs.setSettings(v)
-	rs.Repairer.settingsChanged()
+	rs.SetSettings(v)
+	rs.Repairer.SettingsChanged()
 }
 
 // tickLoop detects dead servers and the end of safe mode, expires leases, updates the ring and
 // retries exclusions.
 func (rs *Replicas) tickLoop(ctx context.Context) {
-	safe := rs.Fleet.safeMode().On
+	safe := rs.Fleet.SafeMode().On
 	for range ticks(ctx, max(time.Millisecond, rs.ServingLease/8)) {
-		for _, id := range rs.Fleet.tick() {
+		for _, id := range rs.Fleet.Tick() {
 			rs.Log.Warn("chunkserver is dead", "server", id.String(), "silent_for", rs.Settings().DeadAfter)
-			rs.Repairer.serverLost(id)
+			rs.Repairer.ServerLost(id)
 		}
-		rs.Fleet.updateRing()
-		if now := rs.Fleet.safeMode(); safe && !now.On {
+		rs.Fleet.UpdateRing()
+		if now := rs.Fleet.SafeMode(); safe && !now.On {
 			safe = false
 			rs.Log.Info("safe mode ended", "registered", now.Registered, "known", now.Known)
-			rs.Repairer.wake()
+			rs.Repairer.Wake()
 		}
-		rs.Configs.retryExclusions()
+		rs.Configs.RetryExclusions()
 	}
 }
 
 // ChunksMade records new chunks before any client or chunkserver can know of them. It blocks only
 // briefly.
-func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.Fleet.Leases.chunksMade(made) }
+func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.Fleet.Leases.ChunksMade(made) }
 
 // SafeMode returns whether chunks must not be changed yet because too few servers have registered
 // in this term.
-func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.Fleet.safeMode() }
+func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.Fleet.SafeMode() }
 
 // Servers returns the state of all servers, in order of id.
-func (rs *Replicas) Servers() []cluster.Server { return rs.Fleet.snapshot() }
+func (rs *Replicas) Servers() []cluster.Server { return rs.Fleet.Servers() }
 
 // Totals returns the sums over the live servers.
-func (rs *Replicas) Totals() cluster.Totals { return rs.Fleet.totals() }
+func (rs *Replicas) Totals() cluster.Totals { return rs.Fleet.Totals() }
 
 // On returns the chunkserver that runs on the given host, or 0.
-func (rs *Replicas) On(host string) dfs.ServerID { return rs.Fleet.serverOn(host) }
+func (rs *Replicas) On(host string) dfs.ServerID { return rs.Fleet.ServerOn(host) }
 
 // InRack returns the chunkservers in a rack, including those that are away.
-func (rs *Replicas) InRack(rack string) []uint64 { return rs.Fleet.inRack(rack) }
+func (rs *Replicas) InRack(rack string) []uint64 { return rs.Fleet.InRack(rack) }
 
 // RepairStatus returns the repair status.
-func (rs *Replicas) RepairStatus() RepairStatus { return rs.Repairer.status() }
+func (rs *Replicas) RepairStatus() RepairStatus { return rs.Repairer.Status() }
 
 // Partitions returns the pairs of working chunkservers that cannot reach each other.
-func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.Fleet.partitions.pairs() }
+func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.Fleet.Partitions.Pairs() }
 
 // MayOrder reports whether a chunk's primary may accept mutations without first requesting a lease.
 // That is so if it holds one or, early in a term, may still hold the previous leader's serving
 // lease.
-func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.Fleet.Leases.mayOrder(id) }
+func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.Fleet.Leases.MayOrder(id) }
 
 // Check requests a scan of all chunks, because the actual or wanted replication of some has
 // changed.
-func (rs *Replicas) Check() { rs.Repairer.wakeFull() }
+func (rs *Replicas) Check() { rs.Repairer.ScanAll() }
 
 // HasFreeSpace reports whether every chunkserver that is alive has the given free space.
-func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.Fleet.hasFreeSpace(bytes) }
+func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.Fleet.HasFreeSpace(bytes) }

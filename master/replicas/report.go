@@ -45,7 +45,7 @@ func (rc *Receiver) ReportChunks(stream reportStream) error {
 	if err := rc.CheckCaller(ctx, id); err != nil {
 		return err
 	}
-	streamID, err := rc.Fleet.reportBegins(id, first.GetIncarnation())
+	streamID, err := rc.Fleet.ReportBegins(id, first.GetIncarnation())
 	if err != nil {
 		return err
 	}
@@ -53,19 +53,19 @@ func (rc *Receiver) ReportChunks(stream reportStream) error {
 	if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	from := reporter{server: id, complete: rc.Fleet.complete(id), since: dfs.Index(first.GetRunningSince())}
-	rc.garbage.unrecorded.forget(id)
-	j := &reportJoin{rc: rc, reporter: from, pass: strayPass{server: id}, found: map[dfs.ChunkID]defect{}}
+	from := reporter{Server: id, Complete: rc.Fleet.Complete(id), Since: dfs.Index(first.GetRunningSince())}
+	rc.garbage.Unrecorded.Forget(id)
+	j := &reportJoin{rc: rc, reporter: from, pass: strayPass{Server: id}, found: map[dfs.ChunkID]defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
-		rc.Fleet.reportFailed(id, streamID)
+		rc.Fleet.ReportFailed(id, streamID)
 		rc.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
-	rc.defects.reported(process{id, first.GetIncarnation()}, j.found)
+	rc.defects.Reported(process{Server: id, Incarnation: first.GetIncarnation()}, j.found)
 	rc.Log.Info("chunk report processed",
-		"server", id.String(), "chunks", j.seen, "strays", j.strays, "suspect", len(j.found), "newer", j.pass.newer)
-	rc.repairs.wake()
+		"server", id.String(), "chunks", j.seen, "strays", j.strays, "suspect", len(j.found), "newer", j.pass.Newer)
+	rc.repairs.Wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
@@ -126,7 +126,7 @@ func (j *reportJoin) run(ctx context.Context, stream reportStream, msg *dfsv1.Ch
 func (rc *Receiver) receiveReport(stream reportStream) (*dfsv1.ChunkReport, error) {
 	var msg *dfsv1.ChunkReport
 	done := make(chan error, 1)
-	rc.background(func(context.Context) { // Recv returns at the latest when the handler does
+	rc.Go(func(context.Context) { // Recv returns at the latest when the handler does
 		var err error
 		msg, err = stream.Recv()
 		done <- err
@@ -138,8 +138,8 @@ func (rc *Receiver) receiveReport(stream reportStream) (*dfsv1.ChunkReport, erro
 		return msg, err
 	case <-stall.C:
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "the chunk report has had no message for %v", reportStall)
-	case <-rc.ctx.Done():
-		return nil, rc.ctx.Err()
+	case <-rc.Context.Done():
+		return nil, rc.Context.Err()
 	}
 }
 
@@ -147,7 +147,7 @@ func (rc *Receiver) receiveReport(stream reportStream) (*dfsv1.ChunkReport, erro
 func (j *reportJoin) checkOrder(ids []uint64) error {
 	for _, id := range ids {
 		if dfs.ChunkID(id) <= j.last {
-			return dfserr.Errorf(dfserr.ErrInvalid, "chunk report of server %s: chunk %s after %s", j.server, dfs.ChunkID(id), j.last)
+			return dfserr.Errorf(dfserr.ErrInvalid, "chunk report of server %s: chunk %s after %s", j.Server, dfs.ChunkID(id), j.last)
 		}
 		j.last = dfs.ChunkID(id)
 	}
@@ -167,14 +167,14 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 	v, err := j.rc.Meta.View()
 	if err == nil {
 		if len(j.listed) == 0 && j.listedEnd < lastChunk {
-			j.listed, j.listedEnd, err = chunksOn(v, []dfs.ServerID{j.server}, j.listedEnd)
+			j.listed, j.listedEnd, err = chunksOn(v, []dfs.ServerID{j.Server}, j.listedEnd)
 		}
 		if err == nil {
 			err = compare(v)
 		}
 		v.Close()
 	}
-	if err == nil && j.rc.Records.indexing.Load() {
+	if err == nil && j.rc.Records.Indexing.Load() {
 		// Without the index each report reads all records. Many reports end sooner if they leave
 		// the processors to the work on the index.
 		err = async.Sleep(ctx, unindexedPauseFactor*time.Since(began))
@@ -183,7 +183,7 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 	if err != nil {
 		return err
 	}
-	j.rc.Fleet.reportProgressed(j.server)
+	j.rc.Fleet.ReportProgressed(j.Server)
 	if len(j.pending)+len(j.garbage) >= strayBatch {
 		return j.flush(ctx)
 	}
@@ -199,14 +199,14 @@ func (j *reportJoin) merge(v *fsm.View, ids []uint64) (rest []uint64, err error)
 			return ids, err
 		}
 		ids = ids[1:]
-		facts := replicaFacts{held: true}
-		_, facts.stale = slices.BinarySearch(j.stale, uint64(id))
-		_, facts.readOnly = slices.BinarySearch(j.readOnly, uint64(id))
+		facts := replicaFacts{Held: true}
+		_, facts.Stale = slices.BinarySearch(j.stale, uint64(id))
+		_, facts.ReadOnly = slices.BinarySearch(j.readOnly, uint64(id))
 		listed := len(j.listed) > 0 && j.listed[0] == id
 		if listed {
 			j.listed = j.listed[1:]
 		}
-		if !listed || facts.stale || facts.readOnly {
+		if !listed || facts.Stale || facts.ReadOnly {
 			err = j.compare(v, id, facts)
 		}
 	}
@@ -230,19 +230,19 @@ func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts replicaFacts) er
 	switch {
 	case err != nil:
 		return err
-	case slices.Contains(r.Replicas, j.server):
-		if d := j.rc.defects.judge(j.reporter, id, &r, facts); d != 0 {
+	case slices.Contains(r.Replicas, j.Server):
+		if d := j.rc.defects.Judge(j.reporter, id, &r, facts); d != 0 {
 			j.found[id] = d
 		}
-	case facts.held:
+	case facts.Held:
 		if !exists {
 			r.Version = dfs.Version(v.Index())
 		}
 		j.strays++
 		if _, discarded := slices.BinarySearch(j.discarded, uint64(id)); discarded {
-			j.garbage = append(j.garbage, replicaItem{id, r.Version})
+			j.garbage = append(j.garbage, replicaItem{Chunk: id, Version: r.Version})
 		} else {
-			j.pending = append(j.pending, replicaItem{id, r.Version})
+			j.pending = append(j.pending, replicaItem{Chunk: id, Version: r.Version})
 		}
 	}
 	return nil
@@ -255,7 +255,7 @@ func (j *reportJoin) flush(ctx context.Context) error {
 		absent absence
 	}{{j.pending, unexplained}, {j.garbage, knownDeleted}} {
 		for batch := range slices.Chunk(list.items, strayBatch) {
-			if err := j.rc.garbage.dropStrays(ctx, &j.pass, batch, list.absent); err != nil {
+			if err := j.rc.garbage.DropStrays(ctx, &j.pass, batch, list.absent); err != nil {
 				return err
 			}
 		}

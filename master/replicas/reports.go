@@ -25,6 +25,6 @@ func newReceiver(e *Env, configs *Coordinator, repairs *repairs, defects *Defect
 
 // Start starts the background loops.
 func (rc *Receiver) Start() {
-	rc.background(rc.diskIndexLoop)
-	rc.background(rc.birthsLoop)
+	rc.Go(rc.diskIndexLoop)
+	rc.Go(rc.birthsLoop)
 }

@@ -18,7 +18,7 @@ import (
 
 // A revert is an administrator's order to accept data loss and continue with a chunk's best
 // surviving replica. Without one, a chunk waits indefinitely for replicas that may be better than
-// the available ones (mayReduceTo), because only an administrator knows which disks will not
+// the available ones (MayReduceTo), because only an administrator knows which disks will not
 // return.
 
 const justStarted = "the master has just started and does not know yet which replicas the chunkservers have. Try again in a minute"
@@ -29,13 +29,13 @@ const justStarted = "the master has just started and does not know yet which rep
 // continues after a failure. A server that returns before the last step has its replica compared
 // and considered.
 func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
-	if rs.Fleet.safeMode().On {
+	if rs.Fleet.SafeMode().On {
 		return nil, justStarted, nil
 	}
-	if r, err := rs.Records.chunkRecord(id); err == nil {
+	if r, err := rs.Records.Chunk(id); err == nil {
 		all := rs.remnants(id, &r)
 		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
-			_, _, _ = rs.Configs.activateChunk(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
+			_, _, _ = rs.Configs.Activate(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
 		}
 	}
 	return rs.revert(ctx, id, plan)
@@ -43,12 +43,12 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 
 // revert is the part of Revert that runs under the chunk's lock, after any comparison.
 func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
-	unlock, err := rs.locks.Lock(ctx, id)
+	unlock, err := rs.Locks.Lock(ctx, id)
 	if err != nil {
 		return nil, "", err
 	}
 	defer unlock()
-	r, err := rs.Records.chunkRecord(id)
+	r, err := rs.Records.Chunk(id)
 	if isGone(err) {
 		return nil, "", nil
 	}
@@ -81,11 +81,11 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if refusal := rs.returnedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
-	if _, err = rs.Configs.reconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
+	if _, err = rs.Configs.ReconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
 		return nil, "", err
 	}
-	rs.Repairer.Defects.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
-	rs.Repairer.changed(id)
+	rs.Repairer.Defects.Update(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
+	rs.Repairer.Changed(id)
 	return best, "", nil
 }
 
@@ -112,15 +112,15 @@ const revertReason = "an administrator reverted it to the best surviving replica
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
 	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !upToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
-	r, err := rs.Configs.reconfigure(ctx, id, r, members, revertReason)
+	r, err := rs.Configs.Reconfigure(ctx, id, r, members, revertReason)
 	if err == nil {
-		rs.Repairer.Defects.updateDefects(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
-		err = rs.Records.commitActivated(ctx, id, &r)
+		rs.Repairer.Defects.Update(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
+		err = rs.Records.CommitActivated(ctx, id, &r)
 	}
 	if err != nil {
 		return r, err
 	}
-	return rs.Records.chunkRecord(id)
+	return rs.Records.Chunk(id)
 }
 
 // awaitedServer returns a refusal that names a chunkserver that may still return or send its
@@ -146,7 +146,7 @@ func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 // returnedServer returns a refusal that names a chunkserver that is no longer dead, or "".
 func (rs *Replicas) returnedServer(all []Remnant) (refusal string) {
 	for _, m := range all {
-		if now, known := rs.Fleet.lookup(m.ID); known && m.State == cluster.Dead && now.State != cluster.Dead {
+		if now, known := rs.Fleet.Lookup(m.ID); known && m.State == cluster.Dead && now.State != cluster.Dead {
 			return fmt.Sprintf("chunkserver %s at %s has just come back. Try again in a minute if it is still necessary", m.ID, m.Addr)
 		}
 	}
@@ -160,7 +160,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		if !m.available() {
 			continue
 		}
-		state, err := rs.Calls.statReplica(ctx, m.ID, id)
+		state, err := rs.Calls.Stat(ctx, m.ID, id)
 		switch {
 		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue

@@ -66,10 +66,10 @@ func chunksOn(v *fsm.View, servers []dfs.ServerID, after dfs.ChunkID) (ids []dfs
 // minShare is the least number of index keys per server and page. It makes the seek worthwhile.
 const minShare = 128
 
-// buildIndex completes the server index after an upgrade or a restore. Its position is in the
+// BuildIndex completes the server index after an upgrade or a restore. Its position is in the
 // metadata, so the next leader continues the work.
-func (st *Store) buildIndex(ctx context.Context) {
-	defer st.indexing.Store(false)
+func (st *Store) BuildIndex(ctx context.Context) {
+	defer st.Indexing.Store(false)
 	began := time.Now()
 	st.log.Info("building the index from chunkservers to chunks")
 	err := async.Backfill(ctx, func() (bool, error) {

@@ -69,7 +69,7 @@ func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.R
 // due. Neither safe mode nor a nearly full disk refuses that, because the write may already have
 // returned to its program.
 func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
-	unlock, err := co.locks.Lock(ctx, id)
+	unlock, err := co.Locks.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// admitRelease records whether a registering chunkserver supports snapshots. It refuses one that
+// AdmitRelease records whether a registering chunkserver supports snapshots. It refuses one that
 // does not while a snapshot exists or is being taken, because that server would return present
 // bytes for a snapshot and overwrite what it needs.
-func (co *Coordinator) admitRelease(h cluster.Hello, keepsSnapshots bool) error {
+func (co *Coordinator) AdmitRelease(h cluster.Hello, keepsSnapshots bool) error {
 	if keepsSnapshots {
-		co.Fleet.setSnapshotSupport(h.Server, true)
+		co.Fleet.SetSnapshotSupport(h.Server, true)
 		return nil
 	}
 	co.pauses.mu.Lock()
@@ -103,11 +103,11 @@ func (co *Coordinator) admitRelease(h cluster.Hello, keepsSnapshots bool) error 
 	if totals.GetSnapshots()+totals.GetDeleting() > 0 || len(co.pauses.active) > 0 {
 		err := dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s at %s runs a release without snapshots, but the cluster has some: upgrade it",
 			h.Server, h.Addr)
-		if co.keptLogThrottle.allow(0, h.Server) {
+		if co.keptLogThrottle.Allow(0, h.Server) {
 			co.Log.Error("chunkserver rejected", "error", err)
 		}
 		return err
 	}
-	co.Fleet.setSnapshotSupport(h.Server, false)
+	co.Fleet.SetSnapshotSupport(h.Server, false)
 	return nil
 }

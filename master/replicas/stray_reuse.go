@@ -15,17 +15,17 @@ import (
 // stray whose chunk is also on a much fuller server is completed and rejoins the configuration, and
 // the surplus replica is then dropped from the fullest server.
 
-// keepsStray reports whether a server's stray must stay, because its chunk lacks replicas or it is
+// KeepsStray reports whether a server's stray must stay, because its chunk lacks replicas or it is
 // to be reused.
-func (r *repairs) keepsStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
-	return r.Defects.wholeReplicas(id, rec) < Wanted(rec, r.Fleet.states()) || r.reusesStray(id, server, rec)
+func (r *repairs) KeepsStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
+	return r.Defects.wholeReplicas(id, rec) < Wanted(rec, r.Fleet.States()) || r.reusesStray(id, server, rec)
 }
 
 // reusesStray reports whether a server's stray should be completed although the chunk has enough
 // live replicas. If not, the stray will be deleted, and its space counts as free for the next
 // decision, because the server reports the freed space only later.
 func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
-	c := repair.Chunk{ID: id, Want: Wanted(rec, r.Fleet.states()), Size: r.sizeOf(rec)}
+	c := repair.Chunk{ID: id, Want: Wanted(rec, r.Fleet.States()), Size: r.sizeOf(rec)}
 	for _, s := range rec.Replicas {
 		c.Members = append(c.Members, repair.Replica{Server: s, Health: repair.Good})
 	}
@@ -34,13 +34,13 @@ func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.R
 	if n, _ := r.placer.Node(server); !n.Open() { // it has only just returned
 		r.updatePlacerLocked()
 	}
-	if r.Defects.defectsOfLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
+	if r.Defects.ofLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
 		return true
 	}
 	if r.freed[server] == nil {
 		r.freed[server] = &growth{}
 	}
-	r.freed[server].at(time.Now(), c.Size)
+	r.freed[server].At(time.Now(), c.Size)
 	if n, ok := r.placer.Node(server); ok {
 		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-shareOf(c.Size, &n))
 	}
@@ -61,13 +61,13 @@ func (r *repairs) sizeOf(rec *chunks.Record) int64 {
 // mutation as the source's, so that nothing was written since it was dropped. Such a replica can
 // join as if it had just been copied.
 func (r *repairs) strayIsCurrent(ctx context.Context, c repair.Command) bool {
-	if !slices.ContainsFunc(r.straysOf(c.Chunk), func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad }) {
+	if !slices.ContainsFunc(r.StraysOf(c.Chunk), func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad }) {
 		return false
 	}
-	there, err := r.Calls.statReplica(ctx, c.Target, c.Chunk)
+	there, err := r.Calls.Stat(ctx, c.Target, c.Chunk)
 	if err != nil || there.GetState() == "corrupt" || there.GetDiscarded() || there.GetLastVersion() == 0 {
 		return false
 	}
-	source, err := r.Calls.statReplica(ctx, c.Source, c.Chunk)
+	source, err := r.Calls.Stat(ctx, c.Source, c.Chunk)
 	return err == nil && source.GetState() != "corrupt" && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
 }

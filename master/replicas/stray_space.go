@@ -45,7 +45,7 @@ type pinLists map[dfs.ServerID][]*dfsv1.DeleteReplicasRequest_Item
 // fails.
 func (r *repairs) straySpaceLoop(ctx context.Context) {
 	for pause := straySpacePause; async.Sleep(ctx, pause) == nil; {
-		if r.Fleet.safeMode().On {
+		if r.Fleet.SafeMode().On {
 			continue
 		}
 		began := time.Now()
@@ -75,7 +75,7 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 		return nil, err
 	}
 	defer v.Close()
-	due, states := pinLists{}, r.Fleet.states()
+	due, states := pinLists{}, r.Fleet.States()
 	for _, id := range ids {
 		rec, exists, err := v.Chunk(id)
 		if err != nil {
@@ -96,8 +96,8 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 		}
 		r.mu.Unlock()
 		for _, server := range orphaned {
-			r.garbage.unrecorded.add(server, replicaItem{id, dfs.Version(v.Index())})
-			r.replaced(id, server)
+			r.garbage.Unrecorded.Add(server, replicaItem{Chunk: id, Version: dfs.Version(v.Index())})
+			r.Replaced(id, server)
 		}
 	}
 	return due, nil
@@ -107,7 +107,7 @@ func (r *repairs) reviewStrays() (pinLists, error) {
 // has joined a later configuration meanwhile ignores them.
 func (r *repairs) sendPins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) error {
 	for batch := range slices.Chunk(items, releaseBatch) {
-		done, err := r.Calls.releasePins(ctx, server, batch)
+		done, err := r.Calls.ReleasePins(ctx, server, batch)
 		if err != nil {
 			return err
 		}

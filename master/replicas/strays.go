@@ -17,10 +17,10 @@ const strayBatch = 1024
 // has their total.
 const newerLogged = 10
 
-// strayPass is one pass over a server's strays, which may take several calls of dropStrays.
+// strayPass is one pass over a server's strays, which may take several calls of DropStrays.
 type strayPass struct {
-	server dfs.ServerID
-	newer  int64 // strays that are newer than their records
+	Server dfs.ServerID
+	Newer  int64 // strays that are newer than their records
 }
 
 // absence says what it means if a stray's chunk has no record.
@@ -35,12 +35,12 @@ const (
 	unexplained absence = false
 )
 
-// dropStrays stops a server from serving the given strays. Those that are not needed are deleted at
+// DropStrays stops a server from serving the given strays. Those that are not needed are deleted at
 // once. A stray is only fenced if its chunk lacks replicas, because it is the cheapest to complete,
 // or if it is to be reused. Those of deleted chunks are deleted lazily, if they are known to be.
 // Each record is read again under its chunk's lock.
-func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []replicaItem, absent absence) error {
-	server := pass.server
+func (rm *Remover) DropStrays(ctx context.Context, pass *strayPass, items []replicaItem, absent absence) error {
+	server := pass.Server
 	var deleted, gone, keep []replicaItem
 	var unlocks []func()
 	defer func() {
@@ -50,26 +50,26 @@ func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []repl
 	}()
 	for _, it := range items {
 		// items is sorted by chunk id, which is the lock order for chunk locks.
-		unlock, err := rm.locks.Lock(ctx, it.chunk)
+		unlock, err := rm.Locks.Lock(ctx, it.Chunk)
 		if err != nil {
 			return err
 		}
 		unlocks = append(unlocks, unlock)
-		r, err := rm.Records.chunkRecord(it.chunk)
+		r, err := rm.Records.Chunk(it.Chunk)
 		switch {
 		case isGone(err):
 			if absent == knownDeleted {
 				deleted = append(deleted, it)
 			} else {
-				rm.unrecorded.add(server, it)
+				rm.Unrecorded.Add(server, it)
 			}
 		case err != nil:
 			return err
-		case slices.Contains(r.Replicas, server) || rm.repairs.copying(it.chunk, server):
-		case rm.repairs.keepsStray(it.chunk, server, &r):
-			keep = append(keep, replicaItem{it.chunk, r.Version})
+		case slices.Contains(r.Replicas, server) || rm.repairs.Copying(it.Chunk, server):
+		case rm.repairs.KeepsStray(it.Chunk, server, &r):
+			keep = append(keep, replicaItem{Chunk: it.Chunk, Version: r.Version})
 		default:
-			gone = append(gone, replicaItem{it.chunk, r.Version})
+			gone = append(gone, replicaItem{Chunk: it.Chunk, Version: r.Version})
 		}
 	}
 	for _, part := range []struct {
@@ -79,21 +79,21 @@ func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []repl
 		if len(part.items) == 0 {
 			continue
 		}
-		done, err := rm.Calls.deleteReplicas(ctx, server, part.items, part.how)
+		done, err := rm.Calls.Delete(ctx, server, part.items, part.how)
 		if err != nil {
 			return err
 		}
 		for _, it := range part.items {
-			if done[it.chunk] {
+			if done[it.Chunk] {
 				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
-					rm.Fleet.Exclusions.fenced(it.chunk, server)
+					rm.Fleet.Exclusions.Fenced(it.Chunk, server)
 				}
 				if part.how != fenceOnly {
-					rm.repairs.replaced(it.chunk, server)
+					rm.repairs.Replaced(it.Chunk, server)
 				}
 				continue
 			}
-			switch err := rm.explainKept(ctx, server, it, &pass.newer); {
+			switch err := rm.explainKept(ctx, server, it, &pass.Newer); {
 			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
 				keep = append(keep, it) // it cannot be served either, and is deleted later
 			case err != nil:
@@ -102,7 +102,7 @@ func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []repl
 		}
 	}
 	for _, it := range keep {
-		rm.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
+		rm.repairs.RecordStray(it.Chunk, repair.Stray{Server: server, Version: it.Version})
 	}
 	return nil
 }
@@ -111,20 +111,20 @@ func (rm *Remover) dropStrays(ctx context.Context, pass *strayPass, items []repl
 // record, this master has lost committed state or the server belongs to another cluster. The
 // replica is then kept, and an error is logged.
 func (rm *Remover) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
-	state, err := rm.Calls.statReplica(ctx, server, it.chunk)
+	state, err := rm.Calls.Stat(ctx, server, it.Chunk)
 	if isGone(err) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if dfs.Version(state.GetVersion()) > it.version {
+	if dfs.Version(state.GetVersion()) > it.Version {
 		if *newer++; *newer > newerLogged {
 			return nil
 		}
 		rm.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",
-			"chunk", it.chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.version))
+			"chunk", it.Chunk.String(), "server", server.String(), "replica_version", state.GetVersion(), "record_version", uint64(it.Version))
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s did not delete replica %s", server, it.chunk)
+	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s did not delete replica %s", server, it.Chunk)
 }

@@ -18,7 +18,7 @@ var errOutOfReach = errors.New("no replica can be reached or written")
 // outOfReach reports whether a chunk has no usable replica, and its primary is away and has no
 // lease any more. When that primary returns, it must ask for a new lease before it writes.
 func (co *Coordinator) outOfReach(id dfs.ChunkID, r *chunks.Record) bool {
-	return !co.Fleet.alive(r.Replicas[0]) && co.Fleet.Leases.leasesExpired(id, co.WriteLease) && !co.defects.hasUsableSecondary(id, r)
+	return !co.Fleet.Alive(r.Replicas[0]) && co.Fleet.Leases.Expired(id, co.WriteLease) && !co.defects.HasUsableSecondary(id, r)
 }
 
 // damaged reports whether an error from a chunk's primary means that its replica cannot be written,
@@ -27,6 +27,6 @@ func (co *Coordinator) damaged(id dfs.ChunkID, err error) bool {
 	if !errors.Is(err, dfserr.ErrNoReplica) && !errors.Is(err, dfserr.ErrDiskFailed) && !errors.Is(err, dfserr.ErrCorrupt) {
 		return false
 	}
-	r, err := co.Records.chunkRecord(id)
-	return err == nil && !co.defects.hasUsableSecondary(id, &r)
+	r, err := co.Records.Chunk(id)
+	return err == nil && !co.defects.HasUsableSecondary(id, &r)
 }

@@ -41,8 +41,8 @@ func newUnrecorded(limit int) *unrecorded {
 	return &unrecorded{limit: limit, added: make(chan struct{}, 1), waiting: map[dfs.ServerID]*unrecordedRun{}}
 }
 
-// forget drops a server's replicas, because a new report will list them again.
-func (u *unrecorded) forget(server dfs.ServerID) {
+// Forget drops a server's replicas, because a new report will list them again.
+func (u *unrecorded) Forget(server dfs.ServerID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if run := u.waiting[server]; run != nil {
@@ -51,8 +51,8 @@ func (u *unrecorded) forget(server dfs.ServerID) {
 	}
 }
 
-// add lists a replica. One that does not fit, or is out of order, is left to another report.
-func (u *unrecorded) add(server dfs.ServerID, it replicaItem) {
+// Add lists a replica. One that does not fit, or is out of order, is left to another report.
+func (u *unrecorded) Add(server dfs.ServerID, it replicaItem) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	run := u.waiting[server]
@@ -61,14 +61,14 @@ func (u *unrecorded) add(server dfs.ServerID, it replicaItem) {
 		u.waiting[server] = run
 		async.Wake(u.added)
 	}
-	if u.bytes >= u.limit || it.chunk <= run.last {
+	if u.bytes >= u.limit || it.Chunk <= run.last {
 		run.truncated = true
 		return
 	}
 	u.bytes -= len(run.gaps)
-	run.gaps = binary.AppendUvarint(run.gaps, uint64(it.chunk-run.last))
+	run.gaps = binary.AppendUvarint(run.gaps, uint64(it.Chunk-run.last))
 	u.bytes += len(run.gaps)
-	run.last, run.version = it.chunk, max(run.version, it.version)
+	run.last, run.version = it.Chunk, max(run.version, it.Version)
 }
 
 // take empties the list, and returns what it held.
@@ -89,7 +89,7 @@ func (r *unrecordedRun) batches() iter.Seq[[]replicaItem] {
 			for len(rest) > 0 && len(batch) < strayBatch {
 				gap, n := binary.Uvarint(rest)
 				id, rest = id+dfs.ChunkID(gap), rest[n:]
-				batch = append(batch, replicaItem{id, r.version})
+				batch = append(batch, replicaItem{Chunk: id, Version: r.version})
 			}
 			if !yield(batch) {
 				return
@@ -102,11 +102,11 @@ func (r *unrecordedRun) batches() iter.Seq[[]replicaItem] {
 func (rm *Remover) unrecordedLoop(ctx context.Context) {
 	for {
 		select {
-		case <-rm.unrecorded.added:
+		case <-rm.Unrecorded.added:
 		case <-ctx.Done():
 			return
 		}
-		waiting := rm.unrecorded.take()
+		waiting := rm.Unrecorded.take()
 		if len(waiting) > 0 && rm.Meta.AwaitCheck(ctx) != nil {
 			return // the term has ended, or the master stops because its state is damaged
 		}
@@ -116,7 +116,7 @@ func (rm *Remover) unrecordedLoop(ctx context.Context) {
 				rm.Log.Warn("cannot delete the replicas of deleted chunks", "server", server.String(), "error", err)
 			}
 			if err != nil || waiting[server].truncated {
-				rm.Fleet.wantReport(server)
+				rm.Fleet.WantReport(server)
 			}
 		}
 	}
@@ -124,13 +124,13 @@ func (rm *Remover) unrecordedLoop(ctx context.Context) {
 
 // deleteUnrecorded deletes replicas of which a verified state has no record.
 func (rm *Remover) deleteUnrecorded(ctx context.Context, server dfs.ServerID, run *unrecordedRun) error {
-	pass, count := &strayPass{server: server}, 0
+	pass, count := &strayPass{Server: server}, 0
 	for batch := range run.batches() {
-		if err := rm.dropStrays(ctx, pass, batch, knownDeleted); err != nil {
+		if err := rm.DropStrays(ctx, pass, batch, knownDeleted); err != nil {
 			return err
 		}
 		count += len(batch)
 	}
-	rm.Log.Info("replicas of deleted chunks discarded", "server", server.String(), "replicas", count, "newer", pass.newer)
+	rm.Log.Info("replicas of deleted chunks discarded", "server", server.String(), "replicas", count, "newer", pass.Newer)
 	return nil
 }

@@ -11,16 +11,16 @@ func TestUnrecordedIsBounded(t *testing.T) {
 	u := newUnrecorded(5000)
 	var want []replicaItem
 	for i := range dfs.ChunkID(2000) {
-		want = append(want, replicaItem{1<<40 + 300*i, 7})
+		want = append(want, replicaItem{Chunk: 1<<40 + 300*i, Version: 7})
 	}
 	for range 3 { // a server that reconnects takes no more room
-		u.forget(1)
+		u.Forget(1)
 		for _, it := range want {
-			u.add(1, it)
+			u.Add(1, it)
 		}
 	}
 	for i := range dfs.ChunkID(2000) {
-		u.add(2, replicaItem{1 + i, 7})
+		u.Add(2, replicaItem{Chunk: 1 + i, Version: 7})
 	}
 	waiting := u.take()
 	first, second := slices.Collect(waiting[1].batches()), slices.Concat(slices.Collect(waiting[2].batches())...)
@@ -30,10 +30,10 @@ func TestUnrecordedIsBounded(t *testing.T) {
 	if len(second) != 5000-len(waiting[1].gaps) || !waiting[2].truncated {
 		t.Errorf("the second server has %d replicas, truncated: %v", len(second), waiting[2].truncated)
 	}
-	if u.add(2, want[1]); u.waiting[2].truncated {
+	if u.Add(2, want[1]); u.waiting[2].truncated {
 		t.Error("the list is still full after it was taken")
 	}
-	if u.add(2, want[0]); !u.waiting[2].truncated {
+	if u.Add(2, want[0]); !u.waiting[2].truncated {
 		t.Error("a replica that came out of order is forgotten")
 	}
 }

@@ -18,9 +18,9 @@ type answer struct {
 	defects     defect
 }
 
-// mayReduceAsking is mayReduceTo for a caller that cannot wait for chunk reports.
-func (ds *Defects) mayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
-	return ds.mayReduceTo(id, r, left) || ds.mayReduceGiven(id, r, left, ds.askUnreported(ctx, id, r, left))
+// MayReduceAsking is MayReduceTo for a caller that cannot wait for chunk reports.
+func (ds *Defects) MayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	return ds.MayReduceTo(id, r, left) || ds.mayReduceGiven(id, r, left, ds.askUnreported(ctx, id, r, left))
 }
 
 // askUnreported asks those of the servers that have sent no chunk report about their replicas of a
@@ -28,16 +28,16 @@ func (ds *Defects) mayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunk
 func (ds *Defects) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.Record, servers []dfs.ServerID) map[dfs.ServerID]answer {
 	answers := map[dfs.ServerID]answer{}
 	for _, s := range servers {
-		server, _ := ds.Fleet.lookup(s)
-		if server.Reported || !ds.Fleet.knowsStaleDisks(s, server.Incarnation) {
+		server, _ := ds.Fleet.Lookup(s)
+		if server.Reported || !ds.Fleet.KnowsStaleDisks(s, server.Incarnation) {
 			continue
 		}
-		state, err := ds.Calls.statReplica(ctx, s, id)
+		state, err := ds.Calls.Stat(ctx, s, id)
 		if err != nil && !isGone(err) {
 			continue
 		}
-		from := reporter{server: s, complete: ds.Fleet.complete(s)}
-		d := ds.judge(from, id, r, replicaFacts{held: err == nil && !state.GetDiscarded(), stale: state.GetOld(), readOnly: state.GetDiskFailed()})
+		from := reporter{Server: s, Complete: ds.Fleet.Complete(s)}
+		d := ds.Judge(from, id, r, replicaFacts{Held: err == nil && !state.GetDiscarded(), Stale: state.GetOld(), ReadOnly: state.GetDiskFailed()})
 		if state.GetUnusable() || state.GetState() == "corrupt" {
 			d |= defectCorrupt
 		}
@@ -48,40 +48,40 @@ func (ds *Defects) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.
 
 // reporter is a chunkserver that says which replicas it has.
 type reporter struct {
-	server   dfs.ServerID
-	complete bool      // the server's disks have everything ever written to them
-	since    dfs.Index // the first index that the process got from a master; 0 if unknown
+	Server   dfs.ServerID
+	Complete bool      // the server's disks have everything ever written to them
+	Since    dfs.Index // the first index that the process got from a master; 0 if unknown
 }
 
 // replicaFacts is what a chunkserver says about one replica.
 type replicaFacts struct {
-	held     bool // it has the replica
-	stale    bool // the replica's disk has missed writes
-	readOnly bool // the replica's disk has failed
+	Held     bool // it has the replica
+	Stale    bool // the replica's disk has missed writes
+	ReadOnly bool // the replica's disk has failed
 }
 
-// judge returns the defects of a replica that a record lists. A chunk's only replica is never
+// Judge returns the defects of a replica that a record lists. A chunk's only replica is never
 // stale, because no other can be newer.
-func (ds *Defects) judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
+func (ds *Defects) Judge(from reporter, id dfs.ChunkID, r *chunks.Record, facts replicaFacts) defect {
 	onlyReplica := len(r.Replicas) == 1
-	if facts.held {
+	if facts.Held {
 		var d defect
-		if facts.readOnly && !planted.Bug("a condemned disk counts") {
+		if facts.ReadOnly && !planted.Bug("a condemned disk counts") {
 			d |= defectReadOnly
 		}
-		if facts.stale && !onlyReplica {
+		if facts.Stale && !onlyReplica {
 			d |= defectStale
 		}
 		return d
 	}
-	switch fresh, unsynced := ds.Fleet.Leases.used(id); {
+	switch fresh, unsynced := ds.Fleet.Leases.Used(id); {
 	case fresh:
 		return 0
-	case r.Born || unsynced && !from.complete:
+	case r.Born || unsynced && !from.Complete:
 		return defectMissing
 	case onlyReplica:
 		return 0
-	case from.complete && from.since != 0 && r.Birth > from.since:
+	case from.Complete && from.Since != 0 && r.Birth > from.Since:
 		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
 		// acknowledged write.
 		return 0

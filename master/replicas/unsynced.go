@@ -24,60 +24,60 @@ const (
 	noPrimaryTimeout = 10 * time.Second
 )
 
-// recordPowerLoss handles the reboot of a server's machine, which may have lost unsynced writes. It
-// marks the server's replicas of the chunks known to be unsynced. recordReportedUnsynced does the
+// RecordPowerLoss handles the reboot of a server's machine, which may have lost unsynced writes. It
+// marks the server's replicas of the chunks known to be unsynced. RecordReportedUnsynced does the
 // same for chunks that are reported later.
-func (ds *Defects) recordPowerLoss(server dfs.ServerID) {
+func (ds *Defects) RecordPowerLoss(server dfs.ServerID) {
 	n := 0
-	for _, id := range ds.Fleet.Leases.unsyncedChunks() {
-		if r, err := ds.Records.chunkRecord(id); err == nil && len(r.Replicas) > 1 && slices.Contains(r.Replicas, server) {
-			n += btoi(ds.updateDefects(id, server, defectUnsynced, 0))
+	for _, id := range ds.Fleet.Leases.UnsyncedChunks() {
+		if r, err := ds.Records.Chunk(id); err == nil && len(r.Replicas) > 1 && slices.Contains(r.Replicas, server) {
+			n += btoi(ds.Update(id, server, defectUnsynced, 0))
 		}
 	}
 	ds.Log.Info("chunkserver's machine has rebooted", "server", server.String(), "unsynced_chunks", n)
 }
 
-// recordReportedUnsynced handles a server's report that a chunk has unsynced data. The data may
+// RecordReportedUnsynced handles a server's report that a chunk has unsynced data. The data may
 // predate this term, and the primary may since have lost power together with the master.
-func (ds *Defects) recordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
-	r, err := ds.Records.chunkRecord(id)
+func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
+	r, err := ds.Records.Chunk(id)
 	if err != nil || !slices.Contains(r.Replicas, server) {
 		return
 	}
-	ds.Fleet.Leases.recordUnsynced(id, r.Inode, r.Replicas[0])
-	for _, s := range ds.Fleet.rebooted(r.Replicas) {
-		ds.updateDefects(id, s, defectUnsynced, 0)
+	ds.Fleet.Leases.RecordUnsynced(id, r.Inode, r.Replicas[0])
+	for _, s := range ds.Fleet.Rebooted(r.Replicas) {
+		ds.Update(id, s, defectUnsynced, 0)
 	}
 }
 
-// markPowerLoss records defectUnsynced for every replica for which mayLackUnsynced holds, once no
+// markPowerLoss records defectUnsynced for every replica for which MayLackUnsynced holds, once no
 // more witnesses are expected.
 func (ds *Defects) markPowerLoss(ctx context.Context) error {
-	servers := ds.Fleet.Inherited.beginMarking()
+	servers := ds.Fleet.Inherited.BeginMarking()
 	if len(servers) == 0 {
 		return nil
 	}
-	err := ds.Records.walk(ctx, onServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+	err := ds.Records.Walk(ctx, onServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		for _, s := range r.Replicas {
-			if slices.Contains(servers, s) && ds.Fleet.Inherited.mayLackUnsynced(s, r) {
-				ds.updateDefects(id, s, defectUnsynced, 0)
+			if slices.Contains(servers, s) && ds.Fleet.Inherited.MayLackUnsynced(s, r) {
+				ds.Update(id, s, defectUnsynced, 0)
 			}
 		}
 	}, func() {})
 	if err == nil {
-		ds.Fleet.Inherited.endMarking(servers)
+		ds.Fleet.Inherited.EndMarking(servers)
 	}
 	return err
 }
 
-// recoveryStatus returns two flags for a heartbeat reply. sound means that the server has sent its
+// RecoveryStatus returns two flags for a heartbeat reply. sound means that the server has sent its
 // chunk report and none of its replicas is stale. mayBeUnsynced means that its replicas may still
 // lack writes that were lost in a power failure.
-func (ds *Defects) recoveryStatus(id dfs.ServerID, s *registration) (sound, mayBeUnsynced bool) {
+func (ds *Defects) RecoveryStatus(id dfs.ServerID, reg *registration) (sound, mayBeUnsynced bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	noneStale, noneUnsynced := ds.recoveredLocked(id)
-	reported, rebooted := ds.Fleet.Inherited.recovery(id, s, noneUnsynced)
+	reported, rebooted := ds.Fleet.Inherited.Recovery(id, reg, noneUnsynced)
 	return reported && noneStale, rebooted
 }
 
@@ -85,14 +85,14 @@ func (ds *Defects) recoveryStatus(id dfs.ServerID, s *registration) (sound, mayB
 // defectUnsynced.
 func (r *repairs) unsyncedLoop(ctx context.Context) {
 	for range ticks(ctx, unsyncedInterval) {
-		if r.Fleet.safeMode().On {
+		if r.Fleet.SafeMode().On {
 			continue
 		}
-		states := r.Fleet.states()
+		states := r.Fleet.States()
 		var g errgroup.Group
 		g.SetLimit(activateParallelism)
-		for _, id := range slices.Concat(r.Fleet.Leases.withoutPrimary(), r.Defects.powerLossChunks()) {
-			if rec, err := r.Records.chunkRecord(id); err != nil || !noMemberAway(&rec, states, noPrimaryTimeout) {
+		for _, id := range slices.Concat(r.Fleet.Leases.WithoutPrimary(), r.Defects.powerLossChunks()) {
+			if rec, err := r.Records.Chunk(id); err != nil || !noMemberAway(&rec, states, noPrimaryTimeout) {
 				continue
 			}
 			g.Go(func() error {
@@ -116,7 +116,7 @@ func (ds *Defects) powerLossChunks() (ids []dfs.ChunkID) {
 		if d.unsynced == 0 {
 			continue
 		}
-		for _, id := range ds.Fleet.Leases.unsyncedChunks() {
+		for _, id := range ds.Fleet.Leases.UnsyncedChunks() {
 			if d.byChunk[id]&defectUnsynced != 0 {
 				ids = append(ids, id)
 			}

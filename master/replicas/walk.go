@@ -17,22 +17,22 @@ const scanPage = 1024
 
 // scope selects chunks: all of them, or those that list one of servers together with those in ids.
 type scope struct {
-	all     bool
-	servers []dfs.ServerID // ascending
-	ids     []dfs.ChunkID  // ascending
+	All     bool
+	Servers []dfs.ServerID // ascending
+	IDs     []dfs.ChunkID  // ascending
 }
 
-func allChunks() scope { return scope{all: true} }
+func allChunks() scope { return scope{All: true} }
 
 // onServers selects the chunks that list one of the servers.
 func onServers(servers ...dfs.ServerID) scope {
-	return scope{servers: slices.Sorted(slices.Values(servers))}
+	return scope{Servers: slices.Sorted(slices.Values(servers))}
 }
 
-// hasMember reports whether one of the scope's servers is a member of a chunk's configuration.
-func (s *scope) hasMember(r *chunks.Record) bool {
+// HasMember reports whether one of the scope's servers is a member of a chunk's configuration.
+func (s *scope) HasMember(r *chunks.Record) bool {
 	return slices.ContainsFunc(r.Replicas, func(id dfs.ServerID) bool {
-		_, ok := slices.BinarySearch(s.servers, id)
+		_, ok := slices.BinarySearch(s.Servers, id)
 		return ok
 	})
 }
@@ -40,15 +40,15 @@ func (s *scope) hasMember(r *chunks.Record) bool {
 // visitor receives a chunk's record, with the view that it is from and the servers' current states.
 type visitor func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates)
 
-// walk calls each for every chunk record in the scope, in order of id, and calls between after
+// Walk calls each for every chunk record in the scope, in order of id, and calls between after
 // every page.
-func (st *Store) walk(ctx context.Context, in scope, each visitor, between func()) error {
+func (st *Store) Walk(ctx context.Context, in scope, each visitor, between func()) error {
 	for after := dfs.ChunkID(0); after < lastChunk; {
 		v, err := st.meta.View()
 		if err != nil {
 			return err
 		}
-		states := st.fleet.states()
+		states := st.fleet.States()
 		after, err = in.page(v, after, func(id dfs.ChunkID, r *chunks.Record) { each(v, id, r, states) })
 		v.Close()
 		if err != nil {
@@ -65,7 +65,7 @@ func (st *Store) walk(ctx context.Context, in scope, each visitor, between func(
 // page calls each for the scope's next records above after, and returns the id up to which it has
 // covered the scope.
 func (s *scope) page(v *fsm.View, after dfs.ChunkID, each func(dfs.ChunkID, *chunks.Record)) (end dfs.ChunkID, err error) {
-	if s.all {
+	if s.All {
 		n := 0
 		end = lastChunk
 		err = v.Chunks(after, func(id dfs.ChunkID, r *chunks.Record) bool {
@@ -77,12 +77,12 @@ func (s *scope) page(v *fsm.View, after dfs.ChunkID, each func(dfs.ChunkID, *chu
 		})
 		return end, err
 	}
-	ids, end, err := chunksOn(v, s.servers, after)
+	ids, end, err := chunksOn(v, s.Servers, after)
 	if err != nil {
 		return 0, err
 	}
-	first, _ := slices.BinarySearch(s.ids, after+1)
-	single := s.ids[first:]
+	first, _ := slices.BinarySearch(s.IDs, after+1)
+	single := s.IDs[first:]
 	if len(single) > scanPage {
 		single = single[:scanPage]
 		end = min(end, single[scanPage-1])
@@ -106,16 +106,16 @@ func readRecords(v *fsm.View, ids []dfs.ChunkID, each func(dfs.ChunkID, *chunks.
 	return nil
 }
 
-// maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
+// Maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
 // returns the number of successes and failures. An error of the walk itself is only logged, because
 // another walk will follow.
-func (st *Store) maintain(
+func (st *Store) Maintain(
 	ctx context.Context, in scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
 	do func(ctx context.Context, id dfs.ChunkID) error,
 ) (done, failed int64) {
 	var page []dfs.ChunkID
 	var successes, failures atomic.Int64
-	err := st.walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
+	err := st.Walk(ctx, in, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
 		if wants(id, r, states) {
 			page = append(page, id)
 		}

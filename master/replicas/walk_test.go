@@ -69,16 +69,16 @@ func TestPagesCoverTheScope(t *testing.T) {
 			var in scope
 			for s := range dfs.ServerID(26) {
 				if rng.IntN(20) < round/2 {
-					in.servers = append(in.servers, s)
+					in.Servers = append(in.Servers, s)
 				}
 			}
 			var want, got []dfs.ChunkID
 			for i := range len(placements) + 10 {
 				id, single := dfs.ChunkID(i+1), rng.IntN(4) < round%3
 				if single {
-					in.ids = append(in.ids, id)
+					in.IDs = append(in.IDs, id)
 				}
-				if i < len(placements) && (single || in.hasMember(&chunks.Record{Replicas: dfs.Recast[dfs.ServerID](placements[i])})) {
+				if i < len(placements) && (single || in.HasMember(&chunks.Record{Replicas: dfs.Recast[dfs.ServerID](placements[i])})) {
 					want = append(want, id)
 				}
 			}
@@ -89,7 +89,7 @@ func TestPagesCoverTheScope(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got, want) {
-				t.Fatalf("level %d, servers %v: %d chunks, want %d", level, in.servers, len(got), len(want))
+				t.Fatalf("level %d, servers %v: %d chunks, want %d", level, in.Servers, len(got), len(want))
 			}
 		}
 	}

@@ -43,14 +43,14 @@ func (r *repairs) ChunksLowered(index dfs.Index, ids []dfs.ChunkID) {
 		return
 	}
 	ids = slices.Clone(ids)
-	r.background(func(ctx context.Context) {
-		for !r.Records.hasApplied(index) {
+	r.Go(func(ctx context.Context) {
+		for !r.Records.HasApplied(index) {
 			if async.Sleep(ctx, scanMinPause) != nil {
 				return // the next leader scans all chunks
 			}
 		}
 		for _, id := range ids {
-			r.changed(id)
+			r.Changed(id)
 		}
 	})
 }

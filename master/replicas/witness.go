@@ -67,8 +67,8 @@ func (co *Coordinator) accuserCutOff(ctx context.Context, accuser, accused dfs.S
 		}
 		v = &verdict{done: make(chan struct{})}
 		co.verdicts.m[pair] = v
-		co.background(func(ctx context.Context) { co.watchPartition(ctx, pair) })
-		co.background(func(ctx context.Context) {
+		co.Go(func(ctx context.Context) { co.watchPartition(ctx, pair) })
+		co.Go(func(ctx context.Context) {
 			v.accuserCutOff, v.at = co.askWitnesses(ctx, pair, members), time.Now()
 			close(v.done)
 		})
@@ -79,7 +79,7 @@ func (co *Coordinator) accuserCutOff(ctx context.Context, accuser, accused dfs.S
 		return v.accuserCutOff
 	case <-ctx.Done():
 		return false
-	case <-co.ctx.Done(): // after Close, the goroutine above may never have started
+	case <-co.Context.Done(): // after Close, the goroutine above may never have started
 		return false
 	}
 }
@@ -88,8 +88,8 @@ func (co *Coordinator) accuserCutOff(ctx context.Context, accuser, accused dfs.S
 // can reach. It reports whether fewer reach the accuser than the accused.
 func (co *Coordinator) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
 	var witnesses []dfs.ServerID
-	for _, id := range slices.Concat(members, co.Fleet.liveServers(maxWitnesses+2)) {
-		if id != pair.accuser && id != pair.accused && len(witnesses) < maxWitnesses && !slices.Contains(witnesses, id) && co.Fleet.alive(id) {
+	for _, id := range slices.Concat(members, co.Fleet.LiveServers(maxWitnesses+2)) {
+		if id != pair.accuser && id != pair.accused && len(witnesses) < maxWitnesses && !slices.Contains(witnesses, id) && co.Fleet.Alive(id) {
 			witnesses = append(witnesses, id)
 		}
 	}
@@ -102,8 +102,8 @@ func (co *Coordinator) askWitnesses(ctx context.Context, pair serverPair, member
 			var wg sync.WaitGroup
 			var accuser bool
 			var accuserErr error
-			wg.Go(func() { accuser, accuserErr = co.Calls.reaches(ctx, w, pair.accuser) })
-			accused, err := co.Calls.reaches(ctx, w, pair.accused)
+			wg.Go(func() { accuser, accuserErr = co.Calls.Reaches(ctx, w, pair.accuser) })
+			accused, err := co.Calls.Reaches(ctx, w, pair.accused)
 			wg.Wait()
 			if err != nil || accuserErr != nil {
 				answers <- answer{}
@@ -137,20 +137,20 @@ func (co *Coordinator) askWitnesses(ctx context.Context, pair serverPair, member
 // watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
 // as partitioned until both can reach each other or one of them is dead.
 func (co *Coordinator) watchPartition(ctx context.Context, pair serverPair) {
-	if reached, err := co.Calls.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !co.Fleet.partitions.add(pair.accuser, pair.accused) {
+	if reached, err := co.Calls.Reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !co.Fleet.Partitions.Add(pair.accuser, pair.accused) {
 		return
 	}
-	co.Fleet.partitionChanged(pair.accuser, pair.accused)
+	co.Fleet.PartitionChanged(pair.accuser, pair.accused)
 	co.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
 		"server", pair.accuser.String(), "peer", pair.accused.String())
-	co.background(func(ctx context.Context) {
+	co.Go(func(ctx context.Context) {
 		for range ticks(ctx, partitionProbeInterval) {
-			one, err := co.Calls.reaches(ctx, pair.accuser, pair.accused)
-			other, otherErr := co.Calls.reaches(ctx, pair.accused, pair.accuser)
-			if err == nil && one && otherErr == nil && other || co.Fleet.dead(pair.accuser) || co.Fleet.dead(pair.accused) {
-				co.Fleet.partitions.remove(pair.accuser, pair.accused)
-				co.Fleet.partitionChanged(pair.accuser, pair.accused)
-				co.repairs.wake()
+			one, err := co.Calls.Reaches(ctx, pair.accuser, pair.accused)
+			other, otherErr := co.Calls.Reaches(ctx, pair.accused, pair.accuser)
+			if err == nil && one && otherErr == nil && other || co.Fleet.Dead(pair.accuser) || co.Fleet.Dead(pair.accused) {
+				co.Fleet.Partitions.Remove(pair.accuser, pair.accused)
+				co.Fleet.PartitionChanged(pair.accuser, pair.accused)
+				co.repairs.Wake()
 				return
 			}
 		}
