@@ -127,12 +127,12 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
-		l.replicas.ChunksMade(c.NewChunks)
+		l.replicas.Fleet.Leases.ChunksMade(c.NewChunks)
 		l.replicas.Repairer.ChunksLowered(c.Index, c.Lowered)
 		l.meta.Changed(c)
 	})
 	l.Log.Info("leading", "cluster", l.Cluster.String(), "index", uint64(v.Index()), "sessions", len(owners),
-		"safe_mode", l.replicas.SafeMode().String())
+		"safe_mode", l.replicas.Fleet.SafeMode().String())
 	return l, nil
 }
 

@@ -66,8 +66,8 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 		p.size = int(min(n, maxFsckPage))
 	}
 	proto.Merge(p.totals, at.GetTotals())
-	p.totals.DefaultReplication, p.totals.Racks, p.totals.LiveServers = dfs.DefaultReplication, int64(a.cfg.Replicas.Totals().Racks), 0
-	for _, s := range a.cfg.Replicas.Servers() {
+	p.totals.DefaultReplication, p.totals.Racks, p.totals.LiveServers = dfs.DefaultReplication, int64(a.cfg.Replicas.Fleet.Totals().Racks), 0
+	for _, s := range a.cfg.Replicas.Fleet.Servers() {
 		p.states[s.ID] = s
 		if s.State == cluster.Live {
 			p.totals.LiveServers++

@@ -40,10 +40,10 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := a.cfg.Replicas.RepairStatus()
+	st := a.cfg.Replicas.Repairer.Status()
 	reply := &dfsv1.ClusterReportReply{
 		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
-		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
+		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.Fleet.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
 		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
 		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
 		ManualSafeMode: a.cfg.Replicas.Settings().ManualSafeMode(),
@@ -54,7 +54,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if b := a.cfg.Replicas.Repairer.Mover.Balance(); b.Begun {
 		reply.Rebalance = &dfsv1.RebalanceReport{Running: b.Running, Moved: b.Moved, Left: b.Left}
 	}
-	for _, p := range a.cfg.Replicas.Partitions() {
+	for _, p := range a.cfg.Replicas.Fleet.Partitions.Pairs() {
 		reply.Apart = append(reply.Apart, &dfsv1.Apart{Server: uint64(p[0]), Other: uint64(p[1])})
 	}
 	if reply.AnyGroup, err = anyGroup(v); err != nil {
@@ -80,7 +80,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if reply.UsedByDay, err = a.usedByDay(v); err != nil {
 		return nil, err
 	}
-	now, servers := time.Now(), a.cfg.Replicas.Servers()
+	now, servers := time.Now(), a.cfg.Replicas.Fleet.Servers()
 	for _, s := range servers {
 		state := "away" // heartbeats are overdue, but it is not dead yet
 		switch s.State {
@@ -184,7 +184,7 @@ func (a *Service) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := a.cfg.Replicas.Totals()
+	t := a.cfg.Replicas.Fleet.Totals()
 	return &dfsv1.StatFsReply{
 		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes,
 		Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: a.MasterAddrs(), ClusterId: uint64(a.Cluster),

@@ -46,7 +46,7 @@ func (a *Service) recordUsed(ctx context.Context) error {
 		return err
 	}
 	used, live, dead := int64(0), false, false
-	for _, s := range a.cfg.Replicas.Servers() {
+	for _, s := range a.cfg.Replicas.Fleet.Servers() {
 		switch {
 		case s.State == cluster.Live && s.Ready():
 			used, live = used+s.Used, true
@@ -56,7 +56,7 @@ func (a *Service) recordUsed(ctx context.Context) error {
 			return nil
 		}
 	}
-	st, now := a.cfg.Replicas.RepairStatus(), a.Now()
+	st, now := a.cfg.Replicas.Repairer.Status(), a.Now()
 	lacking := dead && !st.Exact || st.Under > 0 && (dead || st.Running > 0)
 	if lacking && fsm.DayOf(now.Add(time.Hour).UnixNano()) == fsm.DayOf(now.UnixNano()) {
 		return nil

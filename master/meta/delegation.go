@@ -150,7 +150,7 @@ type writeGrant struct {
 // asked. The caller must call end on the result.
 func (s *Service) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream uint64) writeGrant {
 	g := writeGrant{svc: s, id: id, session: session}
-	if stream == 0 || session == 0 || s.sessions.SoleWriter(id) != session || !s.replicas.HasFreeSpace(writeBackMinFree) {
+	if stream == 0 || session == 0 || s.sessions.SoleWriter(id) != session || !s.replicas.Fleet.HasFreeSpace(writeBackMinFree) {
 		return g
 	}
 	g.delegation, g.number = s.Coherence.BeginGrant(id, session, time.Now())

@@ -269,7 +269,7 @@ func (s *Service) placeCreated(c *dfsv1.NameChange) {
 	}
 	if placed, err := s.replicas.Place(dfs.DefaultReplication, r.GetNearServer(), dfs.DefaultChunkSize); err == nil {
 		c.Placement = placed
-		c.Behind = c.GetBehind() && s.replicas.HasFreeSpace(writeBackMinFree)
+		c.Behind = c.GetBehind() && s.replicas.Fleet.HasFreeSpace(writeBackMinFree)
 	}
 }
 
@@ -289,7 +289,7 @@ func (s *Service) createdChunk(ctx context.Context, session dfs.SessionID, id df
 	s.letWrite(ctx, session, id)
 	s.replicas.Fleet.Fill(config)
 	if len(config.GetReplicas()) < int(config.GetReplication()) {
-		s.replicas.Check()
+		s.replicas.Repairer.ScanAll()
 	}
 	return made
 }

@@ -258,7 +258,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	config := res.GetChunks()[0]
 	s.replicas.Fleet.Fill(config)
 	if res.GetCreated() && len(config.GetReplicas()) < int(config.GetReplication()) {
-		s.replicas.Check()
+		s.replicas.Repairer.ScanAll()
 	}
 	limit, err := s.writeLimit(session, id)
 	if err != nil {
@@ -267,7 +267,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	number := grant.end(true)
 	return &dfsv1.AddChunkReply{
 		Chunk: config, Attr: res.GetAttr(), Index: res.GetIndex(), Behind: uint64(number), WriteLimit: limit,
-		AmpleSpace: number != 0 && s.replicas.HasFreeSpace(wideWriteBackMinFree),
+		AmpleSpace: number != 0 && s.replicas.Fleet.HasFreeSpace(wideWriteBackMinFree),
 	}, nil
 }
 

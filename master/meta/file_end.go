@@ -94,7 +94,7 @@ func (s *Service) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespa
 	if err == nil && !ok {
 		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk no longer exists", id)
 	}
-	if err != nil || !s.replicas.MayOrder(last) {
+	if err != nil || !s.replicas.Fleet.Leases.MayOrder(last) {
 		return err
 	}
 	_, err = s.replicas.Configs.Length(ctx, last, true)

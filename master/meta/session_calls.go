@@ -44,13 +44,13 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 		return nil, err
 	}
 	s.sessions.Add(dfs.SessionID(res.GetSession()), member)
-	near := cmp.Or(dfs.ServerID(r.GetNearServer()), s.replicas.On(rpc.CallerHost(ctx)))
+	near := cmp.Or(dfs.ServerID(r.GetNearServer()), s.replicas.Fleet.ServerOn(rpc.CallerHost(ctx)))
 	reply := &dfsv1.OpenSessionReply{
 		Session: res.GetSession(), TtlMs: s.sessionTTL.Milliseconds(), ClusterId: uint64(s.Cluster), Index: res.GetIndex(),
 		NearServer: uint64(near), NearRack: s.replicas.Fleet.Rack(near), Masters: s.MasterAddrs(),
 	}
 	if near == 0 && r.GetRack() != "" {
-		if reply.RackServers = s.replicas.InRack(r.GetRack()); len(reply.GetRackServers()) > 0 {
+		if reply.RackServers = s.replicas.Fleet.InRack(r.GetRack()); len(reply.GetRackServers()) > 0 {
 			reply.NearRack = r.GetRack()
 		}
 	}

@@ -259,7 +259,7 @@ func (s *Service) finalizeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !s.sessions.AllAnnounced() || s.replicas.SafeMode().On {
+		if !s.sessions.AllAnnounced() || s.replicas.Fleet.SafeMode().On {
 			continue
 		}
 		for _, id := range s.openTails.due() {

@@ -145,7 +145,7 @@ func (s *Service) Create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Op
 		}
 	}
 	if k := res.GetChunks(); len(k) == 1 && len(k[0].GetReplicas()) < int(k[0].GetReplication()) {
-		s.replicas.Check()
+		s.replicas.Repairer.ScanAll()
 	}
 	reply, err := s.createReply(ctx, session, res)
 	if r.GetOpen() {
@@ -319,7 +319,7 @@ func (s *Service) SetAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.
 		err = s.retireFenced(ctx, dfs.InodeID(res.GetAttr().GetInode()))
 	}
 	if err == nil && r.Replication != nil && res.GetAttr().GetChunks() > 0 {
-		s.replicas.Check()
+		s.replicas.Repairer.ScanAll()
 	}
 	return s.attrReply(ctx, res, err)
 }

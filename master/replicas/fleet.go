@@ -389,18 +389,22 @@ func (f *fleet) Returning(ids []dfs.ServerID, age time.Duration) bool {
 // Age returns the time since the term began.
 func (f *fleet) Age() time.Duration { return time.Since(f.startAt) }
 
+// Lookup returns the state of a server, and false if it is unknown.
 func (f *fleet) Lookup(id dfs.ServerID) (cluster.Server, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.Lookup(id, time.Now())
 }
 
+// Servers returns the state of all servers, in order of id.
 func (f *fleet) Servers() []cluster.Server {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.Snapshot(time.Now())
 }
 
+// SafeMode returns whether chunks must not be changed yet because too few servers have registered
+// in this term.
 func (f *fleet) SafeMode() cluster.SafeMode {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -198,6 +198,7 @@ func (f *fleet) HasFreeSpace(bytes int64) bool {
 	return !ok || least >= bytes
 }
 
+// Totals returns the sums over the live servers.
 func (f *fleet) Totals() cluster.Totals {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -223,6 +224,7 @@ func (f *fleet) LiveServers(limit int) (ids []dfs.ServerID) {
 	return ids
 }
 
+// InRack returns the chunkservers in a rack, including those that are away.
 func (f *fleet) InRack(rack string) []uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,18 +11,32 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
+
+// garbageRepairs knows which strays the repair of chunks needs. The Remover calls it with the
+// chunk's lock held.
+type garbageRepairs interface {
+	// Copying reports whether a copy of the chunk to the server is in progress.
+	Copying(id dfs.ChunkID, server dfs.ServerID) bool
+	// KeepsStray reports whether a stray must only be fenced.
+	KeepsStray(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) bool
+	// RecordStray reports that a stray stays.
+	RecordStray(id dfs.ChunkID, stray repair.Stray)
+	// Replaced reports that strays have been deleted.
+	Replaced(id dfs.ChunkID, servers ...dfs.ServerID)
+}
 
 // Remover deletes the replicas that no chunk needs any more. It is safe for concurrent use.
 type Remover struct {
 	*Env
-	repairs    *repairs
+	repairs    garbageRepairs
 	Unrecorded *unrecorded
 }
 
 // newRemover returns the Remover of a term.
-func newRemover(e *Env, repairs *repairs) *Remover {
+func newRemover(e *Env, repairs garbageRepairs) *Remover {
 	return &Remover{Env: e, repairs: repairs, Unrecorded: newUnrecorded(maxUnrecordedBytes)}
 }
 

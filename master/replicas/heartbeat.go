@@ -54,7 +54,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := rc.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
-	if err := rc.configs.AdmitRelease(hello, first.GetKeepsSnapshots()); err != nil {
+	if err := rc.snapshots.AdmitRelease(hello, first.GetKeepsSnapshots()); err != nil {
 		return err
 	}
 	if before, _ := rc.Fleet.Lookup(hello.Server); before.Incarnation != hello.Incarnation {

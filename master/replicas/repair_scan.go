@@ -74,7 +74,8 @@ func (r *repairs) watchLocked(id dfs.ChunkID) {
 	}
 }
 
-// ScanAll requests a full scan.
+// ScanAll requests a full scan, because the actual or wanted replication of any chunk may have
+// changed.
 func (r *repairs) ScanAll() {
 	r.mu.Lock()
 	r.coverage.fullWanted = true

@@ -49,8 +49,6 @@ import (
 	"context"
 	"time"
 
-	"dfs/internal/dfs"
-	"dfs/master/cluster"
 	"dfs/master/settings"
 )
 
@@ -115,41 +113,3 @@ func (rs *Replicas) tickLoop(ctx context.Context) {
 		rs.Configs.RetryExclusions()
 	}
 }
-
-// ChunksMade records new chunks before any client or chunkserver can know of them. It blocks only
-// briefly.
-func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.Fleet.Leases.ChunksMade(made) }
-
-// SafeMode returns whether chunks must not be changed yet because too few servers have registered
-// in this term.
-func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.Fleet.SafeMode() }
-
-// Servers returns the state of all servers, in order of id.
-func (rs *Replicas) Servers() []cluster.Server { return rs.Fleet.Servers() }
-
-// Totals returns the sums over the live servers.
-func (rs *Replicas) Totals() cluster.Totals { return rs.Fleet.Totals() }
-
-// On returns the chunkserver that runs on the given host, or 0.
-func (rs *Replicas) On(host string) dfs.ServerID { return rs.Fleet.ServerOn(host) }
-
-// InRack returns the chunkservers in a rack, including those that are away.
-func (rs *Replicas) InRack(rack string) []uint64 { return rs.Fleet.InRack(rack) }
-
-// RepairStatus returns the repair status.
-func (rs *Replicas) RepairStatus() RepairStatus { return rs.Repairer.Status() }
-
-// Partitions returns the pairs of working chunkservers that cannot reach each other.
-func (rs *Replicas) Partitions() [][2]dfs.ServerID { return rs.Fleet.Partitions.Pairs() }
-
-// MayOrder reports whether a chunk's primary may accept mutations without first requesting a lease.
-// That is so if it holds one or, early in a term, may still hold the previous leader's serving
-// lease.
-func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.Fleet.Leases.MayOrder(id) }
-
-// Check requests a scan of all chunks, because the actual or wanted replication of some has
-// changed.
-func (rs *Replicas) Check() { rs.Repairer.ScanAll() }
-
-// HasFreeSpace reports whether every chunkserver that is alive has the given free space.
-func (rs *Replicas) HasFreeSpace(bytes int64) bool { return rs.Fleet.HasFreeSpace(bytes) }

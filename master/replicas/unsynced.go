@@ -91,7 +91,7 @@ func (r *repairs) unsyncedLoop(ctx context.Context) {
 		states := r.Fleet.States()
 		var g errgroup.Group
 		g.SetLimit(activateParallelism)
-		for _, id := range slices.Concat(r.Fleet.Leases.WithoutPrimary(), r.Defects.powerLossChunks()) {
+		for _, id := range slices.Concat(r.Fleet.Leases.WithoutPrimary(noPrimaryTimeout), r.Defects.powerLossChunks()) {
 			if rec, err := r.Records.Chunk(id); err != nil || !noMemberAway(&rec, states, noPrimaryTimeout) {
 				continue
 			}

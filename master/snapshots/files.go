@@ -131,7 +131,7 @@ func (s *Service) AdoptChunks(ctx context.Context, r *dfsv1.AdoptChunksRequest) 
 	if err != nil {
 		return nil, err
 	}
-	s.replicas.Repairer.Changed(res.GetChunks())
+	s.replicas.Repairer.ConfigsChanged(res.GetChunks())
 	reply := &dfsv1.AdoptChunksReply{Attr: res.GetAttr(), Index: res.GetIndex()}
 	for _, c := range res.GetChunks() {
 		reply.Adopted = append(reply.Adopted, c.GetIndex())

@@ -54,7 +54,7 @@ type Service struct {
 func New(t *term.Term, cfg Config) *Service {
 	return &Service{
 		Term: t, meta: cfg.Meta, replicas: cfg.Replicas, audit: cfg.Audit, measuring: make(chan struct{}, measureParallel),
-		purger: gc.NewPurger(t, cfg.Replicas.Repairer.Changed), scheduler: newScheduler(), largeDiffs: make(chan struct{}, 1),
+		purger: gc.NewPurger(t, cfg.Replicas.Repairer.ConfigsChanged), scheduler: newScheduler(), largeDiffs: make(chan struct{}, 1),
 	}
 }
 
