@@ -14,6 +14,8 @@ import (
 	"dfs/master/expiry"
 	"dfs/master/fsm"
 	"dfs/master/group"
+	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/replicaenv"
 	"dfs/master/keys"
 	"dfs/master/members"
 	"dfs/master/meta"
@@ -160,13 +162,13 @@ func (l *leader) close() {
 }
 
 // replicasConfig returns the configuration for package replicas.
-func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions func() *[]*dfsv1.Admission) replicas.Config {
+func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions func() *[]*dfsv1.Admission) replicaenv.Config {
 	c := &m.cfg
-	var permits replicas.Permits
+	var permits chunkcalls.Permits
 	if m.authority != nil {
 		permits = pki.PermitIssuer{Authority: m.authority, Now: t.Now}
 	}
-	return replicas.Config{
+	return replicaenv.Config{
 		Config: cluster.Config{
 			ServingLease: c.ServingLease,
 			// A leader grants a serving lease only after a quorum has confirmed it since the

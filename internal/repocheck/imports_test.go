@@ -66,11 +66,27 @@ func mayImport() map[string][]string {
 		"master/admission": {"master/pki", "proto/…", "internal/…"},
 		"master/session":   {"proto/…", "internal/auth", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/smallset"},
 		"master/lockwait":  {"master/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
-		// It sees files only as owners of chunks, and neither sessions nor locks.
-		"master/replicas": {
-			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/settings",
-			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
+		// Replica management, from the bottom up. It sees files only as owners of chunks, and
+		// neither sessions nor locks. Where a lower part calls a higher one, it defines an
+		// interface.
+		"master/internal/fleet": {
+			"master/chunks", "master/cluster", "master/lease", "master/placement", "master/settings",
+			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter",
 		},
+		"master/internal/records":    {"master/internal/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
+		"master/internal/chunkcalls": {"master/internal/records", "master/internal/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
+		"master/internal/replicaenv": {
+			"master/internal/chunkcalls", "master/internal/records", "master/internal/fleet", "master/cluster", "master/settings",
+			"proto/…", "internal/…",
+		},
+		"master/internal/configs":  replicaPart("master/repair"),
+		"master/internal/garbage":  replicaPart("master/repair"),
+		"master/internal/repairer": replicaPart("master/internal/garbage", "master/placement", "master/repair", "master/settings"),
+		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage"),
+		"master/replicas": replicaPart(
+			"master/internal/reports", "master/internal/repairer", "master/internal/garbage", "master/internal/configs", "master/settings",
+		),
+
 		"master/backup": {"proto/…", "internal/…"},
 		// The services of a term, from the bottom up.
 		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
@@ -87,11 +103,12 @@ func mayImport() map[string][]string {
 		"master/expiry":  {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
-			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/snapdir", "proto/…", "internal/…",
+			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
+			"proto/…", "internal/…",
 		},
 		"master/admin": {
 			"master/snapdir", "master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
-			"master/repair", "master/replicas", "master/settings", "proto/…", "internal/…",
+			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
@@ -180,6 +197,14 @@ func mayImport() map[string][]string {
 
 		"bench/scale": {"client", "master/kv", "master/fsm", "master/datadir", "master/raftlog", "proto/…", "internal/…"}, // it also fills a master's state
 	}
+}
+
+// replicaPart returns the imports that all parts of replica management may have, and more.
+func replicaPart(more ...string) []string {
+	return append(more,
+		"master/internal/replicaenv", "master/internal/chunkcalls", "master/internal/records", "master/internal/fleet",
+		"master/chunks", "master/cluster", "master/fsm", "proto/…",
+		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted", "internal/rpc")
 }
 
 // matches reports whether a pattern of the table covers a package.

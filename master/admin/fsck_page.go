@@ -12,6 +12,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/internal/repairer"
 	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -229,7 +230,7 @@ func (p *fsckPage) countReplicas() error {
 	}
 	err := p.view.GatherChunks(ids, func(i int, r *chunks.Record) {
 		c := &p.chunks[i]
-		c.want, c.ownerless = replicas.Wanted(r, p.states), r.Inode == 0
+		c.want, c.ownerless = repairer.Wanted(r, p.states), r.Inode == 0
 		if c.lost = r.Lost(p.snapshot); !c.lost {
 			c.live, c.corrupt = p.replicas.Repairer.Defects.Count(c.id, r, p.states)
 		}

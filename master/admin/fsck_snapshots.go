@@ -13,7 +13,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
-	"dfs/master/replicas"
+	"dfs/master/internal/repairer"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -282,7 +282,7 @@ func (p *fsckPage) chunkIn(s fsm.Snapshot, id dfs.ChunkID, rec *chunks.Record, a
 	}
 	n, _, err := past.Inode(at.Inode) // a list may name a file that is not in the snapshot
 	file := &checkedFile{WalkEntry: &fsm.WalkEntry{Inode: at.Inode}, length: n.Length, chunkSize: n.ChunkSize()}
-	return &checkedChunk{file: file, id: id, index: at.Index, snapshot: s.Index, ownerless: rec.Inode == 0, want: replicas.Wanted(rec, p.states)}, err
+	return &checkedChunk{file: file, id: id, index: at.Index, snapshot: s.Index, ownerless: rec.Inode == 0, want: repairer.Wanted(rec, p.states)}, err
 }
 
 // pathOfList returns "DIR/.snapshot/", or nil if the caller cannot get there.

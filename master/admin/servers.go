@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"dfs/internal/dfs"
+	"dfs/master/internal/repairer"
 	"dfs/master/repair"
-	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -32,14 +32,14 @@ func (a *Service) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*df
 	return reply, err
 }
 
-func changeOf(plan, cancel bool) replicas.Change {
+func changeOf(plan, cancel bool) repairer.Change {
 	switch {
 	case cancel:
-		return replicas.Cancel
+		return repairer.Cancel
 	case plan:
-		return replicas.Plan
+		return repairer.Plan
 	}
-	return replicas.Begin
+	return repairer.Begin
 }
 
 func movePlan(s *repair.Sketch) *dfsv1.MovePlan {

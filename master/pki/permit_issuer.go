@@ -16,7 +16,7 @@ type PermitIssuer struct {
 	Now       func() time.Time // the cluster's clock
 }
 
-// Keys implements replicas.Permits.
+// Keys implements chunkcalls.Permits.
 func (p PermitIssuer) Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply) {
 	reply.SealKey = p.Authority.Permits.SealKey(server)
 	for _, k := range p.Authority.Permits.ChunkKeys(server, p.Now()) {
@@ -24,7 +24,7 @@ func (p PermitIssuer) Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply) {
 	}
 }
 
-// Seal implements replicas.Permits.
+// Seal implements chunkcalls.Permits.
 func (p PermitIssuer) Seal(config *dfsv1.ChunkConfig) {
 	text := claim.Config(config)
 	for _, r := range config.GetReplicas() {
@@ -32,7 +32,7 @@ func (p PermitIssuer) Seal(config *dfsv1.ChunkConfig) {
 	}
 }
 
-// Copy implements replicas.Permits.
+// Copy implements chunkcalls.Permits.
 func (p PermitIssuer) Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte {
 	return p.Authority.Permits.ChunkKey(source, p.Now()).ChunkPermit(target.String(), chunk, false)
 }

@@ -11,6 +11,9 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/internal/fleet"
+	"dfs/master/internal/records"
+	"dfs/master/internal/repairer"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -65,10 +68,10 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 // chunksOf counts the chunks that list a server (listed), and those among them that have no replica
 // on any other server that is not dead (last).
 func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last int64, err error) {
-	err = rs.Records.Walk(ctx, onServers(id), func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
+	err = rs.Records.Walk(ctx, records.OnServers(id), func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states fleet.States) {
 		listed++
 		if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-			return s != id && states[s].State != cluster.Dead && rs.Repairer.Defects.Of(c, s)&defectMissing == 0
+			return s != id && states[s].State != cluster.Dead && rs.Repairer.Defects.Of(c, s)&repairer.DefectMissing == 0
 		}) {
 			last++
 		}

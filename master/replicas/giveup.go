@@ -8,6 +8,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/cluster"
+	"dfs/master/internal/records"
+	"dfs/master/internal/repairer"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -25,7 +27,7 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	}
 	defer unlock()
 	r, err := rs.Records.Chunk(id)
-	if isGone(err) {
+	if records.IsGone(err) {
 		return nil, "", rs.checkGivenUp(id)
 	}
 	if err != nil {
@@ -36,7 +38,7 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	// The leader remembers only some strays, so every chunkserver is asked.
 	for _, s := range rs.Fleet.Servers() {
 		if !slices.ContainsFunc(all, func(m Remnant) bool { return m.ID == s.ID }) {
-			all = append(all, Remnant{s, defectStale})
+			all = append(all, Remnant{s, repairer.DefectStale})
 		}
 	}
 	if refusal := rs.awaitedServer(all); refusal != "" {

@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -66,7 +67,7 @@ type placementHint struct {
 }
 
 // guess returns the next chunk id in the metadata, or the last guess plus one if that is greater.
-func (h *placementHint) guess(meta Metadata) dfs.ChunkID {
+func (h *placementHint) guess(meta records.Metadata) dfs.ChunkID {
 	var state dfs.ChunkID
 	if v, err := meta.View(); err == nil {
 		if t, err := v.ChunkTotals(); err == nil { // an error only makes the guess less accurate

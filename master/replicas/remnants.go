@@ -7,6 +7,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/internal/records"
+	"dfs/master/internal/repairer"
 )
 
 // This file describes what remains of a chunk, so that an administrator can decide whether to
@@ -14,8 +16,8 @@ import (
 
 // Remnant is a replica, or a chunkserver that may have one.
 type Remnant struct {
-	cluster.Server        // its current state
-	defect         defect // the replica's worst known defect; the last known one if the server is unavailable
+	cluster.Server                 // its current state
+	defect         repairer.Defect // the replica's worst known defect; the last known one if the server is unavailable
 }
 
 // available reports whether the server is live and has sent its chunk report.
@@ -41,13 +43,13 @@ func (m Remnant) Worth() string {
 	switch m.defect {
 	case 0:
 		return "whole"
-	case defectUnsynced:
+	case repairer.DefectUnsynced:
 		return "short"
-	case defectCorrupt:
+	case repairer.DefectCorrupt:
 		return "damaged"
-	case defectReadOnly:
+	case repairer.DefectReadOnly:
 		return "stuck"
-	case defectStale:
+	case repairer.DefectStale:
 		return "old"
 	}
 	return "lost"
@@ -89,7 +91,7 @@ func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 
 // needsRevert reports whether a chunk has available replicas but is waiting for better ones.
 func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
-	return slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect < defectMissing }) && !rs.canContinue(id, r, all)
+	return slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect < repairer.DefectMissing }) && !rs.canContinue(id, r, all)
 }
 
 // Remains returns the remnants of a chunk that has no good replica, the best first. revertible
@@ -97,6 +99,6 @@ func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, revertible bool) {
 	all = rs.remnants(id, r)
 	slices.SortStableFunc(all, func(a, b Remnant) int { return cmp.Compare(a.defect, b.defect) })
-	all = preferring(all, Remnant.available)
+	all = records.Preferring(all, Remnant.available)
 	return all, rs.needsRevert(id, r, all)
 }

@@ -11,6 +11,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/cluster"
+	"dfs/master/internal/fleet"
+	"dfs/master/internal/repairer"
 )
 
 // This file lets a new machine replace a chunkserver that is permanently gone. The new machine gets
@@ -21,7 +23,7 @@ import (
 type Replacement struct {
 	ID    dfs.ServerID
 	Rack  string
-	fleet *fleet
+	fleet *fleet.Fleet
 }
 
 // BeginReplacement frees the id of a dead chunkserver, named by id or address, by removing it from
@@ -52,9 +54,9 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (r *Repla
 		return nil, "", dfserr.Errorf(dfserr.ErrBusy, "replace %s", name)
 	}
 	r = &Replacement{ID: old.ID, Rack: old.Rack, fleet: rs.Fleet}
-	only, err := rs.Repairer.Release(ctx, old.ID, Plan)
+	only, err := rs.Repairer.Release(ctx, old.ID, repairer.Plan)
 	if err == nil && only == 0 {
-		only, err = rs.Repairer.Release(ctx, old.ID, Begin)
+		only, err = rs.Repairer.Release(ctx, old.ID, repairer.Begin)
 	}
 	if err == nil && only == 0 && old.Draining {
 		err = rs.Repairer.Mover.SetDraining(ctx, old.ID, false)

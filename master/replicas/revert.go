@@ -13,6 +13,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/internal/records"
+	"dfs/master/internal/repairer"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -49,7 +51,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	defer unlock()
 	r, err := rs.Records.Chunk(id)
-	if isGone(err) {
+	if records.IsGone(err) {
 		return nil, "", nil
 	}
 	if err != nil {
@@ -73,7 +75,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if err != nil {
 		return nil, "", err
 	}
-	if !upToDate(best.ID, &r) {
+	if !records.UpToDate(best.ID, &r) {
 		if r, err = rs.enroll(ctx, id, r, best.ID); err != nil {
 			return nil, "", err
 		}
@@ -84,7 +86,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if _, err = rs.Configs.ReconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
 		return nil, "", err
 	}
-	rs.Repairer.Defects.Update(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
+	rs.Repairer.Defects.Update(id, best.ID, 0, repairer.DefectUnsynced|repairer.DefectStale|repairer.DefectMissing) // no replica has more than this one now
 	rs.Repairer.Changed(id)
 	return best, "", nil
 }
@@ -99,7 +101,7 @@ func (rs *Replicas) revertedTo(best *Remnant, end *dfsv1.ReplicaState, r *chunks
 	}
 	defer v.Close()
 	totals, err := v.SnapshotTotals()
-	if totals.GetSnapshots() == 0 || upToDate(best.ID, r) && best.defect == defectUnsynced { // masters of earlier releases do not know the field
+	if totals.GetSnapshots() == 0 || records.UpToDate(best.ID, r) && best.defect == repairer.DefectUnsynced { // masters of earlier releases do not know the field
 		return nil, err
 	}
 	return new(end.GetLastVersion()), err
@@ -110,11 +112,11 @@ const revertReason = "an administrator reverted it to the best surviving replica
 // enroll records a replica as up to date. A new configuration must include a member that was
 // already up to date, so the replica first joins the existing members, which the caller then drops.
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
-	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !upToDate(s, &r) })
+	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !records.UpToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
 	r, err := rs.Configs.Reconfigure(ctx, id, r, members, revertReason)
 	if err == nil {
-		rs.Repairer.Defects.Update(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
+		rs.Repairer.Defects.Update(id, server, repairer.DefectStale, 0) // if the revert stops after this step, the replica is compared first
 		err = rs.Records.CommitActivated(ctx, id, &r)
 	}
 	if err != nil {
@@ -128,7 +130,7 @@ func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record,
 func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 	for _, m := range all {
 		switch {
-		case m.available() || m.State == cluster.Dead || m.defect == defectMissing:
+		case m.available() || m.State == cluster.Dead || m.defect == repairer.DefectMissing:
 		case m.State == cluster.Live:
 			return fmt.Sprintf(
 				"chunkserver %s at %s is back but has not sent its chunk report yet. Try again in a minute if it is still necessary",
@@ -162,7 +164,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		}
 		state, err := rs.Calls.Stat(ctx, m.ID, id)
 		switch {
-		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
+		case records.IsGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue
 		case err != nil:
 			return nil, nil, fmt.Sprintf("cannot query the replica on chunkserver %s at %s: %s. Try again", m.ID, m.Addr, dfserr.Words(err))

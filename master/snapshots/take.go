@@ -9,7 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
-	"dfs/master/replicas"
+	"dfs/master/internal/configs"
 	"dfs/master/snapdir"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -185,7 +185,7 @@ const patientRounds = 2
 
 // drain returns once no chunk below the paused directory can be written, and no file can be moved
 // there before the caller calls release.
-func (s *Service) drain(ctx context.Context, pause *replicas.Pause) (release func(), err error) {
+func (s *Service) drain(ctx context.Context, pause *configs.Pause) (release func(), err error) {
 	for round := 1; ; round++ {
 		if err := pause.Drain(ctx); err != nil {
 			return nil, err
@@ -208,7 +208,7 @@ func (s *Service) drain(ctx context.Context, pause *replicas.Pause) (release fun
 
 // nameFile adds the path of the file to an error about one of its chunks.
 func (s *Service) nameFile(ctx context.Context, h *dfsv1.MutationHeader, dir dfs.InodeID, err error) error {
-	failed, ok := errors.AsType[*replicas.ChunkError](err)
+	failed, ok := errors.AsType[*configs.ChunkError](err)
 	if !ok {
 		return err
 	}

@@ -1,0 +1,116 @@
+package configs
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/internal/chunkcalls"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file has the calls to a chunk's primary, such as the one for its length.
+
+const (
+	// lengthTimeout bounds how long Length tries before it tells the client to retry.
+	lengthTimeout  = 15 * time.Second
+	lengthRetryMin = 10 * time.Millisecond
+	lengthRetryMax = 500 * time.Millisecond
+)
+
+// Length asks a chunk's primary for the committed length in bytes, and treats a primary that does
+// not answer as the subject of a complaint. With hold, the primary accepts no further append until
+// it has asked the leader where the file ends. A chunk whose replicas are all missing has length 0.
+// Length returns ErrNotExist if the chunk was deleted.
+func (co *Coordinator) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
+	length, _, err := co.exactLength(ctx, id, hold, 0)
+	return length, err
+}
+
+// LengthAsOf is Length for the state of a chunk in a snapshot. That state was synced, so it returns
+// ErrStateLost if all replicas are missing.
+func (co *Coordinator) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs.Index) (int64, error) {
+	length, answered, err := co.exactLength(ctx, id, false, snapshot)
+	if err == nil && !answered {
+		err = dfserr.Errorf(dfserr.ErrStateLost, "no chunkserver has a replica of chunk %s", id)
+	}
+	return length, err
+}
+
+// exactLength implements Length and LengthAsOf.
+func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
+	record := co.Records.Owned
+	if asOf != 0 {
+		record = co.Records.Chunk
+	}
+	err = co.askPrimary(ctx, id, record, "get its length from", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
+			Chunk: uint64(id), Version: uint64(version), Exact: true, HoldAppends: hold, AsOf: uint64(asOf),
+		})
+		n := reply.GetReplica().GetLength()
+		if n < 0 || n > dfs.MaxChunkSize {
+			return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: its primary says it is %d bytes long", id, n)
+		}
+		length, answered = n, err == nil
+		return err
+	})
+	return length, answered, err
+}
+
+// primaryCall is a call that fails unless the server is the primary of that version or a newer one.
+type primaryCall func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error
+
+// askPrimary repeats a call to a chunk's primary until it succeeds, and treats a primary that does
+// not answer as the subject of a complaint. It returns nil if all replicas are missing, and any
+// error from record, with which it reads the chunk's record. what describes the call in an error.
+func (co *Coordinator) askPrimary(
+	ctx context.Context, id dfs.ChunkID, record func(dfs.ChunkID) (chunks.Record, error), what string, call primaryCall,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, timeToAnswer(ctx))
+	defer cancel()
+	wait := lengthRetryMin
+	for {
+		r, err := record(id)
+		if err != nil {
+			return err
+		}
+		if err = co.callPrimary(ctx, id, &r, call); err == nil || co.Calls.LostByAll(ctx, id, &r, err) {
+			return nil
+		}
+		if errors.Is(err, dfserr.ErrStateLost) {
+			return err
+		}
+		if ctx.Err() == nil {
+			co.recoverFrom(ctx, id, r, err)
+		}
+		if async.Sleep(ctx, wait) != nil {
+			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s: cannot %s server %s at the moment (%v)", id, what, r.Replicas[0], err)
+		}
+		wait = min(2*wait, lengthRetryMax)
+	}
+}
+
+// timeToAnswer returns how long a call may wait for chunkservers. The answer must arrive before the
+// caller's deadline, or the caller would conclude that the master is away.
+func timeToAnswer(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(lengthTimeout, time.Until(deadline)*9/10)
+	}
+	return lengthTimeout
+}
+
+func (co *Coordinator) callPrimary(ctx context.Context, id dfs.ChunkID, r *chunks.Record, call primaryCall) error {
+	c, err := co.Calls.Client(r.Replicas[0])
+	if err != nil {
+		return err
+	}
+	// Allow time for the primary to acquire its lease, which may have to wait for a serving lease
+	// to expire.
+	ctx, cancel := context.WithTimeout(ctx, chunkcalls.StatTimeout+co.ServingLease+co.ServingLease/4)
+	defer cancel()
+	return call(ctx, c, id, r.Version)
+}

@@ -1,0 +1,187 @@
+package configs
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/fleet"
+	"dfs/master/internal/records"
+	"dfs/master/repair"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file changes chunk configurations. The caller holds the chunk's lock (Env.Locks) from
+// reading the record until the commit, so that reports about one chunk coalesce and a deletion
+// never races with a copy.
+
+// Reconfigure replaces the configuration in r with the given servers, primary first, and starts
+// fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
+func (co *Coordinator) Reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
+	return co.ReconfigureLosing(ctx, id, r, replicas, why, nil)
+}
+
+// ReconfigureLosing is Reconfigure to replicas that may lack the mutations from the version
+// revertedTo on, unless that is nil. Later snapshots then lose their state of the chunk.
+func (co *Coordinator) ReconfigureLosing(
+	ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string, revertedTo *uint64,
+) (chunks.Record, error) {
+	var dropped []dfs.ServerID
+	for _, s := range r.Replicas {
+		if !slices.Contains(replicas, s) {
+			dropped = append(dropped, s)
+		}
+	}
+	replicas = records.UpToDateFirst(replicas, &r)
+	co.Fleet.Exclusions.Add(id, dropped)
+	co.Fleet.Inherited.Keep(id, &r)
+	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas), RevertedTo: revertedTo}
+	if err := co.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}}); err != nil {
+		if errors.Is(err, dfserr.ErrStaleVersion) || records.IsGone(err) {
+			// The command was definitely refused, so its outcome is no longer in doubt.
+			co.Fleet.Exclusions.Committed(id, dropped)
+		}
+		co.resolveSoon(id, dropped)
+		return r, err
+	}
+	co.Fleet.Exclusions.Committed(id, dropped)
+	co.resolveSoon(id, dropped)
+	co.Fleet.Leases.Revoke(id)
+	co.defects.Dropped(id, dropped)
+	now, err := co.Records.Chunk(id)
+	if err != nil {
+		return r, err
+	}
+	level := hclog.Info
+	if co.repairs.SumsUp(why) {
+		level = hclog.Debug
+	}
+	co.Log.Log(level, "chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,
+		"replicas", len(now.Replicas), "dropped", len(dropped), "reason", why)
+	co.repairs.Changed(id)
+	return now, nil
+}
+
+// resolveSoon resolves the exclusions of the dropped servers in the background.
+func (co *Coordinator) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
+	for _, s := range dropped {
+		co.Go(func(ctx context.Context) { co.resolveExclusion(ctx, fleet.Exclusion{Chunk: id, Server: s}) })
+	}
+}
+
+// maxResolve bounds the exclusions retried per tick.
+const maxResolve = 64
+
+// RetryExclusions resolves pending exclusions in the background, unless their chunks are locked.
+func (co *Coordinator) RetryExclusions() {
+	for _, e := range co.Fleet.Exclusions.Pending(maxResolve) {
+		if unlock, ok := co.Locks.TryLock(e.Chunk); ok {
+			unlock()
+			co.Go(func(ctx context.Context) { co.resolveExclusion(ctx, e) })
+		}
+	}
+}
+
+// resolveExclusion makes a server fence a replica that has left its chunk's configuration. The
+// repair planner later decides whether to delete or complete it. If the server does not answer,
+// RetryExclusions repeats this until its serving lease expires. No lock is needed: only versions
+// below the current one are fenced, so a copy that joins meanwhile is unaffected.
+func (co *Coordinator) resolveExclusion(ctx context.Context, e fleet.Exclusion) {
+	if e.Unsure {
+		// Once a later command of this leader is applied, the outcome of the uncertain one is
+		// final.
+		_, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(e.Chunk)}}})
+		if err != nil && !records.IsGone(err) {
+			return
+		}
+		co.Fleet.Exclusions.Committed(e.Chunk, []dfs.ServerID{e.Server})
+	}
+	r, err := co.Records.Chunk(e.Chunk)
+	item := chunkcalls.Item{Chunk: e.Chunk, Version: r.Version - 1}
+	switch {
+	case records.IsGone(err):
+		index, err := co.Records.Index()
+		if err != nil {
+			return
+		}
+		item.Version = dfs.Version(index)
+	case err != nil:
+		return
+	case slices.Contains(r.Replicas, e.Server):
+		co.Fleet.Exclusions.Fenced(e.Chunk, e.Server)
+		return
+	}
+	done, err := co.Calls.Delete(ctx, e.Server, []chunkcalls.Item{item}, chunkcalls.FenceOnly)
+	if err != nil {
+		co.Log.Debug("excluded replica not fenced yet", "chunk", e.Chunk.String(), "server", e.Server.String(), "error", err)
+		return
+	}
+	if done[e.Chunk] {
+		co.Fleet.Exclusions.Fenced(e.Chunk, e.Server)
+		co.repairs.RecordStray(e.Chunk, repair.Stray{Server: e.Server, Version: item.Version})
+	}
+}
+
+// Activate makes the primary activate the chunk's configuration, and commits the result: the
+// replicas exist, a seed is stored and a pending truncation is applied. It returns the record and
+// the primary's committed length. The caller must not hold the chunk's lock.
+func (co *Coordinator) Activate(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
+	for {
+		r, err := co.Records.Chunk(id)
+		if err != nil {
+			return r, 0, err
+		}
+		if err := co.awaitFence(ctx, id, &r); err != nil {
+			return r, 0, err
+		}
+		suspects := co.defects.Suspects(id, &r)
+		state, err := co.Calls.Activate(ctx, co.Records.Config(id, &r), suspects)
+		if err == nil {
+			co.defects.ClearCompared(id, suspects)
+			return co.activated(ctx, id, r, state)
+		}
+		if ctx.Err() != nil {
+			return r, 0, err
+		}
+		if now, changed := co.recoverFrom(ctx, id, r, err); !changed {
+			return now, 0, err
+		}
+	}
+}
+
+// recoverFrom handles a failed call from the leader to a primary, and treats an unreachable primary
+// as the subject of a complaint. It reports whether the configuration has changed since r, so that
+// a retry is worthwhile.
+func (co *Coordinator) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Record, cause error) (chunks.Record, bool) {
+	if now, err := co.Records.Chunk(id); err != nil || now.Version != r.Version {
+		return now, err == nil
+	}
+	unreachable := errors.Is(cause, dfserr.ErrUnavailable) || errors.Is(cause, dfserr.ErrRefused) || errors.Is(cause, context.DeadlineExceeded)
+	if !unreachable {
+		return r, false
+	}
+	now, err := co.handleComplaint(ctx, complaint{chunk: id, version: r.Version, server: r.Replicas[0], reason: "master: " + cause.Error()})
+	return now, err == nil && now.Version != r.Version
+}
+
+// activated commits the result of a successful activation, unless the record already shows it.
+func (co *Coordinator) activated(ctx context.Context, id dfs.ChunkID, r chunks.Record, state *dfsv1.ReplicaState) (chunks.Record, int64, error) {
+	length := state.GetLength()
+	if r.Born && len(r.Seed) == 0 && !r.NeedsActivation {
+		return r, length, nil
+	}
+	cmd := &dfsv1.CutDoneCommand{
+		Chunk: uint64(id), CutVersion: uint64(r.TruncateVersion), SeedStored: len(r.Seed) > 0, Born: true, InStepVersion: uint64(r.Version),
+	}
+	if _, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: cmd}}); err != nil {
+		return r, length, err
+	}
+	now, err := co.Records.Chunk(id)
+	return now, length, err
+}

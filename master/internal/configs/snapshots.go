@@ -1,0 +1,114 @@
+package configs
+
+import (
+	"context"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/internal/records"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file has the rules for chunks that snapshots need, and for chunkservers that do not support
+// snapshots.
+
+// access is what a new lease may allow.
+type access int
+
+const (
+	writable access = iota
+	readOnly
+	askAgain // the chunk has a new version, or a pause has ended
+)
+
+// accessOf decides about a lease that is already in the table. With forWrite it makes a chunk that
+// a snapshot holds writable, and waits for a snapshot that is being taken.
+func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Record, forWrite bool) (access, error) {
+	if r.Inode == 0 {
+		return readOnly, nil
+	}
+	// The order matters: the snapshot of a pause that has ended is in the state.
+	p, err := co.pauseOf(id, r.Inode)
+	if p != nil && forWrite {
+		if over, err := async.WaitFor(ctx, p.over, pauseWait); over || err != nil {
+			return askAgain, err
+		}
+	}
+	if p != nil || err != nil {
+		return readOnly, err
+	}
+	v, err := co.Meta.View()
+	if err != nil {
+		return readOnly, err
+	}
+	held := false
+	now, _, err := v.Chunk(id)
+	if err == nil {
+		held, err = v.Held(&now)
+	}
+	if err == nil && !held {
+		held, err = v.AwaitsDate(r.Inode)
+	}
+	v.Close()
+	switch {
+	case err != nil:
+		return readOnly, err
+	case now.Version != r.Version || now.Inode != r.Inode: // the old version lacks the pin, even if the chunk is no longer held
+		return askAgain, nil
+	case !held:
+		return writable, nil
+	case !forWrite:
+		return readOnly, nil
+	}
+	return askAgain, co.keep(ctx, id)
+}
+
+// keep gives a chunk that a snapshot holds a new version with a pin, and dates its file if that is
+// due. Neither safe mode nor a nearly full disk refuses that, because the write may already have
+// returned to its program.
+func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
+	unlock, err := co.Locks.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	_, err = co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Keep{Keep: &dfsv1.KeepCommand{Chunk: uint64(id)}}})
+	if records.IsGone(err) {
+		return nil // the caller finds out whether the chunk is deleted or ownerless
+	}
+	return err
+}
+
+// AdmitRelease records whether a registering chunkserver supports snapshots. It refuses one that
+// does not while a snapshot exists or is being taken, because that server would return present
+// bytes for a snapshot and overwrite what it needs.
+func (co *Coordinator) AdmitRelease(h cluster.Hello, keepsSnapshots bool) error {
+	if keepsSnapshots {
+		co.Fleet.SetSnapshotSupport(h.Server, true)
+		return nil
+	}
+	co.pauses.mu.Lock()
+	defer co.pauses.mu.Unlock()
+	v, err := co.Meta.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	totals, err := v.SnapshotTotals()
+	if err != nil {
+		return err
+	}
+	if totals.GetSnapshots()+totals.GetDeleting() > 0 || len(co.pauses.active) > 0 {
+		err := dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s at %s runs a release without snapshots, but the cluster has some: upgrade it",
+			h.Server, h.Addr)
+		if co.keptLogThrottle.Allow(0, h.Server) {
+			co.Log.Error("chunkserver rejected", "error", err)
+		}
+		return err
+	}
+	co.Fleet.SetSnapshotSupport(h.Server, false)
+	return nil
+}

@@ -1,0 +1,178 @@
+package fleet
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+)
+
+// Exclusions holds the replicas that have left their configurations and may still be served. The
+// fleet's lock guards the fields.
+type Exclusions struct {
+	fleet        *Fleet
+	excluded     map[dfs.ServerID]map[dfs.ChunkID]exclusionState
+	excludedFrom map[dfs.ChunkID][]dfs.ServerID // the keys of excluded, by chunk
+}
+
+// exclusionState is the state of one exclusion.
+type exclusionState struct {
+	since     time.Time
+	committed bool // false while the command is still being committed
+}
+
+// exclusionGrace is how long a server keeps getting serving leases while it has an unconfirmed
+// exclusion.
+const exclusionGrace = 500 * time.Millisecond
+
+// withheldLocked reports whether the server must not get a serving lease.
+func (ex *Exclusions) withheldLocked(id dfs.ServerID, now time.Time) bool {
+	for _, e := range ex.excluded[id] {
+		if now.Sub(e.since) >= exclusionGrace {
+			return true
+		}
+	}
+	return false
+}
+
+// pruneLocked drops the committed exclusions of a server whose serving lease has expired.
+// Uncommitted ones stay, because before the commit the server could get a new lease and look up the
+// old configuration.
+func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
+	if len(ex.excluded[id]) == 0 || now.Before(ex.fleet.state.ReadFenceAt(id, now)) {
+		return
+	}
+	for c, e := range ex.excluded[id] {
+		if e.committed {
+			delete(ex.excluded[id], c)
+			removeSorted(ex.excludedFrom, c, id)
+		}
+	}
+	if len(ex.excluded[id]) == 0 {
+		delete(ex.excluded, id)
+	}
+	ex.fleet.announceLocked()
+}
+
+// Add records that servers are leaving a chunk's configuration. Call it before the commit.
+func (ex *Exclusions) Add(chunk dfs.ChunkID, servers []dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
+	now := time.Now()
+	for _, id := range servers {
+		m := ex.excluded[id]
+		if m == nil {
+			m = map[dfs.ChunkID]exclusionState{}
+			ex.excluded[id] = m
+		}
+		e := exclusionState{since: now}
+		if earlier, ok := m[chunk]; ok {
+			e.since = earlier.since
+		}
+		m[chunk] = e
+		addSorted(ex.excludedFrom, chunk, id)
+	}
+}
+
+// Committed records that exclusions are in the metadata. From now on, a server that has had a gap
+// in its serving lease discovers them by itself.
+func (ex *Exclusions) Committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
+	now := time.Now()
+	for _, id := range servers {
+		if e, ok := ex.excluded[id][chunk]; ok {
+			e.committed = true
+			ex.excluded[id][chunk] = e
+			ex.pruneLocked(id, now)
+		}
+	}
+}
+
+// Fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
+// configuration after all.
+func (ex *Exclusions) Fenced(chunk dfs.ChunkID, id dfs.ServerID) {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
+	m := ex.excluded[id]
+	if _, ok := m[chunk]; !ok {
+		return
+	}
+	delete(m, chunk)
+	removeSorted(ex.excludedFrom, chunk, id)
+	if len(m) == 0 {
+		delete(ex.excluded, id)
+		ex.fleet.kickLocked(id)
+	}
+	ex.fleet.announceLocked()
+}
+
+// Exclusion is a replica that may still be served although it has left its chunk's configuration.
+type Exclusion struct {
+	Chunk  dfs.ChunkID
+	Server dfs.ServerID
+	// Unsure means that it is unknown whether the exclusion was committed.
+	Unsure bool
+}
+
+// Pending returns at most limit unresolved exclusions.
+func (ex *Exclusions) Pending(limit int) []Exclusion {
+	ex.fleet.mu.Lock()
+	defer ex.fleet.mu.Unlock()
+	var list []Exclusion
+	for id, chunks := range ex.excluded {
+		for c, e := range chunks {
+			if len(list) == limit {
+				return list
+			}
+			list = append(list, Exclusion{c, id, !e.committed})
+		}
+	}
+	return list
+}
+
+// AwaitFence waits until no replica outside the chunk's configuration can be served. For every
+// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
+// inherited it also waits out the previous leader's leases, because that leader may have made
+// exclusions that this one does not know.
+func (ex *Exclusions) AwaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
+	for {
+		ex.fleet.mu.Lock()
+		now, until := time.Now(), time.Time{}
+		for _, id := range ex.excludedFrom[chunk] {
+			if at := ex.fleet.state.ReadFenceAt(id, now); at.After(until) {
+				until = at
+			}
+		}
+		if inherited {
+			if at := ex.fleet.state.FormerFenceAt(); at.After(until) {
+				until = at
+			}
+		}
+		changed := ex.fleet.changed
+		ex.fleet.mu.Unlock()
+		wait := until.Sub(now)
+		if wait <= 0 {
+			return nil
+		}
+		if _, err := async.WaitFor(ctx, changed, wait); err != nil {
+			return err
+		}
+	}
+}
+
+// AwaitFormerLeases waits until no chunkserver serves reads or accepts writes under a lease from
+// the previous leader.
+func (f *Fleet) AwaitFormerLeases(ctx context.Context) error {
+	return f.Exclusions.AwaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
+}
+
+// ServingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader
+// before it uses a replica again.
+func (f *Fleet) ServingLeaseExpired(id dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	return !f.state.ReadFenceAt(id, now).After(now)
+}

@@ -1,0 +1,87 @@
+package fleet
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+)
+
+// Two working chunkservers can be partitioned from each other by a cable, a switch or a firewall
+// rule. They cannot share a chunk: repair would make the same copies again and again, and each
+// would be excluded as soon as it joined. Placement therefore keeps them apart until they can reach
+// each other again.
+
+// Partitions records the pairs of chunkservers that cannot reach each other. The zero value is
+// ready for use.
+type Partitions struct {
+	mu   sync.Mutex                      // leaf
+	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; symmetric; the lists are sorted and immutable
+	n    int                             // guarded by mu; number of pairs, at most maxPartitions
+}
+
+const maxPartitions = 1024
+
+// of returns the servers that are partitioned from id, in either direction.
+func (p *Partitions) of(id dfs.ServerID) []dfs.ServerID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.from[id]
+}
+
+// Pairs returns all partitioned pairs, sorted.
+func (p *Partitions) Pairs() (list [][2]dfs.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, x := range slices.Sorted(maps.Keys(p.from)) {
+		for _, y := range p.from[x] {
+			if x < y {
+				list = append(list, [2]dfs.ServerID{x, y})
+			}
+		}
+	}
+	return list
+}
+
+// Add records a partitioned pair. It returns false if the pair is known or the table is full.
+func (p *Partitions) Add(x, y dfs.ServerID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if slices.Contains(p.from[x], y) || p.n >= maxPartitions {
+		return false
+	}
+	if p.from == nil {
+		p.from = map[dfs.ServerID][]dfs.ServerID{}
+	}
+	p.n++
+	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
+		list := append(slices.Clone(p.from[pair[0]]), pair[1])
+		slices.Sort(list)
+		p.from[pair[0]] = list
+	}
+	return true
+}
+
+// Remove deletes a pair that Add has recorded.
+func (p *Partitions) Remove(x, y dfs.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.n--
+	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
+		p.from[pair[0]] = slices.DeleteFunc(slices.Clone(p.from[pair[0]]), func(s dfs.ServerID) bool { return s == pair[1] })
+		if len(p.from[pair[0]]) == 0 {
+			delete(p.from, pair[0])
+		}
+	}
+}
+
+// PartitionChanged tells the placers that a pair was added or removed.
+func (f *Fleet) PartitionChanged(x, y dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	f.syncServerLocked(x, now)
+	f.syncServerLocked(y, now)
+}

@@ -1,0 +1,43 @@
+package fleet
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/cluster"
+	"dfs/master/settings"
+)
+
+// fleetOf returns a fleet of servers 1, 2, 3 … with the given free bytes.
+func fleetOf(t *testing.T, free ...int64) *Fleet {
+	t.Helper()
+	f := New(Config{Settings: settings.Default()}, time.Now())
+	for i, n := range free {
+		id := dfs.ServerID(i + 1)
+		err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},
+			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &Registration{KeepsDeleted: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return f
+}
+
+// A chunk fills gradually, and heartbeats report its size later still. Servers that may be full by
+// then must be the last to get another chunk.
+func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
+	const freeBytes = 100 * dfs.MiB
+	for chunk := range dfs.ChunkID(50) {
+		f := fleetOf(t, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes)
+		first := f.Place(2*chunk+1, 3, 0, dfs.DefaultChunkSize).Servers
+		second := f.Place(2*chunk+2, 3, 0, dfs.DefaultChunkSize).Servers
+		if len(first) != 3 || len(second) != 3 || slices.ContainsFunc(second, func(s dfs.ServerID) bool { return slices.Contains(first, s) }) {
+			t.Fatalf("chunks %d and the next are on %v and %v", 2*chunk+1, first, second)
+		}
+		if third := f.Place(2*chunk+3, 3, 0, dfs.DefaultChunkSize).Servers; len(third) != 3 {
+			t.Fatalf("when all may be full soon a chunk gets %v", third)
+		}
+	}
+}

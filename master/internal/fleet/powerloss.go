@@ -1,0 +1,123 @@
+package fleet
+
+import (
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+)
+
+// A machine may have lost power before this term. Only chunkservers that have been running since
+// then can report which chunks had unsynced data. If a chunk has no such witness, its replica on
+// that machine may lack the last writes. While witnesses may still register, MayLackUnsynced works
+// this out on every call. After that the leader records repairer.DefectUnsynced, which an
+// activation clears.
+
+// arrival is how a server from the metadata registered in this term.
+type arrival uint8
+
+const (
+	restarted      arrival = iota // as a new process, or not at all; it is no witness
+	running                       // as a process that already had a master; it is a witness once it has reported
+	afterPowerLoss                // after a power loss from which no master has seen it recover
+)
+
+// marking is the progress of recording the defects of one server that lost power.
+type marking uint8
+
+const (
+	marked marking = iota
+	unmarked
+	beingMarked
+)
+
+// arrivedLocked records how a server has registered.
+func (in *Inherited) arrivedLocked(id dfs.ServerID, reg *Registration) {
+	if _, unreported := in.unreported[id]; !unreported {
+		return
+	}
+	switch before, again := in.arrivals[id]; {
+	case reg.Rebooted:
+		in.arrivals[id], in.marks[id] = afterPowerLoss, unmarked
+	case reg.HadMaster && (!again || before == running): // otherwise the master that it had was this leader
+		in.arrivals[id] = running
+	default:
+		in.arrivals[id] = restarted
+	}
+}
+
+// Rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
+// none for a chunk with a single replica.
+func (f *Fleet) Rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range servers {
+		if reg := f.registrations[id]; reg != nil && reg.Rebooted && len(servers) > 1 {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
+// MayLackUnsynced reports whether a server's replica may lack unsynced writes although
+// repairer.DefectUnsynced is not recorded yet. That is so if the server lost power before this
+// term, and no witness with an up-to-date replica has reported. It is false if the chunk has no
+// other replica, or another of its machines also lost power, because only synced data is guaranteed
+// then.
+func (in *Inherited) MayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if in.marks[server] == marked || len(r.Replicas) == 1 {
+		return false
+	}
+	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
+		_, unreported := in.unreported[s]
+		arrived := in.arrivals[s]
+		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && !slices.Contains(r.Joining, s))
+	})
+}
+
+// BeginMarking returns the servers whose replicas the caller should now mark as unsynced, where
+// MayLackUnsynced holds. It then calls EndMarking.
+func (in *Inherited) BeginMarking() (servers []dfs.ServerID) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	if in.awaitsUnsyncedLocked(time.Now()) {
+		return nil
+	}
+	for id, m := range in.marks {
+		if m != marked && in.fleet.registrations[id] != nil {
+			in.marks[id] = beingMarked
+			servers = append(servers, id)
+		}
+	}
+	return servers
+}
+
+// EndMarking records that the servers' defects are complete, unless they were discarded in the
+// meantime.
+func (in *Inherited) EndMarking(servers []dfs.ServerID) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	for _, id := range servers {
+		if in.marks[id] == beingMarked {
+			in.marks[id] = marked
+		}
+	}
+}
+
+// Recovery reports whether a server has sent its chunk report, and whether it is still recovering
+// from a power loss. The recovery ends once its replicas have been marked, no more witnesses are
+// expected, and none of the replicas is unsynced any more.
+func (in *Inherited) Recovery(id dfs.ServerID, reg *Registration, noneUnsynced bool) (reported, rebooted bool) {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	now := time.Now()
+	server, _ := in.fleet.state.Lookup(id, now)
+	if reg.Rebooted && noneUnsynced && in.marks[id] == marked && !in.awaitsUnsyncedLocked(now) {
+		reg.Rebooted = false
+		delete(in.marks, id)
+	}
+	return server.Reported, reg.Rebooted
+}

@@ -1,0 +1,83 @@
+package fleet
+
+import (
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/cluster"
+)
+
+// WantReport makes another chunk report of the server due.
+func (f *Fleet) WantReport(id dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.WantReport(id)
+}
+
+// ReportBegins returns the heartbeat stream that a chunk report belongs to. It returns
+// ErrUnavailable if the server has no stream or has another incarnation.
+func (f *Fleet) ReportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	if reg == nil || reg.incarnation != incarnation {
+		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
+	}
+	return reg.stream, nil
+}
+
+// ReportProgressed keeps a report from being requested again while it makes progress.
+func (f *Fleet) ReportProgressed(id dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.ReportProgressed(id, time.Now())
+}
+
+// reportRetry is the delay before a failed report is requested again.
+const reportRetry = 5 * time.Second
+
+// ReportFailed makes the server's report due again after reportRetry.
+func (f *Fleet) ReportFailed(id dfs.ServerID, stream cluster.StreamID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if reg := f.registrations[id]; reg != nil && reg.stream == stream {
+		reg.reportAfter = time.Now().Add(reportRetry)
+		f.state.ReportFailed(id)
+	}
+}
+
+// Reported records that a server's full report has been processed.
+func (f *Fleet) Reported(id dfs.ServerID, incarnation uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.Reported(id, incarnation)
+}
+
+// InvalidateReport undoes Reported and EndMarking, when a server's defects are being discarded.
+func (f *Fleet) InvalidateReport(id dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.InvalidateReport(id)
+	if _, ok := f.Inherited.marks[id]; ok {
+		f.Inherited.marks[id] = unmarked
+	}
+}
+
+// Complete reports whether a server's disks have everything ever written to them: no disk has
+// missed writes or is new, and the machine has not lost power.
+func (f *Fleet) Complete(id dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	return reg != nil && !reg.MayLackWrites
+}
+
+// KnowsStaleDisks reports whether a chunkserver process knows which of its disks have missed
+// writes. It learns that from the first reply to its heartbeats.
+func (f *Fleet) KnowsStaleDisks(id dfs.ServerID, incarnation uint64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	return reg != nil && reg.incarnation == incarnation && (!reg.MayLackWrites || reg.HasReply.Load())
+}

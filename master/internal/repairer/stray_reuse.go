@@ -1,0 +1,74 @@
+package repairer
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/internal/fleet"
+	"dfs/master/repair"
+)
+
+// A chunkserver that was away for a long time returns with strays, because repair has replaced its
+// replicas. Deleting them all would leave it empty and the other servers as full as before. So a
+// stray whose chunk is also on a much fuller server is completed and rejoins the configuration, and
+// the surplus replica is then dropped from the fullest server.
+
+// KeepsStray reports whether a server's stray must stay, because its chunk lacks replicas or it is
+// to be reused.
+func (r *Repairer) KeepsStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
+	return r.Defects.wholeReplicas(id, rec) < Wanted(rec, r.Fleet.States()) || r.reusesStray(id, server, rec)
+}
+
+// reusesStray reports whether a server's stray should be completed although the chunk has enough
+// live replicas. If not, the stray will be deleted, and its space counts as free for the next
+// decision, because the server reports the freed space only later.
+func (r *Repairer) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
+	c := repair.Chunk{ID: id, Want: Wanted(rec, r.Fleet.States()), Size: r.sizeOf(rec)}
+	for _, s := range rec.Replicas {
+		c.Members = append(c.Members, repair.Replica{Server: s, Health: repair.Good})
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n, _ := r.placer.Node(server); !n.Open() { // it has only just returned
+		r.updatePlacerLocked()
+	}
+	if r.Defects.ofLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
+		return true
+	}
+	if r.freed[server] == nil {
+		r.freed[server] = &fleet.Growth{}
+	}
+	r.freed[server].At(time.Now(), c.Size)
+	if n, ok := r.placer.Node(server); ok {
+		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-fleet.ShareOf(c.Size, &n))
+	}
+	return false
+}
+
+// sizeOf estimates the size of a copy of a chunk (see bytesOf).
+func (r *Repairer) sizeOf(rec *chunks.Record) int64 {
+	v, err := r.Meta.View()
+	if err != nil {
+		return 1 << rec.ChunkSizeLog2
+	}
+	defer v.Close()
+	return bytesOf(v, rec)
+}
+
+// strayIsCurrent reports whether the target of a copy has a stray whose log ends at the same
+// mutation as the source's, so that nothing was written since it was dropped. Such a replica can
+// join as if it had just been copied.
+func (r *Repairer) strayIsCurrent(ctx context.Context, c repair.Command) bool {
+	if !slices.ContainsFunc(r.StraysOf(c.Chunk), func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad }) {
+		return false
+	}
+	there, err := r.Calls.Stat(ctx, c.Target, c.Chunk)
+	if err != nil || there.GetState() == "corrupt" || there.GetDiscarded() || there.GetLastVersion() == 0 {
+		return false
+	}
+	source, err := r.Calls.Stat(ctx, c.Source, c.Chunk)
+	return err == nil && source.GetState() != "corrupt" && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
+}

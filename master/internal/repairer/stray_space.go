@@ -1,0 +1,129 @@
+package repairer
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/master/cluster"
+	"dfs/master/internal/chunkcalls"
+	"dfs/master/repair"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A stray stays while its chunk lacks replicas, because a revert may need it. It takes part in no
+// activation and is not in the chunk's garbage record, so neither the deletion of a snapshot nor
+// that of the chunk would free its space. If it was dropped for a full disk, that disk would stay
+// too full for the copy that could replace it. This file returns that space.
+
+const (
+	// The pause between two passes over the strays is at least straySpacePause, and
+	// straySpacePauseFactor times as long as it took to read their records.
+	straySpacePause       = 5 * time.Second
+	straySpacePauseFactor = 100
+	// releaseBatch is how many strays one call names. The server may have to open the log of each.
+	releaseBatch = 64
+	// noPinsLeft is the value in Repairer.pinsSent for a stray that needs no further list: it has
+	// no pins, and gets none until it rejoins its configuration or a copy replaces it.
+	noPinsLeft = dfs.Version(math.MaxUint64)
+)
+
+// strayKey names a stray.
+type strayKey struct {
+	chunk  dfs.ChunkID
+	server dfs.ServerID
+}
+
+// pinLists has, for each server, the present versions and pins of chunks of which it has strays.
+type pinLists map[dfs.ServerID][]*dfsv1.DeleteReplicasRequest_Item
+
+// straySpaceLoop tells strays of released pins and deleted chunks. The next pass repeats what
+// fails.
+func (r *Repairer) straySpaceLoop(ctx context.Context) {
+	for pause := straySpacePause; async.Sleep(ctx, pause) == nil; {
+		if r.Fleet.SafeMode().On {
+			continue
+		}
+		began := time.Now()
+		due, err := r.reviewStrays()
+		pause = max(straySpacePause, straySpacePauseFactor*time.Since(began))
+		for _, server := range slices.Sorted(maps.Keys(due)) {
+			err = errors.Join(err, r.sendPins(ctx, server, due[server]))
+		}
+		if err != nil && ctx.Err() == nil {
+			r.Log.Debug("cannot free the space of stray replicas", "error", err)
+		}
+	}
+}
+
+// reviewStrays compares the strays with their chunks' records. It hands those of deleted chunks
+// over for deletion, and returns the pins that the others have not been sent.
+func (r *Repairer) reviewStrays() (pinLists, error) {
+	r.mu.Lock()
+	ids := slices.Collect(maps.Keys(r.strays))
+	r.mu.Unlock()
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	slices.Sort(ids) // the list of unrecorded replicas needs this order
+	v, err := r.Meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	due, states := pinLists{}, r.Fleet.States()
+	for _, id := range ids {
+		rec, exists, err := v.Chunk(id)
+		if err != nil {
+			return nil, err
+		}
+		var orphaned []dfs.ServerID
+		r.mu.Lock()
+		for _, s := range r.strays[id] {
+			switch {
+			case states[s.Server].State != cluster.Live || r.inFlight[id].target == s.Server:
+			case !exists:
+				orphaned = append(orphaned, s.Server)
+			case !slices.Contains(rec.Replicas, s.Server) && r.pinsSent[strayKey{id, s.Server}] < rec.Version:
+				due[s.Server] = append(due[s.Server], &dfsv1.DeleteReplicasRequest_Item{
+					Chunk: uint64(id), Version: uint64(rec.Version), Pins: dfs.Recast[uint64](rec.Pins),
+				})
+			}
+		}
+		r.mu.Unlock()
+		for _, server := range orphaned {
+			r.garbage.Unrecorded.Add(server, chunkcalls.Item{Chunk: id, Version: dfs.Version(v.Index())})
+			r.Replaced(id, server)
+		}
+	}
+	return due, nil
+}
+
+// sendPins sends a server the pins for its strays. It needs no chunk's lock, because a replica that
+// has joined a later configuration meanwhile ignores them.
+func (r *Repairer) sendPins(ctx context.Context, server dfs.ServerID, items []*dfsv1.DeleteReplicasRequest_Item) error {
+	for batch := range slices.Chunk(items, releaseBatch) {
+		done, err := r.Calls.ReleasePins(ctx, server, batch)
+		if err != nil {
+			return err
+		}
+		r.mu.Lock()
+		for _, it := range batch {
+			id := dfs.ChunkID(it.GetChunk())
+			if !done[id] || !slices.ContainsFunc(r.strays[id], func(s repair.Stray) bool { return s.Server == server }) {
+				continue
+			}
+			r.pinsSent[strayKey{id, server}] = dfs.Version(it.GetVersion())
+			if len(it.GetPins()) == 0 {
+				r.pinsSent[strayKey{id, server}] = noPinsLeft
+			}
+		}
+		r.mu.Unlock()
+	}
+	return nil
+}
