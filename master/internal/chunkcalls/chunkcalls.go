@@ -150,23 +150,23 @@ func (ca *Caller) Stat(ctx context.Context, server dfs.ServerID, chunk dfs.Chunk
 
 // StatWithin is Stat with another timeout.
 func (ca *Caller) StatWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+	return ca.stat(ctx, timeout, server, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
+}
+
+func (ca *Caller) stat(ctx context.Context, timeout time.Duration, server dfs.ServerID, req *dfsv1.ChunkStatRequest) (*dfsv1.ReplicaState, error) {
 	c, err := ca.Client(server)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
+	reply, err := c.Stat(ctx, req)
 	return reply.GetReplica(), err
 }
 
 // Verify makes a server read and verify its replica, and repair it in place if requested. It
 // returns the resulting state.
 func (ca *Caller) Verify(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
-	c, err := ca.Client(server)
-	if err != nil {
-		return nil, err
-	}
 	timeout := verifyTimeout
 	if rec, err := ca.records.Chunk(chunk); err == nil && len(rec.Pins) > 0 {
 		state, err := ca.StatWithin(ctx, MeasureTimeout, server, chunk)
@@ -175,10 +175,7 @@ func (ca *Caller) Verify(ctx context.Context, server dfs.ServerID, chunk dfs.Chu
 		}
 		timeout *= time.Duration(1 + state.GetDiskBytes()/dfs.MaxChunkSize)
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: repairInPlace})
-	return reply.GetReplica(), err
+	return ca.stat(ctx, timeout, server, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: repairInPlace})
 }
 
 // retentionTimeout bounds Measure, so that a client's call does not time out.

@@ -172,5 +172,5 @@ func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace
 // deleted chunk.
 func (co *Coordinator) Reachable(id dfs.ChunkID) bool {
 	r, err := co.Records.Chunk(id)
-	return err != nil || co.Fleet.LiveReplicas(r.Replicas) > 0
+	return err != nil || slices.ContainsFunc(r.Replicas, co.Fleet.Alive)
 }

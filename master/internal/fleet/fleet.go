@@ -375,17 +375,6 @@ func (f *Fleet) Dead(id dfs.ServerID) bool {
 	return !ok || s.State == cluster.Dead
 }
 
-// LiveReplicas counts the servers that are alive.
-func (f *Fleet) LiveReplicas(replicas []dfs.ServerID) int {
-	n := 0
-	for _, s := range replicas {
-		if f.Alive(s) {
-			n++
-		}
-	}
-	return n
-}
-
 // Returning reports whether the term is younger than age and one of the servers has not registered
 // in it yet.
 func (f *Fleet) Returning(ids []dfs.ServerID, age time.Duration) bool {
@@ -434,22 +423,17 @@ func (f *Fleet) AllKeepDeleted() bool {
 	return f.notKeeping == 0
 }
 
-// Fill adds addresses to configurations that have only server ids.
+// Fill adds addresses, racks and liveness to configurations that have only server ids.
 func (f *Fleet) Fill(configs ...*dfsv1.ChunkConfig) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, c := range configs {
 		for _, r := range c.GetReplicas() {
-			f.addressLocked(r, now)
+			if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
+				r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, AliveNow(s, now)
+			}
 		}
-	}
-}
-
-// addressLocked fills in a server's address, rack and liveness.
-func (f *Fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
-	if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
-		r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, AliveNow(s, now)
 	}
 }
 
