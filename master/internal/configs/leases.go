@@ -27,6 +27,13 @@ import (
 //
 // AcquireLease reads the applied state, which has all that this term has acknowledged. The caller
 // must confirm the leadership afterwards, before it reveals a lease or a refusal.
+//
+// AcquireLease does not hold the chunk's lock, so it reads the record again once the lease is in
+// the table. Otherwise:
+//
+//  1. AcquireLease reads the record, and waits for a fence.
+//  2. A reconfiguration commits, and finds no lease to revoke.
+//  3. AcquireLease grants a lease for the old version.
 func (co *Coordinator) AcquireLease(
 	ctx context.Context, server dfs.ServerID, id dfs.ChunkID, forWrite bool,
 ) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
@@ -52,8 +59,7 @@ func (co *Coordinator) AcquireLease(
 		if err != nil {
 			return nil, rec, err
 		}
-		// Any later change of the chunk sees the lease in the table. Reading the record again
-		// detects an earlier change.
+		// Any later change of the chunk sees the lease in the table.
 		again, err := co.Records.Chunk(id)
 		if err != nil || again.Version != rec.Version {
 			co.Fleet.Leases.Revoke(id)

@@ -92,6 +92,12 @@ func (co *Coordinator) RetryExclusions() {
 // repair planner later decides whether to delete or complete it. If the server does not answer,
 // RetryExclusions repeats this until its serving lease expires. No lock is needed: only versions
 // below the current one are fenced, so a copy that joins meanwhile is unaffected.
+//
+// An exclusion whose command has an unknown outcome needs another commit first. Otherwise:
+//
+//  1. The proposal of a reconfiguration times out.
+//  2. resolveExclusion finds the server still in the record, and ends the exclusion.
+//  3. The command commits after all, and nothing fences the server.
 func (co *Coordinator) resolveExclusion(ctx context.Context, e fleet.Exclusion) {
 	if e.Unsure {
 		// Once a later command of this leader is applied, the outcome of the uncertain one is

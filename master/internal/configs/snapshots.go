@@ -26,11 +26,17 @@ const (
 
 // accessOf decides about a lease that is already in the table. With forWrite it makes a chunk that
 // a snapshot holds writable, and waits for a snapshot that is being taken.
+//
+// The lease must be in the table, because a pause that begins after pauseOf finds it only there.
+// The pauses must be checked before the state is read. In the other order:
+//
+//  1. accessOf finds that no snapshot holds the chunk.
+//  2. A snapshot is committed, and its pause ends.
+//  3. accessOf finds no pause, and the primary overwrites the snapshot's bytes without a pin.
 func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.Record, forWrite bool) (access, error) {
 	if r.Inode == 0 {
 		return readOnly, nil
 	}
-	// The order matters: the snapshot of a pause that has ended is in the state.
 	p, err := co.pauseOf(id, r.Inode)
 	if p != nil && forWrite {
 		if over, err := async.WaitFor(ctx, p.over, pauseWait); over || err != nil {
@@ -85,6 +91,9 @@ func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
 // AdmitRelease records whether a registering chunkserver supports snapshots. It refuses one that
 // does not while a snapshot exists or is being taken, because that server would return present
 // bytes for a snapshot and overwrite what it needs.
+//
+// It holds pauses.mu, under which Pause checks for such servers. Otherwise AdmitRelease could find
+// no pause, Pause could then find no such server, and both would succeed.
 func (co *Coordinator) AdmitRelease(h cluster.Hello, keepsSnapshots bool) error {
 	if keepsSnapshots {
 		co.Fleet.SetSnapshotSupport(h.Server, true)

@@ -8,8 +8,16 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Exclusions holds the replicas that have left their configurations and may still be served. The
-// fleet's lock guards the fields.
+// Exclusions holds the replicas that have left their configurations and may still be served. They
+// prevent this stale read:
+//
+//  1. A chunk is on A, B and C, and a client has cached that.
+//  2. The leader commits a configuration without C. C does not know, and has a serving lease.
+//  3. A gets the write lease, and acknowledges a write that only A and B have.
+//  4. The client reads the old bytes from C.
+//
+// Step 3 waits in AwaitFence until C has fenced its replica or lost its serving lease. The fleet's
+// lock guards the fields.
 type Exclusions struct {
 	fleet        *Fleet
 	excluded     map[dfs.ServerID]map[dfs.ChunkID]exclusionState
@@ -26,7 +34,9 @@ type exclusionState struct {
 // exclusion.
 const exclusionGrace = 500 * time.Millisecond
 
-// withheldLocked reports whether the server must not get a serving lease.
+// withheldLocked reports whether the server must not get a serving lease. A server that sends
+// heartbeats but does not answer the order to fence would otherwise extend its lease with each of
+// them, and AwaitFence would never return.
 func (ex *Exclusions) withheldLocked(id dfs.ServerID, now time.Time) bool {
 	for _, e := range ex.excluded[id] {
 		if now.Sub(e.since) >= exclusionGrace {
@@ -37,8 +47,11 @@ func (ex *Exclusions) withheldLocked(id dfs.ServerID, now time.Time) bool {
 }
 
 // pruneLocked drops the committed exclusions of a server whose serving lease has expired.
-// Uncommitted ones stay, because before the commit the server could get a new lease and look up the
-// old configuration.
+// Uncommitted ones must stay:
+//
+//  1. The server's lease expires while the command is in flight, and the exclusion is dropped.
+//  2. The server gets a new lease, and looks up the configuration, which still lists it.
+//  3. The command commits. AwaitFence finds no exclusion, and the server keeps serving.
 func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
 	if len(ex.excluded[id]) == 0 || now.Before(ex.fleet.state.ReadFenceAt(id, now)) {
 		return
@@ -55,7 +68,12 @@ func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
 	ex.fleet.announceLocked()
 }
 
-// Add records that servers are leaving a chunk's configuration. Call it before the commit.
+// Add records that servers are leaving a chunk's configuration. If the chunk can be written
+// afterwards, call it before the commit. Otherwise:
+//
+//  1. The command is applied, and the goroutine that proposed it has not run again yet.
+//  2. The new primary asks for the lease. AwaitFence finds no exclusion.
+//  3. The primary acknowledges a write, while the dropped server still serves the old bytes.
 func (ex *Exclusions) Add(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	ex.fleet.mu.Lock()
 	defer ex.fleet.mu.Unlock()
@@ -133,9 +151,10 @@ func (ex *Exclusions) Pending(limit int) []Exclusion {
 }
 
 // AwaitFence waits until no replica outside the chunk's configuration can be served. For every
-// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
-// inherited it also waits out the previous leader's leases, because that leader may have made
-// exclusions that this one does not know.
+// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited.
+//
+// With inherited it also waits out the previous leader's leases. That leader may have committed a
+// configuration and failed before the dropped server was fenced, and its exclusion is lost.
 func (ex *Exclusions) AwaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
 		ex.fleet.mu.Lock()

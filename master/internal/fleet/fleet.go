@@ -286,7 +286,9 @@ func (f *Fleet) GrantServingLease(id dfs.ServerID, reg *Registration) (serving t
 	return serving, report
 }
 
-// Unregister ends a registration and reports whether it was the server's current one.
+// Unregister ends a registration and reports whether it was the server's current one. A server may
+// reconnect before the handler of its old stream has returned, and that handler must not end the
+// new registration.
 func (f *Fleet) Unregister(id dfs.ServerID, reg *Registration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -300,6 +302,13 @@ func (f *Fleet) Unregister(id dfs.ServerID, reg *Registration) bool {
 }
 
 // Gone records that a server's process has exited: its address refused a dial begun at dialedAt.
+//
+// A server that is gone may count as fenced at once, so the result holds only for the given
+// incarnation. Otherwise:
+//
+//  1. The process exits, and the dial is refused.
+//  2. A new process registers, gets a serving lease, and loses its stream.
+//  3. Gone is called. The server counts as fenced, although the new process serves reads.
 func (f *Fleet) Gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

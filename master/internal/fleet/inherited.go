@@ -94,8 +94,13 @@ func (in *Inherited) MayInheritUnsynced(r *chunks.Record, beganAt dfs.Index) boo
 	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.fleet.state.Liveness(s, now) != cluster.Dead })
 }
 
-// Keep records the chunk as unsynced if it may have such data from before this term. Call
-// it before replacing the configuration r, because the next primary does not know of that data.
+// Keep records the chunk as unsynced if it may have such data from before this term. Call it before
+// replacing the configuration r, because only r shows whose report is missing:
+//
+//  1. A primary acknowledges writes under the previous leader, and does not sync them.
+//  2. This leader drops that primary before it has reported its unsynced chunks.
+//  3. The new primary has already reported its own, so MayInheritUnsynced is false. Without Keep,
+//     an fsync could pass over the chunk.
 func (in *Inherited) Keep(id dfs.ChunkID, r *chunks.Record) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()

@@ -120,7 +120,13 @@ func (ls *Leases) Forget(chunk dfs.ChunkID) {
 // one extra round of calls to its replicas.
 const maxFresh = 1 << 16
 
-// ChunksMade records new chunks as fresh, before any client or chunkserver can know of them.
+// ChunksMade records new chunks as fresh. It blocks only briefly, and must be called before any
+// view shows the chunks. Otherwise:
+//
+//  1. A primary gets a chunk's first lease, and acknowledges writes.
+//  2. ChunksMade records the chunk as fresh.
+//  3. The next lease counts as the first, so a primary that has lost its replica starts an empty
+//     one without asking the other members.
 func (ls *Leases) ChunksMade(chunks []dfs.ChunkID) {
 	if len(chunks) == 0 {
 		return
@@ -152,6 +158,14 @@ func (ls *Leases) Grant(chunk dfs.ChunkID, inode dfs.InodeID, version dfs.Versio
 
 // Renew renews and releases the leases that a heartbeat lists. It returns the chunks that it
 // could not renew, because a previous leader granted the lease or it has expired.
+//
+// A release is ignored if the server was granted the lease after its previous heartbeat arrived,
+// because it may be for an earlier lease:
+//
+//  1. The primary syncs a chunk, and sends a heartbeat that releases the lease.
+//  2. A write arrives. The primary's request for a new lease overtakes the heartbeat.
+//  3. The heartbeat arrives. If it ended the new lease, the chunk would count as synced, and an
+//     fsync or a snapshot would pass over it.
 func (ls *Leases) Renew(id dfs.ServerID, renew, release []uint64) (unknown []dfs.ChunkID) {
 	if len(renew) == 0 && len(release) == 0 {
 		return nil

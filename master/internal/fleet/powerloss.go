@@ -32,7 +32,13 @@ const (
 	beingMarked
 )
 
-// arrivedLocked records how a server has registered.
+// arrivedLocked records how a server has registered. HadMaster makes a witness only of a server
+// that was one at each earlier registration in this term. Otherwise:
+//
+//  1. A server restarts, and forgets which chunks had unsynced data.
+//  2. It registers with this leader, and its stream breaks before it has reported those chunks.
+//  3. It registers again, now as a process that had a master, and its empty list counts as proof
+//     that nothing was unsynced.
 func (in *Inherited) arrivedLocked(id dfs.ServerID, reg *Registration) {
 	if _, unreported := in.unreported[id]; !unreported {
 		return
@@ -96,7 +102,12 @@ func (in *Inherited) BeginMarking() (servers []dfs.ServerID) {
 }
 
 // EndMarking records that the servers' defects are complete, unless they were discarded in the
-// meantime.
+// meantime. Otherwise:
+//
+//  1. The caller marks some of a server's replicas as unsynced.
+//  2. The server is declared dead, which discards its defects (Fleet.InvalidateReport).
+//  3. The caller finishes, and MayLackUnsynced becomes false. When the server returns, the replicas
+//     of step 1 count as whole.
 func (in *Inherited) EndMarking(servers []dfs.ServerID) {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()

@@ -55,6 +55,12 @@ func (f *Fleet) MayJoin(id dfs.ServerID, host string) error {
 
 // BeginForget blocks a dead server from registering until EndForget. It returns false if the server
 // is no longer dead, or another call is already forgetting it.
+//
+// Without the block:
+//
+//  1. The caller finds that no chunk lists the server.
+//  2. The server registers, and gets a new chunk.
+//  3. The caller removes the server's record, or gives its id to a machine with empty disks.
 func (f *Fleet) BeginForget(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -99,7 +105,14 @@ func (f *Fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 }
 
 // forgottenLocked refuses a server that is being forgotten. It also refuses the first registration
-// afterwards, which may have read the server's record before it was removed.
+// afterwards, which may have begun earlier:
+//
+//  1. A registration finds the server's record unchanged, and so commits none.
+//  2. The record is removed, and EndForget lifts the block.
+//  3. The server registers without a record. The next leader would not know it, and so would not
+//     wait for its serving lease.
+//
+// The server's next attempt commits a record.
 func (f *Fleet) forgottenLocked(id dfs.ServerID) error {
 	going, ok := f.leaving[id]
 	if !ok {

@@ -74,7 +74,11 @@ func (f *Fleet) Complete(id dfs.ServerID) bool {
 }
 
 // KnowsStaleDisks reports whether a chunkserver process knows which of its disks have missed
-// writes. It learns that from the first reply to its heartbeats.
+// writes. It learns that from the first reply to its heartbeats, and must not be asked earlier:
+//
+//  1. A server starts from an old image of its disk, and registers.
+//  2. The leader asks about a replica before that reply is processed, and is told of no defect.
+//  3. The leader drops a newer replica in favour of that one.
 func (f *Fleet) KnowsStaleDisks(id dfs.ServerID, incarnation uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -40,7 +40,13 @@ const (
 // DropStrays stops a server from serving the given strays. Those that are not needed are deleted at
 // once. A stray is only fenced if its chunk lacks replicas, because it is the cheapest to complete,
 // or if it is to be reused. Those of deleted chunks are deleted lazily, if they are known to be.
-// Each record is read again under its chunk's lock.
+//
+// Each record is read again under its chunk's lock, which is held until the server has answered.
+// Otherwise:
+//
+//  1. DropStrays finds that the record does not list the server.
+//  2. A copy to that server joins the configuration, and ends.
+//  3. DropStrays finds no copy in progress, and orders the deletion of a member.
 func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcalls.Item, absent Absence) error {
 	server := pass.Server
 	var deleted, gone, keep []chunkcalls.Item

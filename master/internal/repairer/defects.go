@@ -111,8 +111,12 @@ func (ds *Defects) updateLocked(id dfs.ChunkID, server dfs.ServerID, add, remove
 }
 
 // Reported replaces the defects from a server's earlier reports with those just found. The defects
-// and the server's Reported flag change together under mu, so code that trusts a replica must read
-// both under mu.
+// and the server's Reported flag change together under mu, and code that trusts a replica must read
+// both under mu. Otherwise:
+//
+//  1. MayReduceTo finds no defect of a replica, because its server has not reported yet.
+//  2. The report ends, and records that the replica is missing.
+//  3. MayReduceTo finds that the server has reported, and lets the last whole replica go.
 func (ds *Defects) Reported(by fleet.Process, found map[dfs.ChunkID]Defect) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -315,7 +319,11 @@ func (ds *Defects) Suspects(id dfs.ChunkID, r *chunks.Record) (list []fleet.Proc
 }
 
 // ClearCompared clears the defects that an activation has resolved, unless the replica's server has
-// restarted in the meantime.
+// restarted in the meantime. Otherwise:
+//
+//  1. An activation compares a replica, and its reply is delayed.
+//  2. The replica's machine loses power, and its server registers again. The replica is unsynced.
+//  3. The reply arrives, and clears a defect that the activation has not seen.
 func (ds *Defects) ClearCompared(id dfs.ChunkID, compared []fleet.Process) {
 	for _, p := range compared {
 		if server, _ := ds.Fleet.Lookup(p.Server); server.Incarnation == p.Incarnation {

@@ -313,8 +313,9 @@ func (rc *Receiver) heartbeats(
 		return err
 	}
 	for {
-		// Confirm leadership first. A serving lease from a deposed leader would last longer than
-		// its successor waits.
+		// Confirm the leadership first. A new leader waits for one serving lease from its start,
+		// and then lets primaries write without the replicas that it has dropped. A deposed
+		// leader that kept renewing leases would let those replicas serve old bytes.
 		if !planted.Bug("a deposed leader grants serving leases") {
 			if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
 				return err
