@@ -65,7 +65,7 @@ func (ex *Exclusions) pruneLocked(id dfs.ServerID, now time.Time) {
 	if len(ex.excluded[id]) == 0 {
 		delete(ex.excluded, id)
 	}
-	ex.fleet.announceLocked()
+	ex.fleet.changed.Notify()
 }
 
 // Add records that servers are leaving a chunk's configuration. If the chunk can be written
@@ -123,7 +123,7 @@ func (ex *Exclusions) Fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 		delete(ex.excluded, id)
 		ex.fleet.kickLocked(id)
 	}
-	ex.fleet.announceLocked()
+	ex.fleet.changed.Notify()
 }
 
 // Exclusion is a replica that may still be served although it has left its chunk's configuration.
@@ -169,7 +169,7 @@ func (ex *Exclusions) AwaitFence(ctx context.Context, chunk dfs.ChunkID, inherit
 				until = at
 			}
 		}
-		changed := ex.fleet.changed
+		changed := ex.fleet.changed.Next()
 		ex.fleet.mu.Unlock()
 		wait := until.Sub(now)
 		if wait <= 0 {

@@ -56,7 +56,7 @@ type Fleet struct {
 	gapSum        time.Duration                  // guarded by mu; of all registrations
 	notKeeping    int                            // guarded by mu; registrations without KeepsDeleted
 	noSnapshots   map[dfs.ServerID]struct{}      // guarded by mu; servers whose last registration did not support snapshots
-	changed       chan struct{}                  // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
+	changed       async.Broadcast                // notified under mu when an exclusion or a server's liveness changes
 	leaving       map[dfs.ServerID]bool          // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
 	Partitions    Partitions
@@ -113,7 +113,6 @@ func New(cfg Config, now time.Time) *Fleet {
 		registrations: map[dfs.ServerID]*Registration{},
 		onHost:        map[string][]dfs.ServerID{},
 		noSnapshots:   map[dfs.ServerID]struct{}{},
-		changed:       make(chan struct{}),
 		leaving:       map[dfs.ServerID]bool{},
 		startAt:       now,
 
@@ -149,7 +148,7 @@ func (f *Fleet) Adopt(cfg cluster.Config, minReplicas int) {
 	defer f.mu.Unlock()
 	f.state.Configure(cfg)
 	f.minReplicas = minReplicas
-	f.announceLocked() // fences may now end earlier
+	f.changed.Notify() // fences may now end earlier
 }
 
 // ClusterConfig derives the configuration of package cluster from the settings.
@@ -165,12 +164,6 @@ func (f *Fleet) SetDraining(id dfs.ServerID, draining bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.SetDraining(id, draining)
-}
-
-// announceLocked wakes the goroutines that wait for a change of exclusions or liveness.
-func (f *Fleet) announceLocked() {
-	close(f.changed)
-	f.changed = make(chan struct{})
 }
 
 // Register makes reg the server's current registration. reg.End is closed when another stream
@@ -196,7 +189,7 @@ func (f *Fleet) Register(h cluster.Hello, b cluster.Beat, reg *Registration) err
 	addSorted(f.onHost, reg.Host, h.Server)
 	f.notKeeping += btoi(!reg.KeepsDeleted)
 	f.Inherited.arrivedLocked(h.Server, reg)
-	f.announceLocked()
+	f.changed.Notify()
 	before := f.members.version
 	f.syncLocked(reg.heardAt)
 	if f.members.version != before && len(f.registrations) <= kickAllBelow {
@@ -297,7 +290,7 @@ func (f *Fleet) Unregister(id dfs.ServerID, reg *Registration) bool {
 	}
 	f.dropRegistrationLocked(id, reg)
 	f.state.StreamBroken(reg.stream)
-	f.announceLocked()
+	f.changed.Notify()
 	return true
 }
 
@@ -313,7 +306,7 @@ func (f *Fleet) Gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.ProcessGone(id, incarnation, dialedAt)
-	f.announceLocked()
+	f.changed.Notify()
 }
 
 // Tick returns the servers that have become dead and ends their streams. It also drops expired
@@ -340,7 +333,7 @@ func (f *Fleet) Tick() (dead []dfs.ServerID) {
 		}
 	}
 	if len(dead) > 0 {
-		f.announceLocked()
+		f.changed.Notify()
 	}
 	return dead
 }
@@ -476,7 +469,7 @@ func (f *Fleet) Liveness(id dfs.ServerID) (s cluster.Server, over bool, changed 
 	now := time.Now()
 	s, _ = f.state.Lookup(id, now)
 	mayBeLate := s.State == cluster.Live && now.Sub(s.HeardAt) < 3*f.gapLocked(id) // it is connected, and often late
-	return s, !AliveNow(s, now) && !mayBeLate && !now.Before(f.state.ReadFenceAt(id, now)), f.changed
+	return s, !AliveNow(s, now) && !mayBeLate && !now.Before(f.state.ReadFenceAt(id, now)), f.changed.Next()
 }
 
 // frozenGap is the heartbeat interval from which a server counts as having been frozen or away.

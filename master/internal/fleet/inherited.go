@@ -62,7 +62,7 @@ func (f *Fleet) Switched(reg *Registration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state.Switched(reg.stream) {
-		f.announceLocked()
+		f.changed.Notify()
 	}
 }
 

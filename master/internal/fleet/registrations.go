@@ -23,7 +23,7 @@ func (f *Fleet) AwaitRegistrations(ctx context.Context) error {
 		}
 		f.mu.Lock()
 		f.syncLocked(time.Now())
-		changed, absent := f.changed, f.census.unregistered
+		changed, absent := f.changed.Next(), f.census.unregistered
 		f.mu.Unlock()
 		if absent == 0 {
 			return nil
@@ -83,7 +83,7 @@ func (f *Fleet) EndForget(id dfs.ServerID, forgotten bool) {
 	delete(f.Inherited.unreported, id)
 	delete(f.Inherited.arrivals, id)
 	delete(f.Inherited.marks, id)
-	f.announceLocked()
+	f.changed.Notify()
 }
 
 // EndReplacement ends BeginForget, and keeps the server's state. taken means that another machine
