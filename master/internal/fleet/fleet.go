@@ -10,7 +10,7 @@
 //   - A server that does not confirm an exclusion gets no new serving lease, so that the old one
 //     does expire.
 //   - A chunk counts as unsynced from the grant of a write lease until its primary releases the
-//     lease.
+//     lease, or the chunk is deleted.
 //   - The census, the member list and the placer equal a recount of all servers after syncLocked,
 //     apart from a ring that is marked as outdated.
 //

@@ -1,11 +1,11 @@
 // Package garbage deletes the replicas that no chunk needs: those of deleted chunks, and strays,
-// which their chunks' records do not list. Package gc decides which chunks are deleted.
+// which their chunks' records do not list. The state machine decides which chunks are deleted.
 //
 // # Invariants
 //
 //   - A garbage record stays until each of its servers has accepted the deletion or is dead.
-//   - A stray is only fenced while its chunk lacks whole replicas, and is left alone while a copy
-//     to its server is in progress.
+//   - A stray is fenced but not deleted while its chunk has too few whole replicas. It is left
+//     alone while a copy to its server is in progress.
 //   - A replica whose chunk has no record is deleted only after the state's hash has been verified
 //     (Unrecorded).
 //   - Every deletion names a version, and a chunkserver keeps a replica that is newer.
