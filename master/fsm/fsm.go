@@ -37,12 +37,12 @@
 //
 // # Snapshots
 //
-// Raft's snapshots (FSM.Snapshot) are copies of the whole state. Everywhere else in this package, a
-// snapshot is one of a directory (docs/design/snapshots.md), and View.AsOf reads it.
+// In this package a snapshot is one of a directory (docs/design/snapshots.md), and View.AsOf reads
+// it. Raft's copy of the whole state is a state stream, which kv writes and FSM.Restore installs.
 //
 // # Concurrency
 //
-// Calls of ApplyBatch, Apply, Snapshot and Restore must not overlap. Everything else is
+// Calls of ApplyBatch, Apply and Restore must not overlap. Everything else is
 // safe for concurrent use, except that each View belongs to one goroutine. The package's mutexes
 // are leaves, and it starts no goroutines.
 package fsm
@@ -77,11 +77,11 @@ type Config struct {
 
 const defaultCacheBytes = 64 << 20
 
-// FSM is the state machine. It implements raft.BatchingFSM.
+// FSM is the state machine. It implements raftlog.FSM.
 type FSM struct {
 	db    *kv.DB
 	cfg   Config
-	cache atomic.Pointer[cache] // nil while a snapshot is being installed
+	cache atomic.Pointer[cache] // nil while a state stream is being installed
 	txn   txn                   // the running command; owned by Raft's goroutine
 	rules *rules                // the current level's rules; owned by Raft's goroutine. nil: reload from the state
 	watch atomic.Pointer[func(Change)]
@@ -92,8 +92,6 @@ type FSM struct {
 	failOnce sync.Once
 	failed   atomic.Pointer[error]
 }
-
-var _ raft.BatchingFSM = (*FSM)(nil)
 
 // New returns a state machine over an open DB, which it does not close. Entries at or below
 // db.Applied are skipped.
@@ -247,43 +245,7 @@ func (f *FSM) applyAll(logs []*raft.Log, out []any) {
 	f.orphans.publish()
 }
 
-// Snapshot pins the state as of now. The pin is held until the snapshot is released.
-func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
-	index := f.db.Applied()
-	if err := f.db.Pin(index); err != nil {
-		return nil, err
-	}
-	return &snapshot{db: f.db, index: index}, nil
-}
-
-// snapshot is the state as of one index, streamed on demand.
-type snapshot struct {
-	db    *kv.DB
-	index dfs.Index
-}
-
-// Persist syncs the local state and writes the snapshot to sink.
-func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	if _, err := s.db.SyncTo(); err != nil {
-		return cancel(sink, err)
-	}
-	if err := s.db.WriteSnapshot(context.Background(), s.index, sink); err != nil {
-		return cancel(sink, err)
-	}
-	return sink.Close()
-}
-
-func cancel(sink raft.SnapshotSink, err error) error {
-	if cancelErr := sink.Cancel(); cancelErr != nil {
-		return dfserr.Errorf(dfserr.ErrDiskFailed, "snapshot: %v, then its cancellation: %v", err, cancelErr)
-	}
-	return err
-}
-
-// Release unpins the state.
-func (s *snapshot) Release() { s.db.Unpin(s.index) }
-
-// Restore atomically replaces the state with a snapshot. Views opened earlier keep the old state.
+// Restore atomically replaces the state with a state stream. Views opened earlier keep the old state.
 // After an error the old state is still in place, unless the error is that the new state has an
 // apply level that this version does not know.
 func (f *FSM) Restore(r io.ReadCloser) error {

@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -360,20 +362,20 @@ func TestSnapshotRestore(t *testing.T) {
 	f := a.mkfile("/d", "f")
 	a.addChunk(f, 0, 0)
 	b.index, b.now = a.index, a.now
-	snap, err := a.fsm.Snapshot()
-	if err != nil {
+	index := a.db.Applied()
+	if err := a.db.Pin(index); err != nil {
 		t.Fatal(err)
 	}
 	a.mkfile("/d", "later")
-	sink := newSink()
-	if err := snap.Persist(sink); err != nil {
+	var stream bytes.Buffer
+	if err := a.db.WriteSnapshot(t.Context(), index, &stream); err != nil {
 		t.Fatal(err)
 	}
-	snap.Release()
+	a.db.Unpin(index)
 	// A view from before keeps seeing what it saw.
 	old := b.view()
 	done := make(chan error)
-	go func() { done <- b.fsm.Restore(sink) }()
+	go func() { done <- b.fsm.Restore(io.NopCloser(&stream)) }()
 	if _, err := old.LookupPath(&dfsv1.Caller{}, &dfsv1.Ref{Path: []byte("d")}); !errors.Is(err, dfserr.ErrStaleInode) {
 		t.Error(err)
 	}

@@ -241,11 +241,11 @@ func TestNewerState(t *testing.T) {
 		}
 	}
 	mustRefuse(m.fsm.CheckLevel())
-	s := newSink()
+	s := new(bytes.Buffer)
 	if err := m.db.WriteSnapshot(t.Context(), m.db.Applied(), s); err != nil {
 		t.Fatal(err)
 	}
-	mustRefuse(newEmptyMachine(t).fsm.Restore(s))
+	mustRefuse(newEmptyMachine(t).fsm.Restore(io.NopCloser(s)))
 	m.restart()
 	err, _ = m.fsm.Apply(m.entry(createCmd("/", "d", 0o040755))).(error)
 	mustRefuse(err)

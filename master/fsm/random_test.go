@@ -1,9 +1,7 @@
 package fsm
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -16,19 +14,6 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
-)
-
-// sink keeps a snapshot in memory; it is also its own reader.
-type sink struct{ bytes.Buffer }
-
-func newSink() *sink        { return &sink{} }
-func (*sink) ID() string    { return "test" }
-func (*sink) Cancel() error { return nil }
-func (*sink) Close() error  { return nil }
-
-var (
-	_ raft.SnapshotSink = (*sink)(nil)
-	_ io.ReadCloser     = (*sink)(nil)
 )
 
 // randomSessions is how many sessions a random log opens, with ids from 2 on; the first is never

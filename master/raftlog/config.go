@@ -44,6 +44,16 @@ type State interface {
 	StageSnapshot(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error)
 }
 
+// FSM applies entries to a State.
+type FSM interface {
+	// ApplyBatch receives only commands above State.Applied, in order, each once in the lifetime of
+	// the state, with the data that was passed to Propose. It must flush to State before it returns
+	// results.
+	ApplyBatch([]*raft.Log) []any
+	// Restore replaces the state with a state stream.
+	Restore(io.ReadCloser) error
+}
+
 // Config configures a Node. Fields without a stated default are required.
 type Config struct {
 	// FS holds the log, the stable store, the snapshot records and the checkpoints, in directory
@@ -71,12 +81,8 @@ type Config struct {
 	// Bootstrap makes a new cluster with this node as the only voter when nothing is stored yet;
 	// otherwise it has no effect.
 	Bootstrap bool
-	// FSM applies entries. ApplyBatch receives only commands above State.Applied, in order, each
-	// once in the lifetime of the state, with the data that was passed to Propose. It must flush to
-	// State before it returns results. Restore replaces the state with a snapshot stream. Apply and
-	// Snapshot are not called.
-	FSM   raft.BatchingFSM
-	State State
+	FSM       FSM
+	State     State
 	// Admit is called before each proposal and may refuse it, as on a full disk. nil admits all.
 	Admit func() error
 	// OnLead runs on its own goroutine once this node is the leader and has caught up. Its ctx ends

@@ -178,8 +178,6 @@ func (s *listState) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-func (s *listState) Apply(*raft.Log) any                 { panic("not called") }
-func (s *listState) Snapshot() (raft.FSMSnapshot, error) { panic("not called") }
 func (s *listState) data() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -50,8 +50,6 @@ func (s *setter) ApplyBatch(logs []*raft.Log) []any {
 func (s *setter) Restore(r io.ReadCloser) error {
 	return errors.Join(s.db.InstallSnapshot(context.Background(), r), r.Close())
 }
-func (s *setter) Apply(*raft.Log) any                 { panic("not called") }
-func (s *setter) Snapshot() (raft.FSMSnapshot, error) { panic("not called") }
 
 type loopback struct{}
 

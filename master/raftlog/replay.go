@@ -16,7 +16,7 @@ import (
 
 // Replay applies all entries above an index, committed or not, from the directory of a node that is
 // not open. It changes nothing there, and stops with an error where entries are damaged or missing.
-func Replay(ctx context.Context, fsys vfs.FS, dir string, after dfs.Index, to raft.BatchingFSM) error {
+func Replay(ctx context.Context, fsys vfs.FS, dir string, after dfs.Index, to FSM) error {
 	dir = path.Join(dir, "log")
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -56,7 +56,7 @@ func Replay(ctx context.Context, fsys vfs.FS, dir string, after dfs.Index, to ra
 }
 
 // replay applies the segment's commands from an index on.
-func (s *segment) replay(ctx context.Context, from uint64, to raft.BatchingFSM) error {
+func (s *segment) replay(ctx context.Context, from uint64, to FSM) error {
 	var batch []*raft.Log
 	for index := from; index <= s.last() && ctx.Err() == nil; index++ {
 		l := new(raft.Log)
