@@ -11,6 +11,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -76,7 +77,7 @@ func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Resu
 		return nil, t.err
 	}
 	for _, over := range cmd.GetTruncationsOver() {
-		t.dirty.set(appendTruncationKey(nil, dfs.Index(over)), nil)
+		t.dirty.set(schema.AppendTruncationKey(nil, dfs.Index(over)), nil)
 	}
 	if err == nil && t.rules.clock {
 		err = t.recordClock(cmd.GetTimeNs())
@@ -219,7 +220,7 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 // visited reports whether the command changed an inode, or read it for a caller that is not
 // confined to a subtree.
 func (t *txn) visited(id dfs.InodeID, c *dfsv1.Caller) bool {
-	t.buf = appendInodeKey(t.buf[:0], id)
+	t.buf = schema.AppendInodeKey(t.buf[:0], id)
 	_, changed := t.dirty.get(t.buf)
 	return changed || len(c.GetWithin()) == 0 && slices.Contains(t.seen, id)
 }
@@ -472,7 +473,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			}
 		}
 		if r.GetWantChunk() && !res.More && f.Length == 0 && f.Chunks == 0 {
-			added, err := chunks.Add(o.t, o.chunkEnv(), &f, 0, serverIDs(o.cmd.GetPlacement()), 0)
+			added, err := chunks.Add(o.t, o.chunkEnv(), &f, 0, schema.ServerIDs(o.cmd.GetPlacement()), 0)
 			if err != nil {
 				return nil, err
 			}
@@ -691,7 +692,7 @@ func (o op) recordTruncation(id dfs.InodeID) {
 	for _, chunk := range o.t.ownerless {
 		_, _ = chunks.Renew(o.t, o.chunkEnv(), chunk) // fail has kept any error, which stops the replica
 	}
-	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id), Ownerless: recastOrNil[uint64](o.t.ownerless)})
+	o.t.dirty.set(schema.AppendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id), Ownerless: schema.RecastOrNil[uint64](o.t.ownerless)})
 }
 
 func (o op) setXattr(r *dfsv1.SetXattrRequest) (*dfsv1.Result, error) {

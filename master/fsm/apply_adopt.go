@@ -8,6 +8,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -102,11 +103,11 @@ func dataEnd(n *namespace.Inode, index, tailLength int64) int64 {
 // adoptable returns the chunk at an index of a file in a snapshot, if it is ownerless and still has
 // the bytes that it had then.
 func (t *txn) adoptable(p *past, inode dfs.InodeID, index int64) (dfs.ChunkID, bool) {
-	key := appendFileKey(nil, inode, index)
+	key := schema.AppendFileKey(nil, inode, index)
 	old, err := p.oldValue(key)
 	var id dfs.ChunkID
 	if old != nil {
-		id, err = pinnedChunk(key, old)
+		id, err = schema.PinnedChunk(key, old)
 	}
 	if err != nil {
 		_ = t.fail(err)

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -22,7 +23,7 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	if len(r.GetClient()) > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), MaxClientText)
 	}
-	nonceKey := appendID(nil, kindNonce, r.GetNonce())
+	nonceKey := schema.AppendID(nil, schema.KindNonce, r.GetNonce())
 	if r.GetNonce() != 0 {
 		v, err := o.t.load(nonceKey)
 		if err != nil {
@@ -33,7 +34,7 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 		}
 	}
 	id := dfs.SessionID(o.env.Index)
-	o.t.dirty.set(appendSessionKey(nil, id), &dfsv1.SessionRecord{
+	o.t.dirty.set(schema.AppendSessionKey(nil, id), &dfsv1.SessionRecord{
 		Client: r.GetClient(), CreatedAtNs: o.env.Now, TtlNs: r.GetTtlNs(), Nonce: r.GetNonce(), Caches: r.GetCaches(), Member: r.GetMember(),
 	})
 	if r.GetNonce() != 0 {
@@ -59,7 +60,7 @@ func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 		o.t.setSession(id, func(s *dfsv1.SessionRecord) { s.Ending = true })
 		return &dfsv1.Result{More: true}, nil
 	}
-	prefix := appendID(nil, kindReply, uint64(id))
+	prefix := schema.AppendID(nil, schema.KindReply, uint64(id))
 	var keys [][]byte
 	err = o.t.scan(prefix, nil, func(suffix []byte, _ any) bool {
 		keys = append(keys, append(append([]byte(nil), prefix...), suffix...))
@@ -72,9 +73,9 @@ func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 		o.t.dirty.set(key, nil)
 	}
 	if s.GetNonce() != 0 {
-		o.t.dirty.set(appendID(nil, kindNonce, s.GetNonce()), nil)
+		o.t.dirty.set(schema.AppendID(nil, schema.KindNonce, s.GetNonce()), nil)
 	}
-	o.t.dirty.set(appendSessionKey(nil, id), nil)
+	o.t.dirty.set(schema.AppendSessionKey(nil, id), nil)
 	return &dfsv1.Result{}, nil
 }
 
@@ -99,7 +100,7 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 			record.Noted = known.GetNoted()
 		}
 	}
-	o.t.dirty.set(appendServerKey(nil, id), record)
+	o.t.dirty.set(schema.AppendServerKey(nil, id), record)
 	return &dfsv1.Result{Created: known == nil}, nil
 }
 
@@ -112,7 +113,7 @@ func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 	if size := proto.Size(r.GetRecord()); size > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "the record of a master has %d bytes, the limit is %d", size, MaxClientText)
 	}
-	key := appendMasterKey(nil, r.GetMaster())
+	key := schema.AppendMasterKey(nil, r.GetMaster())
 	v, err := o.t.load(key)
 	if err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func (o op) drain(r *dfsv1.DrainCommand) (*dfsv1.Result, error) {
 	if known.GetDraining() != r.GetDraining() {
 		record := proto.CloneOf(known)
 		record.Draining = r.GetDraining()
-		o.t.dirty.set(appendServerKey(nil, id), record)
+		o.t.dirty.set(schema.AppendServerKey(nil, id), record)
 	}
 	return &dfsv1.Result{}, nil
 }
@@ -166,7 +167,7 @@ func (o op) recordServerIndexes(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
 		if known.GetAddr() != "" && n.GetIndex() > known.GetNoted() {
 			record := proto.CloneOf(known)
 			record.Noted = n.GetIndex()
-			o.t.dirty.set(appendServerKey(nil, id), record)
+			o.t.dirty.set(schema.AppendServerKey(nil, id), record)
 		}
 	}
 	return &dfsv1.Result{}, nil
@@ -185,7 +186,7 @@ func (o op) settings(r *dfsv1.SettingsCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "settings of %d bytes, the limit is %d", size, maxSettingsBytes)
 	}
 	for _, c := range r.GetChanges() {
-		key := append(bytes.Clone(keySettings), c.GetName()...)
+		key := append(bytes.Clone(schema.KeySettings), c.GetName()...)
 		if c.GetRecord() == nil {
 			o.t.dirty.set(key, nil)
 			continue
@@ -207,7 +208,7 @@ func (o op) format(r *dfsv1.FormatCommand) (*dfsv1.Result, error) {
 	if r.GetClusterId() == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "format: cluster id 0")
 	}
-	o.t.dirty.set(keyCluster, &dfsv1.ClusterRecord{ClusterId: r.GetClusterId(), FormattedAtNs: o.env.Now})
+	o.t.dirty.set(schema.KeyCluster, &dfsv1.ClusterRecord{ClusterId: r.GetClusterId(), FormattedAtNs: o.env.Now})
 	if err := namespace.Format(o.t, o.env, r.GetUid(), r.GetGid()); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -77,7 +78,7 @@ func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 	if !n.Awaits || f.Length > 0 {
 		return &dfsv1.Result{}, nil
 	}
-	added, err := chunks.Refill(o.t, o.chunkEnv(), &f, dfs.ChunkID(r.GetChunk()), dfs.Version(r.GetVersion()), serverIDs(o.cmd.GetPlacement()), r.GetData())
+	added, err := chunks.Refill(o.t, o.chunkEnv(), &f, dfs.ChunkID(r.GetChunk()), dfs.Version(r.GetVersion()), schema.ServerIDs(o.cmd.GetPlacement()), r.GetData())
 	if err != nil || !added.New {
 		return &dfsv1.Result{}, err
 	}
@@ -101,7 +102,7 @@ func (o op) addChunk(r *dfsv1.AddChunkRequest) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	f := fileOf(id, &n)
-	added, err := chunks.Add(o.t, o.chunkEnv(), &f, r.GetIndex(), serverIDs(o.cmd.GetPlacement()), o.cmd.GetTailLength())
+	added, err := chunks.Add(o.t, o.chunkEnv(), &f, r.GetIndex(), schema.ServerIDs(o.cmd.GetPlacement()), o.cmd.GetTailLength())
 	if err != nil {
 		return nil, err
 	}
@@ -268,7 +269,7 @@ func (o op) dropEmpty(r *dfsv1.DropEmptyCommand) (*dfsv1.Result, error) {
 
 func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	id := dfs.ChunkID(r.GetChunk())
-	rec, err := chunks.Reconfigure(o.t, o.chunkEnv(), id, dfs.Version(r.GetExpectVersion()), serverIDs(r.GetReplicas()))
+	rec, err := chunks.Reconfigure(o.t, o.chunkEnv(), id, dfs.Version(r.GetExpectVersion()), schema.ServerIDs(r.GetReplicas()))
 	if err != nil {
 		return nil, err
 	}

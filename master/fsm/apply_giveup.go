@@ -4,6 +4,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -21,14 +22,14 @@ func (o op) giveUp(r *dfsv1.GiveUpCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.t.dirty.set(appendGivenUpKey(nil, id), &dfsv1.GivenUpChunk{Pins: uint32(pins)})
+	o.t.dirty.set(schema.AppendGivenUpKey(nil, id), &dfsv1.GivenUpChunk{Pins: uint32(pins)})
 	return &dfsv1.Result{}, nil
 }
 
 // unpinGivenUp releases one pin of a chunk if that was given up, and reports whether it was.
 func (t *txn) unpinGivenUp(id dfs.ChunkID) bool {
-	key := appendGivenUpKey(nil, id)
-	pins := record[*dfsv1.GivenUpChunk](t.load, key).GetPins()
+	key := schema.AppendGivenUpKey(nil, id)
+	pins := schema.Record[*dfsv1.GivenUpChunk](t.load, key).GetPins()
 	switch {
 	case pins > 1:
 		t.dirty.set(key, &dfsv1.GivenUpChunk{Pins: pins - 1})
@@ -40,6 +41,6 @@ func (t *txn) unpinGivenUp(id dfs.ChunkID) bool {
 
 // GivenUp reports whether a chunk has been given up, and snapshots still name it.
 func (r *reader) GivenUp(id dfs.ChunkID) (bool, error) {
-	v, err := r.load(appendGivenUpKey(nil, id))
+	v, err := r.load(schema.AppendGivenUpKey(nil, id))
 	return v != nil, err
 }

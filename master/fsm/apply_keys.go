@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,21 +22,9 @@ const (
 	maxKeyTokens = 900
 )
 
-// keysOf returns the prefix of a user's keys.
-func keysOf(uid uint32) []byte { return binary.BigEndian.AppendUint32(bytes.Clone(keyKeys), uid) }
-
-// keyKey returns the kv key for a key id, or nil if the id is malformed.
-func keyKey(id string) []byte {
-	uid, ok := dfs.KeyUser(id)
-	if !ok {
-		return nil
-	}
-	return append(keysOf(uid), id...)
-}
-
 // Key returns the record of a key id, valid or not, or nil if there is none. The record is shared.
 func (r *reader) Key(id string) (*dfsv1.KeyRecord, error) {
-	key := keyKey(id)
+	key := schema.KeyKey(id)
 	if key == nil {
 		return nil, nil
 	}
@@ -76,9 +64,9 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 // Keys returns the ids of the valid and the invalid keys at a time, for one user or, if uid is nil,
 // for all users.
 func (r *reader) Keys(uid *uint32, nowNs int64) (live, ended []string, err error) {
-	prefix := keyKeys
+	prefix := schema.KeyKeys
 	if uid != nil {
-		prefix = keysOf(*uid)
+		prefix = schema.KeysOf(*uid)
 	}
 	var ids []string
 	var records []*dfsv1.KeyRecord
@@ -139,9 +127,9 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 			k.GetUid(), limit)
 	}
 	for _, id := range gone {
-		o.t.dirty.set(keyKey(id), nil)
+		o.t.dirty.set(schema.KeyKey(id), nil)
 	}
-	o.t.dirty.set(keyKey(id), proto.CloneOf(k))
+	o.t.dirty.set(schema.KeyKey(id), proto.CloneOf(k))
 	return &dfsv1.Result{}, nil
 }
 
@@ -151,7 +139,7 @@ func (o op) removeKey(r *dfsv1.RemoveKeyCommand) (*dfsv1.Result, error) {
 		if k, err := o.t.Key(id); err != nil {
 			return nil, err
 		} else if k != nil {
-			o.t.dirty.set(keyKey(id), nil)
+			o.t.dirty.set(schema.KeyKey(id), nil)
 		}
 	}
 	return &dfsv1.Result{}, nil

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -35,7 +36,7 @@ func TestKeys(t *testing.T) {
 		}
 		defer v.Close()
 		var names []string
-		verr = v.scan(keyKeys, nil, func(_ []byte, k any) bool {
+		verr = v.scan(schema.KeyKeys, nil, func(_ []byte, k any) bool {
 			names = append(names, k.(*dfsv1.KeyRecord).GetName())
 			return true
 		})

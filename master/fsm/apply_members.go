@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -34,7 +35,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	if t := r.GetToken(); len(r.GetSecretHash()) != 32 || t.GetRole() == "" || t.GetJoins() == 0 || len(t.GetRole())+len(t.GetName())+len(t.GetUsers()) > most {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "token for %.100q %.100q with %d uses", t.GetRole(), t.GetName(), t.GetJoins())
 	}
-	maker, err := o.t.member(append(bytes.Clone(keyMembers), r.GetToken().GetMaker()...))
+	maker, err := o.t.member(append(bytes.Clone(schema.KeyMembers), r.GetToken().GetMaker()...))
 	if err != nil {
 		return nil, err
 	}
@@ -43,9 +44,9 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	}
 	var old [][]byte
 	count := 0
-	err = o.t.scan(keyTokens, nil, func(suffix []byte, v any) bool {
+	err = o.t.scan(schema.KeyTokens, nil, func(suffix []byte, v any) bool {
 		if count++; v.(*dfsv1.TokenRecord).GetEndsNs() < o.env.Now-int64(tokenRetention) {
-			old = append(old, append(bytes.Clone(keyTokens), suffix...))
+			old = append(old, append(bytes.Clone(schema.KeyTokens), suffix...))
 		}
 		return true
 	})
@@ -58,7 +59,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	for _, key := range old {
 		o.t.dirty.set(key, nil)
 	}
-	o.t.dirty.set(append(bytes.Clone(keyTokens), r.GetSecretHash()...), proto.CloneOf(r.GetToken()))
+	o.t.dirty.set(append(bytes.Clone(schema.KeyTokens), r.GetSecretHash()...), proto.CloneOf(r.GetToken()))
 	return &dfsv1.Result{}, nil
 }
 
@@ -76,7 +77,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	if len(r.GetSecretHash()) != 32 || len(r.GetKeyHash()) != 32 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "join: hashes of %d and %d bytes", len(r.GetSecretHash()), len(r.GetKeyHash()))
 	}
-	key := append(bytes.Clone(keyTokens), r.GetSecretHash()...)
+	key := append(bytes.Clone(schema.KeyTokens), r.GetSecretHash()...)
 	v, err := o.t.load(key)
 	if err != nil {
 		return nil, err
@@ -89,7 +90,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	if token.GetName() != "" {
 		name = token.GetName()
 	}
-	memberKey := appendMemberKey(nil, r.GetRole(), name)
+	memberKey := schema.AppendMemberKey(nil, r.GetRole(), name)
 	known, err := o.t.member(memberKey)
 	if err != nil {
 		return nil, err
@@ -133,7 +134,7 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 			return nil, err
 		}
 	}
-	key := appendMemberKey(nil, r.GetRole(), r.GetName())
+	key := schema.AppendMemberKey(nil, r.GetRole(), r.GetName())
 	known, err := o.t.member(key)
 	if err != nil {
 		return nil, err
@@ -149,7 +150,7 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 // endTokens revokes the tokens that a member created, and the tokens for its name.
 func (o op) endTokens(role, name string) error {
 	var ended [][]byte
-	err := o.t.scan(keyTokens, nil, func(suffix []byte, v any) bool {
+	err := o.t.scan(schema.KeyTokens, nil, func(suffix []byte, v any) bool {
 		if t := v.(*dfsv1.TokenRecord); t.GetMaker() == role+"/"+name || t.GetRole() == role && t.GetName() == name {
 			ended = append(ended, bytes.Clone(suffix))
 		}
@@ -166,7 +167,7 @@ func (o op) endTokens(role, name string) error {
 // revoke makes a token expire. The record stays, so that a member that joined with the token and
 // lost the reply gets it on a retry.
 func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
-	key := append(bytes.Clone(keyTokens), r.GetSecretHash()...)
+	key := append(bytes.Clone(schema.KeyTokens), r.GetSecretHash()...)
 	v, err := o.t.load(key)
 	if err != nil {
 		return nil, err
@@ -186,7 +187,7 @@ func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
 // checkOtherAdmin returns an error if name is the only administrator left to admit members.
 func (o op) checkOtherAdmin(name string) error {
 	found := false
-	err := o.t.scan(appendMemberKey(nil, "admin", ""), nil, func(suffix []byte, v any) bool {
+	err := o.t.scan(schema.AppendMemberKey(nil, "admin", ""), nil, func(suffix []byte, v any) bool {
 		found = string(suffix) != name && !v.(*dfsv1.MemberRecord).GetExpelled()
 		return !found
 	})
@@ -201,7 +202,7 @@ func (o op) checkOtherAdmin(name string) error {
 // Admits reports whether a JoinCommand with this token would admit the holder of a key, or already
 // has.
 func (v *View) Admits(secretHash, keyHash []byte, role string, now time.Time) (bool, error) {
-	value, err := v.load(append(bytes.Clone(keyTokens), secretHash...))
+	value, err := v.load(append(bytes.Clone(schema.KeyTokens), secretHash...))
 	token, _ := value.(*dfsv1.TokenRecord)
 	if err != nil || token == nil || token.GetRole() != role {
 		return false, err
@@ -221,7 +222,7 @@ func (v *View) CheckJoin(r *dfsv1.JoinCommand, now time.Time) error {
 // Tokens calls fn with all tokens, by the SHA-256 of their secrets, until it returns false. The
 // records are shared.
 func (v *View) Tokens(fn func(secretHash []byte, t *dfsv1.TokenRecord) bool) error {
-	return v.scan(keyTokens, nil, func(suffix []byte, value any) bool { return fn(suffix, value.(*dfsv1.TokenRecord)) })
+	return v.scan(schema.KeyTokens, nil, func(suffix []byte, value any) bool { return fn(suffix, value.(*dfsv1.TokenRecord)) })
 }
 
 // MinAdmission returns the lowest admission number for which a member's certificates are valid.
@@ -257,18 +258,14 @@ func (r *reader) member(key []byte) (*dfsv1.MemberRecord, error) {
 // Member returns the record of the member with a role and name, or nil if there never was one. The
 // record is shared.
 func (r *reader) Member(role, name string) (*dfsv1.MemberRecord, error) {
-	return r.member(appendMemberKey(nil, role, name))
+	return r.member(schema.AppendMemberKey(nil, role, name))
 }
 
 // Members calls fn with all members, by role and name, until it returns false. The records are
 // shared.
 func (v *View) Members(fn func(role, name string, m *dfsv1.MemberRecord) bool) error {
-	return v.scan(keyMembers, nil, func(suffix []byte, value any) bool {
+	return v.scan(schema.KeyMembers, nil, func(suffix []byte, value any) bool {
 		role, name, _ := strings.Cut(string(suffix), "/")
 		return fn(role, name, value.(*dfsv1.MemberRecord))
 	})
-}
-
-func appendMemberKey(b []byte, role, name string) []byte {
-	return slices.Concat(b, keyMembers, []byte(role), []byte{'/'}, []byte(name))
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -28,7 +29,7 @@ type purgeStep struct {
 func (o op) purge(r *dfsv1.PurgeCommand) (*dfsv1.Result, error) {
 	p := purgeStep{op: o, limit: min(max(int(r.GetLimit()), 1), maxReclaimKeys)}
 	var inner error
-	err := o.t.scanSnapshots(kindDeleted, 0, func(s Snapshot) bool {
+	err := o.t.scanSnapshots(schema.KindDeleted, 0, func(s Snapshot) bool {
 		inner = p.purgeSnapshot(s)
 		return inner == nil && !p.full()
 	})
@@ -67,13 +68,13 @@ func (p *purgeStep) purgeSnapshot(s Snapshot) (err error) {
 			return false
 		}
 		rest.Purged = bytes.Clone(oldKey)
-		old := record[*dfsv1.OldValue](t.load, oldKey)
+		old := schema.Record[*dfsv1.OldValue](t.load, oldKey)
 		if old == nil {
 			err = dfserr.Errorf(dfserr.ErrCorrupt, "snapshot %d needs the old value %q, which does not exist", s.Index, oldKey)
 			return false
 		}
 		rest.RetainedBytes -= old.GetBytes()
-		t.dirty.set(appendReferenceKey(nil, s.Index, oldKey), nil)
+		t.dirty.set(schema.AppendReferenceKey(nil, s.Index, oldKey), nil)
 		if heir := t.previous(s.Dir(), first, s.Index); heir != 0 {
 			t.addReference(heir, oldKey, first, old.GetBytes())
 		} else {
@@ -82,10 +83,10 @@ func (p *purgeStep) purgeSnapshot(s Snapshot) (err error) {
 		return err == nil
 	})
 	if !done {
-		t.dirty.set(appendDeletedKey(nil, s.Index), rest)
+		t.dirty.set(schema.AppendDeletedKey(nil, s.Index), rest)
 		return err
 	}
-	t.dirty.set(appendDeletedKey(nil, s.Index), nil)
+	t.dirty.set(schema.AppendDeletedKey(nil, s.Index), nil)
 	t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) { totals.Deleting-- })
 	return err
 }
@@ -102,18 +103,11 @@ func (p *purgeStep) release(oldKey []byte, old *dfsv1.OldValue) error {
 	if old.GetPin() == 0 {
 		return nil
 	}
-	key, _ := splitOldKey(oldKey)
-	id, err := pinnedChunk(key, old)
+	key, _ := schema.SplitOldKey(oldKey)
+	id, err := schema.PinnedChunk(key, old)
 	if err != nil || p.t.unpinGivenUp(id) {
 		return err
 	}
 	p.changed = append(p.changed, id)
 	return chunks.Unpin(p.t, p.chunkEnv(), id, dfs.Index(old.GetPin()))
-}
-
-// pinnedChunk returns the chunk that an old value of a c/ key names.
-func pinnedChunk(key []byte, old *dfsv1.OldValue) (dfs.ChunkID, error) {
-	v, err := decode(key, old.GetValue())
-	id, _ := v.(fileChunk)
-	return dfs.ChunkID(id), err
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/trash"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -44,7 +45,7 @@ func (o op) dispatchSnapshot() (*dfsv1.Result, error) {
 
 // liveDir returns a directory that is connected to the root. It ignores delegations.
 func (t *txn) liveDir(id dfs.InodeID) (*namespace.Inode, error) {
-	n := record[*namespace.Inode](t.load, appendInodeKey(nil, id))
+	n := schema.Record[*namespace.Inode](t.load, schema.AppendInodeKey(nil, id))
 	switch {
 	case n != nil && !n.IsDir():
 		return nil, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", id)
@@ -91,7 +92,7 @@ func (o op) takeSnapshot(r *dfsv1.TakeSnapshotCommand) error {
 	if n.DelegatedTo != 0 { // its holder could acknowledge the directory's removal; execute refuses the command
 		t.recordHeld(dir, n)
 	}
-	t.dirty.set(appendSnapshotKey(nil, t.index), &dfsv1.SnapshotRecord{
+	t.dirty.set(schema.AppendSnapshotKey(nil, t.index), &dfsv1.SnapshotRecord{
 		Directory: r.GetDirectory(), Name: r.GetName(), TimeNs: o.env.Now, Creator: r.GetCreator(), EveryNs: r.GetEveryNs(), Protected: r.GetProtected(),
 	})
 	t.changeSnapshotDir(dir, func(d *dfsv1.DirectorySnapshots) { d.Snapshots = append(d.Snapshots, uint64(t.index)) })
@@ -108,8 +109,8 @@ func (o op) deleteSnapshot(r *dfsv1.DeleteSnapshotCommand) error {
 	if r.GetScheduled() && s.GetEveryNs() == 0 {
 		return dfserr.Errorf(dfserr.ErrNotExist, "snapshot %d has left its schedule", s.Index)
 	}
-	t.dirty.set(appendSnapshotKey(nil, s.Index), nil)
-	t.dirty.set(appendDeletedKey(nil, s.Index), s.SnapshotRecord)
+	t.dirty.set(schema.AppendSnapshotKey(nil, s.Index), nil)
+	t.dirty.set(schema.AppendDeletedKey(nil, s.Index), s.SnapshotRecord)
 	t.changeSnapshotDir(s.Dir(), func(d *dfsv1.DirectorySnapshots) {
 		d.Snapshots = slices.DeleteFunc(d.Snapshots, func(index uint64) bool { return index == r.GetSnapshot() })
 	})
@@ -133,7 +134,7 @@ func (o op) renameSnapshot(r *dfsv1.RenameSnapshotCommand) error {
 	if o.t.rules.keeping {
 		renamed.EveryNs = 0
 	}
-	o.t.dirty.set(appendSnapshotKey(nil, s.Index), renamed)
+	o.t.dirty.set(schema.AppendSnapshotKey(nil, s.Index), renamed)
 	return nil
 }
 
@@ -189,7 +190,7 @@ func (t *txn) changeSnapshotDir(dir dfs.InodeID, fn func(d *dfsv1.DirectorySnaps
 	was, d := t.rewriteSnapshotDir(dir, fn)
 	dirs := snapshotDirsIn(d) - snapshotDirsIn(was)
 	if dirs != 0 && dir != dfs.RootInode {
-		t.addSnapshotDirs(record[*namespace.Inode](t.load, appendInodeKey(nil, dir)).Parent, dirs)
+		t.addSnapshotDirs(schema.Record[*namespace.Inode](t.load, schema.AppendInodeKey(nil, dir)).Parent, dirs)
 	}
 	t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) {
 		totals.Directories += dirs
@@ -203,9 +204,9 @@ func (t *txn) rewriteSnapshotDir(dir dfs.InodeID, fn func(d *dfsv1.DirectorySnap
 	was, d = t.dirSnapshots(dir), &dfsv1.DirectorySnapshots{}
 	proto.Merge(d, was)
 	if fn(d); proto.Size(d) == 0 {
-		t.dirty.set(appendDirSnapsKey(nil, dir), nil)
+		t.dirty.set(schema.AppendDirSnapsKey(nil, dir), nil)
 	} else {
-		t.dirty.set(appendDirSnapsKey(nil, dir), d)
+		t.dirty.set(schema.AppendDirSnapsKey(nil, dir), d)
 	}
 	return was, d
 }
@@ -231,7 +232,7 @@ func (t *txn) changeSnapshotTotals(fn func(totals *dfsv1.SnapshotTotals)) {
 	totals := &dfsv1.SnapshotTotals{}
 	proto.Merge(totals, t.snapshotTotals())
 	fn(totals)
-	t.dirty.set(keySnapshots, totals)
+	t.dirty.set(schema.KeySnapshots, totals)
 }
 
 // checkDirLeaves is namespace.Env.CheckDir. A tree with snapshots cannot be removed, or be moved

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -307,7 +308,7 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 		return nil
 	}
 	f := fileOf(id, &n)
-	added, err := chunks.Add(o.t, o.chunkEnv(), &f, 0, serverIDs(change.GetPlacement()), 0)
+	added, err := chunks.Add(o.t, o.chunkEnv(), &f, 0, schema.ServerIDs(change.GetPlacement()), 0)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 )
 
 // The state machine checks a rename or a link against the sums. Those lack the unrecorded bytes of
@@ -48,7 +49,7 @@ func (v *View) CheckLinkedEntering(ctx context.Context, c namespace.Caller, sour
 	}
 	for _, limited := range v.quotasEntered(n.Parent, to) {
 		s, own := v.sums(limited), v.sums(top).Space
-		room := s.spaceLeft() - own
+		room := s.SpaceLeft() - own
 		linked, err := v.spaceChargedOutside(ctx, top, limited, room)
 		if err != nil {
 			return err
@@ -73,13 +74,13 @@ func (v *View) spaceChargedOutside(ctx context.Context, top, limited dfs.InodeID
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
-		if err := v.scan(appendDentryKey(nil, dir, nil), nil, func(_ []byte, entry any) bool {
+		if err := v.scan(schema.AppendDentryKey(nil, dir, nil), nil, func(_ []byte, entry any) bool {
 			d := entry.(namespace.Dentry)
 			if d.Type == namespace.TypeDir {
 				dirs = append(dirs, d.Inode)
 			} else if n, _ := v.inode(d.Inode); n != nil && n.Nlink > 1 && !seen[d.Inode] && !v.isWithin(n.Home, top) && !v.isWithin(n.Home, limited) {
 				seen[d.Inode] = true
-				space += min(chargeOf(n).Length, math.MaxInt64/(4*dfs.MaxReplication)) * Copies(n)
+				space += min(schema.ChargeOf(n).Length, math.MaxInt64/(4*dfs.MaxReplication)) * schema.Copies(n)
 			}
 			return space <= enough
 		}); err != nil {

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -59,10 +60,10 @@ type idKey struct {
 
 // asID parses a key that consists of one id.
 func asID(key []byte) (k idKey, ok bool) {
-	if len(key) == prefixLen+8 {
+	if len(key) == schema.PrefixLen+8 {
 		switch key[0] {
-		case kindInode, kindChunk, kindSession, kindLocks, kindSums, kindSnapshot, kindDirSnaps:
-			return idKey{binary.BigEndian.Uint64(key[prefixLen:]), key[0]}, true
+		case schema.KindInode, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps:
+			return idKey{binary.BigEndian.Uint64(key[schema.PrefixLen:]), key[0]}, true
 		}
 	}
 	return idKey{}, false
@@ -110,11 +111,11 @@ func (c *cache) shard(key []byte) *shard {
 // cached reports whether values of a key's kind are cached.
 func cached(key []byte) bool {
 	switch key[0] {
-	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks, kindSums, kindSnapshot, kindDirSnaps:
+	case schema.KindInode, schema.KindDentry, schema.KindFile, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps:
 		return true
-	case kindSetting:
-		return string(key) == string(keyCounters) || string(key) == string(keyClock) || string(key) == string(keyCount) ||
-			string(key) == string(keySnapshots)
+	case schema.KindSetting:
+		return string(key) == string(schema.KeyCounters) || string(key) == string(schema.KeyClock) || string(key) == string(schema.KeyCount) ||
+			string(key) == string(schema.KeySnapshots)
 	}
 	return false
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -106,9 +107,9 @@ func (d *differ) readLists(v *View, older, newer dfs.Index) {
 			continue
 		}
 		v.references(list, nil, func(oldKey []byte, first dfs.Index) bool {
-			if key, until := splitOldKey(oldKey); first <= older && until <= newer {
-				if d.touched.add(inodeOfKey(key)); key[0] == kindFile || key[0] == kindXattr {
-					d.replaced.add(inodeOfKey(key))
+			if key, until := schema.SplitOldKey(oldKey); first <= older && until <= newer {
+				if d.touched.add(schema.InodeOfKey(key)); key[0] == schema.KindFile || key[0] == schema.KindXattr {
+					d.replaced.add(schema.InodeOfKey(key))
 				}
 			}
 			return d.goesOn()

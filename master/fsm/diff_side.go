@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -124,7 +125,7 @@ func (s *diffSide) path(dir *dirPlace, l *link) string {
 // nameOfDir returns a directory's name in its parent. It lists the parent only if the directory has
 // another name now.
 func (s *diffSide) nameOfDir(parent, dir dfs.InodeID) string {
-	now := record[*dfsv1.DirectoryName](s.load, appendDirNameKey(nil, dir)).GetName()
+	now := schema.Record[*dfsv1.DirectoryName](s.load, schema.AppendDirNameKey(nil, dir)).GetName()
 	if d, _, _ := s.Dentry(parent, now); d.Inode == dir {
 		return string(now)
 	}
@@ -162,7 +163,7 @@ func (s *nameSearch) add(id dfs.InodeID, n *namespace.Inode) {
 	if n.Nlink == 1 {
 		return
 	}
-	if now := record[*namespace.Inode](s.live.load, appendInodeKey(nil, id)); now != nil {
+	if now := schema.Record[*namespace.Inode](s.live.load, schema.AppendInodeKey(nil, id)); now != nil {
 		dirs, _ := s.live.dirsWithNames(id, now, dfs.LinkMax)
 		for _, dir := range dirs {
 			s.likely.add(dir)

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -70,7 +71,7 @@ func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool 
 		e.Inode[i], e.Mode[i] = uint64(d.Inode), d.Type
 		return true
 	}
-	setAttr(&p.attr, d.Inode, n)
+	schema.SetAttr(&p.attr, d.Inode, n)
 	e.SymlinkTargets = append(e.SymlinkTargets, n.Target...)
 	setColumn(&e.SymlinkTargetBytes, i, p.size, uint32(len(n.Target)))
 	setEntry(e, i, p.size, &p.attr)

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,7 +23,7 @@ import (
 const formerOwner = math.MaxUint32
 
 func (r *reader) expiryRule(dir dfs.InodeID) *dfsv1.ExpiryRecord {
-	return record[*dfsv1.ExpiryRecord](r.load, appendExpiryKey(nil, dir))
+	return schema.Record[*dfsv1.ExpiryRecord](r.load, schema.AppendExpiryKey(nil, dir))
 }
 
 // ExpiryRule returns a directory's own rule, or nil. The result is shared.
@@ -33,7 +34,7 @@ func (v *View) ExpiryRule(dir dfs.InodeID) (*dfsv1.ExpiryRecord, error) {
 // ExpiryRules calls fn with the rules of the directories above after, by inode number, until it
 // returns false. It skips removed directories.
 func (v *View) ExpiryRules(after dfs.InodeID, fn func(dfs.InodeID, *dfsv1.ExpiryRecord) bool) error {
-	err := v.scanIDs(keyExpiry, uint64(after), func(id uint64, rule any) bool {
+	err := v.scanIDs(schema.KeyExpiry, uint64(after), func(id uint64, rule any) bool {
 		return !v.isWithin(dfs.InodeID(id), dfs.RootInode) || fn(dfs.InodeID(id), rule.(*dfsv1.ExpiryRecord))
 	})
 	return cmp.Or(err, v.err)
@@ -43,7 +44,7 @@ func (v *View) ExpiryRules(after dfs.InodeID, fn func(dfs.InodeID, *dfsv1.Expiry
 // those that begin with a prefix. next is the last directory that it has read, or 0 at the end.
 func (v *View) DirsByPrefix(prefix string, after dfs.InodeID, limit int) (names map[dfs.InodeID]string, next dfs.InodeID, _ error) {
 	names = map[dfs.InodeID]string{}
-	err := v.scanIDs([]byte{kindDirName, '/'}, uint64(after), func(id uint64, value any) bool {
+	err := v.scanIDs([]byte{schema.KindDirName, '/'}, uint64(after), func(id uint64, value any) bool {
 		if name := string(value.(*dfsv1.DirectoryName).GetName()); strings.HasPrefix(name, prefix) {
 			names[dfs.InodeID(id)] = name
 		}
@@ -146,7 +147,7 @@ func (o op) changeExpiry(r *dfsv1.ExpiryCommand) error {
 		return o.removeExpiry(dir, n)
 	}
 	rule.Index = uint64(o.env.Index)
-	o.t.dirty.set(appendExpiryKey(nil, dir), rule)
+	o.t.dirty.set(schema.AppendExpiryKey(nil, dir), rule)
 	return nil
 }
 
@@ -164,14 +165,14 @@ func (o op) pauseExpiryAfterChown(dir dfs.InodeID, owner uint32) {
 	if rule := o.t.expiryRule(dir); rule != nil && rule.GetOwner() != owner {
 		rule = proto.CloneOf(rule)
 		rule.Owner, rule.Index = formerOwner, uint64(o.env.Index)
-		o.t.dirty.set(appendExpiryKey(nil, dir), rule)
+		o.t.dirty.set(schema.AppendExpiryKey(nil, dir), rule)
 	}
 }
 
 // removeExpiry removes a rule. If the tree thereby comes under the rule of an ancestor, that counts
 // as a move, because the ancestor's rule would otherwise delete the old files at once.
 func (o op) removeExpiry(dir dfs.InodeID, n namespace.Inode) error {
-	o.t.dirty.set(appendExpiryKey(nil, dir), nil)
+	o.t.dirty.set(schema.AppendExpiryKey(nil, dir), nil)
 	outer, _, err := o.t.ExpiryScope(namespace.Root(), dir)
 	if err == nil && outer != 0 {
 		n.MovedAt, n.Ctime, n.Version = o.env.Now, o.env.Now, o.env.Index

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -91,7 +92,7 @@ func TestSessions(t *testing.T) {
 		}); err != nil || n != 2 {
 			t.Error(n, err)
 		}
-		for _, prefix := range [][]byte{{kindReply, '/'}, {kindNonce, '/'}} {
+		for _, prefix := range [][]byte{{schema.KindReply, '/'}, {schema.KindNonce, '/'}} {
 			if err := v.kv.Iterate(prefix, nil, func(k, _ []byte) bool {
 				t.Errorf("left behind: %q", k)
 				return true

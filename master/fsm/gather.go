@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 )
 
 // This file reads many records at once. Each method takes its keys in any order, with repeats, and
@@ -15,26 +16,23 @@ import (
 
 // GatherInodes reads inodes.
 func (v *View) GatherInodes(ids []dfs.InodeID, fn func(i int, n *namespace.Inode)) error {
-	return gather(v, ids, cmp.Compare, appendInodeKey, fn)
+	return gather(v, ids, cmp.Compare, schema.AppendInodeKey, fn)
 }
 
 // GatherChunks reads chunk records.
 func (v *View) GatherChunks(ids []dfs.ChunkID, fn func(i int, r *chunks.Record)) error {
-	return gather(v, ids, cmp.Compare, appendChunkKey, fn)
+	return gather(v, ids, cmp.Compare, schema.AppendChunkKey, fn)
 }
 
 // FileIndex is the position of a chunk in a file.
-type FileIndex struct {
-	Inode dfs.InodeID
-	Index int64
-}
+type FileIndex = schema.FileIndex
 
 // GatherFileChunks reads which chunks are at some positions of files. It leaves out holes.
 func (v *View) GatherFileChunks(at []FileIndex, fn func(i int, id dfs.ChunkID)) error {
 	return gather(v, at,
 		func(a, b FileIndex) int { return cmp.Or(cmp.Compare(a.Inode, b.Inode), cmp.Compare(a.Index, b.Index)) },
-		func(b []byte, p FileIndex) []byte { return appendFileKey(b, p.Inode, p.Index) },
-		func(i int, id fileChunk) { fn(i, dfs.ChunkID(id)) })
+		func(b []byte, p FileIndex) []byte { return schema.AppendFileKey(b, p.Inode, p.Index) },
+		func(i int, id schema.FileChunk) { fn(i, dfs.ChunkID(id)) })
 }
 
 func gather[K, V any](v *View, keys []K, compare func(a, b K) int, appendKey func([]byte, K) []byte, fn func(int, V)) error {
@@ -56,7 +54,7 @@ func gather[K, V any](v *View, keys []K, compare func(a, b K) int, appendKey fun
 		key = appendKey(key[:0], keys[order[i]])
 		return key
 	}, func(i int, value []byte) error {
-		decoded, err := decode(key, value)
+		decoded, err := schema.Decode(key, value)
 		if err == nil {
 			fn(order[i], decoded.(V))
 		}

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -21,7 +22,7 @@ func loadFiles(b *testing.B, n int, shuffled bool) *machine {
 	for from := 0; from < n; from += 1000 {
 		txn := m.db.Begin(m.db.Applied() + 1)
 		set := func(key []byte, v any) {
-			value, err := encode(v)
+			value, err := schema.Encode(v)
 			if err = errors.Join(err, txn.Set(key, value)); err != nil {
 				b.Fatal(err)
 			}
@@ -31,10 +32,10 @@ func loadFiles(b *testing.B, n int, shuffled bool) *machine {
 			if shuffled {
 				name = names[i]
 			}
-			set(appendDentryKey(nil, dfs.RootInode, fmt.Appendf(nil, "file-%08d", name)), namespace.Dentry{Inode: id, Type: namespace.TypeRegular})
-			set(appendInodeKey(nil, id), &namespace.Inode{Mode: namespace.TypeRegular, Nlink: 1, Chunks: 1, Length: 1 << 20, Mtime: 1 << 60, Ctime: 1 << 60})
-			set(appendFileKey(nil, id, 0), fileChunk(id))
-			set(appendChunkKey(nil, dfs.ChunkID(id)), &chunks.Record{Inode: id, Replication: 3, Replicas: []dfs.ServerID{1 << 60, 2 << 60, 3 << 60}})
+			set(schema.AppendDentryKey(nil, dfs.RootInode, fmt.Appendf(nil, "file-%08d", name)), namespace.Dentry{Inode: id, Type: namespace.TypeRegular})
+			set(schema.AppendInodeKey(nil, id), &namespace.Inode{Mode: namespace.TypeRegular, Nlink: 1, Chunks: 1, Length: 1 << 20, Mtime: 1 << 60, Ctime: 1 << 60})
+			set(schema.AppendFileKey(nil, id, 0), schema.FileChunk(id))
+			set(schema.AppendChunkKey(nil, dfs.ChunkID(id)), &chunks.Record{Inode: id, Replication: 3, Replicas: []dfs.ServerID{1 << 60, 2 << 60, 3 << 60}})
 		}
 		if err := errors.Join(txn.Commit(), m.db.Flush()); err != nil {
 			b.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -42,7 +43,7 @@ func ownSnapshots(dir dfs.InodeID, d *dfsv1.DirectorySnapshots) holders {
 
 // holdersOf returns the snapshots that contain an inode. The result is shared.
 func (r *reader) holdersOf(id dfs.InodeID) holders {
-	n := record[*namespace.Inode](r.stored, appendInodeKey(nil, id))
+	n := schema.Record[*namespace.Inode](r.stored, schema.AppendInodeKey(nil, id))
 	if n == nil {
 		return nil
 	}
@@ -70,7 +71,7 @@ func (r *reader) holdersOfDir(dir dfs.InodeID) holders {
 	if h, ok := r.holdersOfDirs[dir]; ok {
 		return h
 	}
-	n := record[*namespace.Inode](r.stored, appendInodeKey(nil, dir))
+	n := schema.Record[*namespace.Inode](r.stored, schema.AppendInodeKey(nil, dir))
 	if n == nil {
 		return nil
 	}
@@ -105,7 +106,7 @@ func (r *reader) dirsWithNames(id dfs.InodeID, n *namespace.Inode, limit int) (d
 	if n.Nlink == 1 || planted.Bug("only the home of a file holds it") {
 		return dirs, n.Home != 0
 	}
-	_ = r.scanIDs(appendID(nil, kindFurther, uint64(id)), 0, func(dir uint64, _ any) bool {
+	_ = r.scanIDs(schema.AppendID(nil, schema.KindFurther, uint64(id)), 0, func(dir uint64, _ any) bool {
 		if dfs.InodeID(dir) != n.Home {
 			dirs = append(dirs, dfs.InodeID(dir))
 		}
@@ -116,7 +117,7 @@ func (r *reader) dirsWithNames(id dfs.InodeID, n *namespace.Inode, limit int) (d
 
 // everySnapshot returns the ranges of all snapshots in the cluster.
 func (r *reader) everySnapshot() (h holders) {
-	_ = r.scanIDs([]byte{kindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
+	_ = r.scanIDs([]byte{schema.KindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
 		h = append(h, ownSnapshots(dfs.InodeID(dir), value.(*dfsv1.DirectorySnapshots))...)
 		return true
 	})
@@ -145,7 +146,7 @@ func (t *txn) recordMoves() {
 		return
 	}
 	for _, c := range t.dirty.list {
-		if c.key[0] != kindDentry {
+		if c.key[0] != schema.KindDentry {
 			continue
 		}
 		t.buf = append(t.buf[:0], c.key...)
@@ -159,8 +160,8 @@ func (t *txn) recordMoves() {
 }
 
 func (t *txn) recordMove(id dfs.InodeID) {
-	key := appendInodeKey(nil, id)
-	n := record[*namespace.Inode](t.load, key)
+	key := schema.AppendInodeKey(nil, id)
+	n := schema.Record[*namespace.Inode](t.load, key)
 	if n == nil || n.Moves != nil && n.Moves.PlacedAt == t.index {
 		return
 	}

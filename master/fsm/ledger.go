@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -24,7 +25,7 @@ type ledger struct {
 	deleted        []dfs.InodeID // inodes that no longer exist
 
 	pendingIn dfs.InodeID // the directory whose sums lack pending
-	pending   Sums
+	pending   schema.Sums
 	growth    []growth // of directories with limits, by the changes that a quota may refuse
 	linked    []growth // of such directories, if they were charged with the files that got a further name there
 }
@@ -43,7 +44,7 @@ type dirName struct {
 
 type growth struct {
 	dir dfs.InodeID
-	Sums
+	schema.Sums
 }
 
 // beginLedger returns the transaction's ledger, emptied.
@@ -84,12 +85,12 @@ func (l *ledger) account() error {
 	}
 	for _, d := range l.removed {
 		s := l.t.sums(d.dir)
-		if s.parent != 0 {
+		if s.Parent != 0 {
 			continue // it has moved
 		}
-		l.t.dirty.set(appendDirNameKey(nil, d.dir), nil)
+		l.t.dirty.set(schema.AppendDirNameKey(nil, d.dir), nil)
 		if l.inode(d.dir, l.t.load).Nlink == 0 {
-			s.parent, s.link = l.t.quotaAbove(d.parent), dfsv1.DirectorySums_REMOVED
+			s.Parent, s.Link = l.t.quotaAbove(d.parent), dfsv1.DirectorySums_REMOVED
 			l.t.setSums(d.dir, s)
 		}
 	}
@@ -104,18 +105,18 @@ func (l *ledger) collect() {
 	t := l.t
 	progress := t.count()
 	for _, c := range t.dirty.list {
-		if c.key[0] != kindDentry && c.key[0] != kindInode {
+		if c.key[0] != schema.KindDentry && c.key[0] != schema.KindInode {
 			continue
 		}
 		t.buf = append(t.buf[:0], c.key...)
-		id := dfs.InodeID(binary.BigEndian.Uint64(t.buf[prefixLen:]))
+		id := dfs.InodeID(binary.BigEndian.Uint64(t.buf[schema.PrefixLen:]))
 		switch n, _ := c.value.(*namespace.Inode); {
-		case c.key[0] == kindDentry:
+		case c.key[0] == schema.KindDentry:
 			if progress.GetComplete() || c.key <= string(progress.GetAfter()) || planted.Bug("names are counted twice") {
 				old, _ := t.stored(t.buf)
 				if old != c.value {
-					l.collectName(id, c.key[prefixLen+8:], old, -1)
-					l.collectName(id, c.key[prefixLen+8:], c.value, +1)
+					l.collectName(id, c.key[schema.PrefixLen+8:], old, -1)
+					l.collectName(id, c.key[schema.PrefixLen+8:], c.value, +1)
 				}
 			}
 		case n == nil:
@@ -142,7 +143,7 @@ func (l *ledger) collectName(parent dfs.InodeID, name string, entry any, names i
 // inode returns an inode as load finds it, or a zero one. Unlike reader.inode, it leaves no trace
 // in the command's dependencies.
 func (l *ledger) inode(id dfs.InodeID, load func(key []byte) (any, error)) *namespace.Inode {
-	l.t.buf = appendInodeKey(l.t.buf[:0], id)
+	l.t.buf = schema.AppendInodeKey(l.t.buf[:0], id)
 	if v, _ := load(l.t.buf); v != nil {
 		return v.(*namespace.Inode)
 	}
@@ -156,15 +157,15 @@ func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
 	if old.Nlink == 0 {
 		was = 0
 	}
-	charge := chargeOf(n)
+	charge := schema.ChargeOf(n)
 	if n.Nlink == 0 || planted.Bug("a change of replication is not accounted") && n.Length == old.Length && was != 0 {
-		charge = chargeOf(old)
+		charge = schema.ChargeOf(old)
 	}
-	l.add(was, charge.plus(chargeOf(old).negated()), l.rules.limitsSizes)
+	l.add(was, charge.Plus(schema.ChargeOf(old).Negated()), l.rules.limitsSizes)
 
 	home := was
 	for _, c := range changes {
-		l.add(c.dir, Sums{Names: c.names}, true)
+		l.add(c.dir, schema.Sums{Names: c.names}, true)
 		switch {
 		case c.names > 0 && home == 0:
 			home = c.dir
@@ -181,7 +182,7 @@ func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
 		home = l.takeFurtherName(id)
 	}
 	if home != was {
-		l.add(was, charge.negated(), true)
+		l.add(was, charge.Negated(), true)
 		l.add(home, charge, !inherits)
 	}
 	switch deleted, created := n.Mode == 0, old.Mode == 0; {
@@ -198,7 +199,7 @@ func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
 // name that brings the file under a limit on space must fit there with the file's whole size,
 // because the removal of the other names cannot be refused. The charge moves to that name at once,
 // unless it would leave another limit.
-func (l *ledger) addFurtherName(c fileChange, home dfs.InodeID, all []fileChange, charge Sums) dfs.InodeID {
+func (l *ledger) addFurtherName(c fileChange, home dfs.InodeID, all []fileChange, charge schema.Sums) dfs.InodeID {
 	entered := l.t.quotasEntered(home, c.dir)
 	for _, other := range all {
 		if other.names < 0 { // a name that moves within a quota's tree brings nothing new
@@ -226,23 +227,23 @@ func (l *ledger) setHome(id dfs.InodeID, n *namespace.Inode, home dfs.InodeID) {
 
 // furtherNames returns how many names a file has in a directory, apart from the one in its home.
 func (r *reader) furtherNames(file, dir dfs.InodeID) int64 {
-	v, _ := r.load(appendFurtherKey(nil, file, dir))
+	v, _ := r.load(schema.AppendFurtherKey(nil, file, dir))
 	further, _ := v.(*dfsv1.FurtherNames)
 	return further.GetCount()
 }
 
 func (t *txn) addFurtherNames(file, dir dfs.InodeID, n int64) {
 	if n += t.furtherNames(file, dir); n > 0 {
-		t.dirty.set(appendFurtherKey(nil, file, dir), &dfsv1.FurtherNames{Count: n})
+		t.dirty.set(schema.AppendFurtherKey(nil, file, dir), &dfsv1.FurtherNames{Count: n})
 	} else {
-		t.dirty.set(appendFurtherKey(nil, file, dir), nil)
+		t.dirty.set(schema.AppendFurtherKey(nil, file, dir), nil)
 	}
 }
 
 // takeFurtherName removes the first of a file's further names, and returns its directory, or 0 if
 // there is none. The command must not have added any, because a scan would not see them.
 func (l *ledger) takeFurtherName(file dfs.InodeID) (dir dfs.InodeID) {
-	_ = l.t.scanIDs(appendID(nil, kindFurther, uint64(file)), 0, func(id uint64, _ any) bool {
+	_ = l.t.scanIDs(schema.AppendID(nil, schema.KindFurther, uint64(file)), 0, func(id uint64, _ any) bool {
 		if l.t.furtherNames(file, dfs.InodeID(id)) > 0 {
 			dir = dfs.InodeID(id)
 		}
@@ -256,55 +257,55 @@ func (l *ledger) takeFurtherName(file dfs.InodeID) (dir dfs.InodeID) {
 
 // add adds to the sums of a directory and its ancestors. Consecutive calls for one directory are
 // stored together by flush. limited says whether a quota may refuse the addition.
-func (l *ledger) add(dir dfs.InodeID, delta Sums, limited bool) {
-	if dir == 0 || delta == (Sums{}) {
+func (l *ledger) add(dir dfs.InodeID, delta schema.Sums, limited bool) {
+	if dir == 0 || delta == (schema.Sums{}) {
 		return
 	}
 	if dir != l.pendingIn {
 		l.flush()
 	}
 	if limited {
-		l.pendingIn, l.pending = dir, l.pending.plus(delta)
+		l.pendingIn, l.pending = dir, l.pending.Plus(delta)
 	} else {
 		l.propagate(dir, delta, 0, false)
 	}
 }
 
 func (l *ledger) flush() {
-	if l.pending != (Sums{}) {
+	if l.pending != (schema.Sums{}) {
 		l.propagate(l.pendingIn, l.pending, 0, true)
 	}
-	l.pendingIn, l.pending = 0, Sums{}
+	l.pendingIn, l.pending = 0, schema.Sums{}
 }
 
 // propagate stores an addition in a directory and its ancestors. If it is a directory, height is
 // its number of levels.
-func (l *ledger) propagate(dir dfs.InodeID, delta Sums, height uint32, limited bool) {
+func (l *ledger) propagate(dir dfs.InodeID, delta schema.Sums, height uint32, limited bool) {
 	for at, s := range l.t.chain(dir) {
-		s.Sums = s.plus(delta)
+		s.Sums = s.Plus(delta)
 		if height > 0 {
-			s.height = max(s.height, height)
+			s.Height = max(s.Height, height)
 			height++
 		} else if s.Directories == 0 {
-			s.height = 0
+			s.Height = 0
 		}
 		l.t.setSums(at, s)
-		if s.limits == nil || !limited {
+		if s.Limits == nil || !limited {
 			continue
 		}
 		i := slices.IndexFunc(l.growth, func(g growth) bool { return g.dir == at })
 		if i < 0 {
 			i, l.growth = len(l.growth), append(l.growth, growth{dir: at})
 		}
-		l.growth[i].Sums = l.growth[i].plus(delta)
+		l.growth[i].Sums = l.growth[i].Plus(delta)
 	}
 }
 
 // detach takes a directory out of its ancestors' sums.
 func (l *ledger) detach(dir dfs.InodeID) {
 	s := l.t.sums(dir)
-	l.propagate(s.parent, s.charge().negated(), 0, true)
-	s.parent, s.link = 0, dfsv1.DirectorySums_ADDED
+	l.propagate(s.Parent, s.Charge().Negated(), 0, true)
+	s.Parent, s.Link = 0, dfsv1.DirectorySums_ADDED
 	l.t.setSums(dir, s)
 }
 
@@ -312,21 +313,21 @@ func (l *ledger) detach(dir dfs.InodeID) {
 // be refused and would make the tree too deep.
 func (l *ledger) attach(d dirName) error {
 	s := l.t.sums(d.dir)
-	height := s.height + 1
+	height := s.Height + 1
 	depth := height - 1
 	for range l.t.chain(d.parent) {
 		depth++
 	}
-	s.parent, s.link = d.parent, dfsv1.DirectorySums_ADDED
+	s.Parent, s.Link = d.parent, dfsv1.DirectorySums_ADDED
 	switch {
 	case depth > maxMovedDepth && l.rules.limitsNames:
 		return dfserr.Errorf(dfserr.ErrTooBig, "%q would make the tree %d levels deep, the limit is %d", d.name, depth, maxMovedDepth)
 	case depth > maxSummedDepth:
-		s.link, height = dfsv1.DirectorySums_TOO_DEEP, 0
+		s.Link, height = dfsv1.DirectorySums_TOO_DEEP, 0
 	}
 	l.t.setSums(d.dir, s)
-	l.t.dirty.set(appendDirNameKey(nil, d.dir), &dfsv1.DirectoryName{Name: []byte(d.name)})
-	l.propagate(d.parent, s.charge(), height, true)
+	l.t.dirty.set(schema.AppendDirNameKey(nil, d.dir), &dfsv1.DirectoryName{Name: []byte(d.name)})
+	l.propagate(d.parent, s.Charge(), height, true)
 	return nil
 }
 
@@ -335,20 +336,20 @@ func (l *ledger) forget(id dfs.InodeID) {
 	if !l.inode(id, l.t.stored).IsDir() {
 		return
 	}
-	if l.t.sums(id).limits != nil {
-		l.t.dirty.set(appendQuotaKey(nil, id), nil)
+	if l.t.sums(id).Limits != nil {
+		l.t.dirty.set(schema.AppendQuotaKey(nil, id), nil)
 	}
 	if l.t.rules.expiry && l.t.expiryRule(id) != nil {
-		l.t.dirty.set(appendExpiryKey(nil, id), nil)
+		l.t.dirty.set(schema.AppendExpiryKey(nil, id), nil)
 	}
-	l.t.dirty.set(appendSumsKey(nil, id), nil)
+	l.t.dirty.set(schema.AppendSumsKey(nil, id), nil)
 }
 
 // beginCount runs when the level reaches LevelQuotas. A new file system needs no first count.
 func (t *txn) beginCount() error {
 	totals, err := t.Totals()
 	if err == nil && totals.Inodes == 1 {
-		t.dirty.set(keyCount, &dfsv1.CountRecord{Complete: true})
+		t.dirty.set(schema.KeyCount, &dfsv1.CountRecord{Complete: true})
 	}
 	return err
 }
@@ -363,10 +364,10 @@ func (o op) countNames() (*dfsv1.Result, error) {
 	if progress.GetComplete() {
 		return &dfsv1.Result{}, nil
 	}
-	prefix, next := []byte{kindDentry, '/'}, &dfsv1.CountRecord{Complete: true}
+	prefix, next := []byte{schema.KindDentry, '/'}, &dfsv1.CountRecord{Complete: true}
 	var after []byte
 	if progress != nil {
-		after = progress.GetAfter()[prefixLen:]
+		after = progress.GetAfter()[schema.PrefixLen:]
 	}
 	l := t.beginLedger(quotaRules{})
 	err := t.scan(prefix, after, func(suffix []byte, value any) bool {
@@ -377,7 +378,7 @@ func (o op) countNames() (*dfsv1.Result, error) {
 		return next.GetComplete()
 	})
 	l.flush()
-	t.dirty.set(keyCount, next)
+	t.dirty.set(schema.KeyCount, next)
 	return &dfsv1.Result{More: !next.GetComplete()}, err
 }
 
@@ -388,11 +389,11 @@ func (l *ledger) countName(parent dfs.InodeID, name []byte, d namespace.Dentry) 
 		_ = l.attach(dirName{d.Inode, parent, string(name)}) // the count's rules refuse nothing
 		return
 	}
-	l.add(parent, Sums{Names: 1}, true)
+	l.add(parent, schema.Sums{Names: 1}, true)
 	if n := l.inode(d.Inode, l.t.load); n.Home != 0 {
 		l.t.addFurtherNames(d.Inode, parent, 1)
 	} else {
-		l.add(parent, chargeOf(n), true)
+		l.add(parent, schema.ChargeOf(n), true)
 		l.setHome(d.Inode, n, parent)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -191,7 +192,7 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "raise the level to %d: there is no cluster", r.GetLevel())
 	}
 	if r.GetLevel() > c.GetLevel() {
-		o.t.dirty.set(keyCluster, &dfsv1.ClusterRecord{ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel()})
+		o.t.dirty.set(schema.KeyCluster, &dfsv1.ClusterRecord{ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel()})
 	}
 	if c.GetLevel() < LevelServerIndex && r.GetLevel() >= LevelServerIndex {
 		err = o.t.beginServerIndex()
@@ -211,13 +212,13 @@ const clockStep = 100 * time.Millisecond
 // recordClock stores a command's time if it is about clockStep or more from the recorded time.
 // Otherwise every command would rewrite the record.
 func (t *txn) recordClock(now int64) error {
-	v, err := t.load(keyClock)
+	v, err := t.load(schema.KeyClock)
 	if err != nil {
 		return err
 	}
 	known, _ := v.(*dfsv1.ClockRecord)
 	if ahead := time.Duration(now - known.GetTimeNs()); ahead >= clockStep || ahead < -clockStep {
-		t.dirty.set(keyClock, &dfsv1.ClockRecord{TimeNs: now})
+		t.dirty.set(schema.KeyClock, &dfsv1.ClockRecord{TimeNs: now})
 	}
 	return nil
 }
@@ -225,7 +226,7 @@ func (t *txn) recordClock(now int64) error {
 // Clock returns a time that is not before the time of any applied command, and at most twice
 // clockStep after the latest. It returns the zero time if the state has no record.
 func (v *View) Clock() (time.Time, error) {
-	c, err := v.load(keyClock)
+	c, err := v.load(schema.KeyClock)
 	if known, ok := c.(*dfsv1.ClockRecord); ok {
 		return time.Unix(0, known.GetTimeNs()).Add(clockStep), nil
 	}
@@ -248,13 +249,13 @@ func (v *View) LastChange() (time.Time, error) {
 
 // cluster returns the cluster's record, nil before FormatCommand. It is shared.
 func (r *reader) cluster() (*dfsv1.ClusterRecord, error) {
-	v, err := r.load(keyCluster)
+	v, err := r.load(schema.KeyCluster)
 	if v == nil {
 		return nil, err
 	}
 	c, ok := v.(*dfsv1.ClusterRecord)
 	if !ok {
-		return nil, r.fail(dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q", keyCluster))
+		return nil, r.fail(dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q", schema.KeyCluster))
 	}
 	return c, nil
 }

@@ -20,6 +20,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -226,9 +227,9 @@ func TestRaise(t *testing.T) {
 func TestNewerState(t *testing.T) {
 	m := newMachine(t)
 	txn := m.db.Begin(dfs.Index(m.index + 1))
-	record, err := encode(&dfsv1.ClusterRecord{ClusterId: testCluster, Level: Level + 1})
+	record, err := schema.Encode(&dfsv1.ClusterRecord{ClusterId: testCluster, Level: Level + 1})
 	if err == nil {
-		err = errors.Join(txn.Set(keyCluster, record), txn.Commit(), m.db.Flush())
+		err = errors.Join(txn.Set(schema.KeyCluster, record), txn.Commit(), m.db.Flush())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -335,7 +336,7 @@ func TestRepliesWithoutTexts(t *testing.T) {
 		t.Errorf("a change was refused with %q, then with %q", first, again)
 	}
 	m.inView(func(v *View) {
-		if err := v.scan([]byte{kindReply, '/'}, nil, func(_ []byte, value any) bool {
+		if err := v.scan([]byte{schema.KindReply, '/'}, nil, func(_ []byte, value any) bool {
 			if kept := value.(*dfsv1.CachedReply).GetResult(); bytes.Contains(kept, []byte("exists")) || bytes.Contains(kept, []byte("behind")) {
 				t.Errorf("kept: %q", kept)
 			}

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -140,7 +141,7 @@ func TestLocksGoWithTheFile(t *testing.T) {
 // FuzzLocks decodes arbitrary bytes as a file's locks. The result must be ErrCorrupt, or a record
 // that satisfies the invariants of package locks and survives re-encoding.
 func FuzzLocks(f *testing.F) {
-	good, err := encode(&locks.Record{
+	good, err := schema.Encode(&locks.Record{
 		Flock: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 1 << 63}, Last: locks.End, PID: 6, Since: 90}},
 		Posix: []locks.Lock{
 			{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, Mode: locks.Exclusive}, {Owner: locks.Owner{Session: 89}, First: 3, Last: 3},
@@ -151,9 +152,9 @@ func FuzzLocks(f *testing.F) {
 	}
 	f.Add(good)
 	f.Add([]byte{})
-	key := appendLocksKey(nil, 5)
+	key := schema.AppendLocksKey(nil, 5)
 	f.Fuzz(func(t *testing.T, value []byte) {
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if err != nil {
 			if !errors.Is(err, dfserr.ErrCorrupt) {
 				t.Fatal(err)
@@ -164,11 +165,11 @@ func FuzzLocks(f *testing.F) {
 		if err := r.Check(); err != nil {
 			t.Fatal(err)
 		}
-		b, err := encode(r)
+		b, err := schema.Encode(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := decode(key, b)
+		again, err := schema.Decode(key, b)
 		if err != nil || fmt.Sprint(again) != fmt.Sprint(v) {
 			t.Fatalf("%+v came back as %+v, %v", v, again, err)
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -69,7 +70,7 @@ func TestTokens(t *testing.T) {
 	token("f", "admin", "ann", 1)
 	m.inView(func(v *View) {
 		left := 0
-		if err := v.scan(keyTokens, nil, func(suffix []byte, _ any) bool {
+		if err := v.scan(schema.KeyTokens, nil, func(suffix []byte, _ any) bool {
 			left++
 			return bytes.Equal(suffix, hash("f"))
 		}); err != nil || left != 1 {

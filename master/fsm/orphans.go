@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 )
 
 // orphanList collects new orphans for the leader's collector. Finding them by a scan would be slow,
@@ -25,11 +26,11 @@ type orphanList struct {
 // only advanced, because the same command may have created an orphan and started to delete it.
 func (l *orphanList) collect(changes []change) {
 	for i := range changes {
-		if changes[i].key[0] != kindOrphan {
+		if changes[i].key[0] != schema.KindOrphan {
 			continue
 		}
 		if _, ok := changes[i].value.(namespace.Orphan); ok {
-			l.fresh = append(l.fresh, dfs.InodeID(binary.BigEndian.Uint64([]byte(changes[i].key[prefixLen:]))))
+			l.fresh = append(l.fresh, dfs.InodeID(binary.BigEndian.Uint64([]byte(changes[i].key[schema.PrefixLen:]))))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -56,7 +57,7 @@ func (r *reader) pastReader(s Snapshot) reader {
 
 // preserved reports whether snapshots keep the old values of a key, or of the keys with a prefix.
 func preserved(key []byte) bool {
-	return key[0] == kindInode || key[0] == kindDentry || key[0] == kindXattr || key[0] == kindFile
+	return key[0] == schema.KindInode || key[0] == schema.KindDentry || key[0] == schema.KindXattr || key[0] == schema.KindFile
 }
 
 // loadPast is reader.stored for a snapshot.
@@ -66,9 +67,9 @@ func (r *reader) loadPast(key []byte) (v any, err error) {
 	switch {
 	case !preserved(key):
 		v, err = present.stored(key)
-	case key[0] != kindInode:
+	case key[0] != schema.KindInode:
 		v, err = r.cachedPast(key, p.Get)
-	case p.outside != 0 && (inodeOfKey(key) == p.outside || inodeOfKey(key) == dfs.RootInode):
+	case p.outside != 0 && (schema.InodeOfKey(key) == p.outside || schema.InodeOfKey(key) == dfs.RootInode):
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "the path leads out of the snapshot")
 	default: // most inodes have not changed, and share the live tree's cache
 		v, err = present.stored(key)
@@ -103,14 +104,14 @@ func inSnapshot(v any) any {
 func (r *reader) cachedPast(key []byte, get func(key []byte) ([]byte, bool, error)) (v any, err error) {
 	p, keep := r.past, r.cache != nil && cached(key)
 	if keep {
-		p.cacheKey = append(appendSnapshotKey(p.cacheKey[:0], p.index), key...)
+		p.cacheKey = append(schema.AppendSnapshotKey(p.cacheKey[:0], p.index), key...)
 		if v, ok := r.cache.get(p.cacheKey, r.at); ok {
 			return v, nil
 		}
 	}
 	value, ok, err := get(key)
 	if ok {
-		v, err = decode(key, value)
+		v, err = schema.Decode(key, value)
 	}
 	if keep && err == nil {
 		r.cache.fill(p.cacheKey, v, r.at)
@@ -125,7 +126,7 @@ func (p *past) Get(key []byte) ([]byte, bool, error) {
 		return value, ok, err
 	}
 	if ok {
-		if since, err := sinceOf(key, value); err != nil || since <= p.index {
+		if since, err := schema.SinceOf(key, value); err != nil || since <= p.index {
 			return value, err == nil, err
 		}
 	}
@@ -141,7 +142,7 @@ func (p *past) getOld(key []byte) ([]byte, bool, error) {
 // oldValue returns the value that a key had in the snapshot if it has been replaced since, else
 // nil.
 func (p *past) oldValue(key []byte) (found *dfsv1.OldValue, err error) {
-	after := appendOldKey(nil, key, p.index)
+	after := schema.AppendOldKey(nil, key, p.index)
 	iterErr := p.present.Iterate(after[:len(after)-8], after, func(oldKey, value []byte) bool {
 		found, err = p.decodeOld(oldKey, value)
 		return false
@@ -151,7 +152,7 @@ func (p *past) oldValue(key []byte) (found *dfsv1.OldValue, err error) {
 
 // decodeOld returns an old value, or nil if the key did not have it in the snapshot.
 func (p *past) decodeOld(oldKey, value []byte) (*dfsv1.OldValue, error) {
-	if _, until := splitOldKey(oldKey); until <= p.index {
+	if _, until := schema.SplitOldKey(oldKey); until <= p.index {
 		return nil, nil
 	}
 	old := &dfsv1.OldValue{}
@@ -170,14 +171,14 @@ func (p *past) oldValues(prefix, after []byte, err *error) iter.Seq2[[]byte, []b
 	return func(yield func(key, value []byte) bool) {
 		var from []byte
 		if after != nil {
-			from = appendOldKey(nil, after, 1<<64-1)
+			from = schema.AppendOldKey(nil, after, 1<<64-1)
 		}
-		iterErr := p.present.Iterate(append([]byte{kindOld, '/'}, prefix...), from, func(oldKey, value []byte) bool {
+		iterErr := p.present.Iterate(append([]byte{schema.KindOld, '/'}, prefix...), from, func(oldKey, value []byte) bool {
 			var old *dfsv1.OldValue
 			if old, *err = p.decodeOld(oldKey, value); old == nil {
 				return *err == nil
 			}
-			key, _ := splitOldKey(oldKey)
+			key, _ := schema.SplitOldKey(oldKey)
 			return yield(key, old.GetValue())
 		})
 		*err = cmp.Or(*err, iterErr)
@@ -205,7 +206,7 @@ func (p *past) Iterate(prefix, after []byte, fn func(key, value []byte) bool) er
 	}
 	err := p.present.Iterate(prefix, after, func(key, value []byte) bool {
 		var since dfs.Index
-		if since, inner = sinceOf(key, value); inner != nil {
+		if since, inner = schema.SinceOf(key, value); inner != nil {
 			return false
 		}
 		if emitOld(key); wanted && since <= p.index {

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -27,7 +28,7 @@ func (o op) setReplication(f *chunks.File) (more bool, err error) {
 		if o.t.dirty.bytes >= maxReclaimBytes {
 			return false
 		}
-		if _, _, h := o.t.heldValue(appendFileKey(nil, f.Inode, index)); len(h) > 0 {
+		if _, _, h := o.t.heldValue(schema.AppendFileKey(nil, f.Inode, index)); len(h) > 0 {
 			o.pin(f.Inode, index, id)
 		}
 		return true
@@ -42,8 +43,8 @@ func (o op) pin(inode dfs.InodeID, index int64, id dfs.ChunkID) {
 
 // The prefixes that the review reads, in its order.
 var (
-	presentChunks = []byte{kindFile, '/'}
-	oldChunks     = []byte{kindOld, '/', kindFile, '/'}
+	presentChunks = []byte{schema.KindFile, '/'}
+	oldChunks     = []byte{schema.KindOld, '/', schema.KindFile, '/'}
 )
 
 // beginReview runs when the level reaches LevelPinFactors.
@@ -84,7 +85,7 @@ func (p *purgeStep) reviewFactors() error {
 		if old, ok := value.(*dfsv1.OldValue); ok {
 			inner = r.correctPin(key, old)
 		} else {
-			r.pinIfChanged(key, dfs.ChunkID(value.(fileChunk)))
+			r.pinIfChanged(key, dfs.ChunkID(value.(schema.FileChunk)))
 		}
 		if r.read++; r.read >= p.limit || p.full() {
 			next = key
@@ -104,18 +105,18 @@ func (r *review) pinIfChanged(key []byte, id dfs.ChunkID) {
 	}
 	rec, _, _ := r.t.Chunk(id)
 	differs := func(n uint32) bool { return n != rec.Replication }
-	if slices.ContainsFunc(r.factors(inodeOfKey(key), since, dfs.Index(r.t.snapshots.GetNewest())), differs) {
-		r.pin(inodeOfKey(key), int64(binary.BigEndian.Uint64(key[prefixLen+8:])), id)
+	if slices.ContainsFunc(r.factors(schema.InodeOfKey(key), since, dfs.Index(r.t.snapshots.GetNewest())), differs) {
+		r.pin(schema.InodeOfKey(key), int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:])), id)
 		r.changed = append(r.changed, id)
 	}
 }
 
 // correctPin gives the pin of an old c/ value the highest factor that its snapshots show.
 func (r *review) correctPin(oldKey []byte, old *dfsv1.OldValue) error {
-	key, _ := splitOldKey(oldKey)
-	id, err := pinnedChunk(key, old)
+	key, _ := schema.SplitOldKey(oldKey)
+	id, err := schema.PinnedChunk(key, old)
 	pin := dfs.Index(old.GetPin())
-	factors := r.factors(inodeOfKey(key), dfs.Index(old.GetSince()), pin)
+	factors := r.factors(schema.InodeOfKey(key), dfs.Index(old.GetSince()), pin)
 	if rec, ok, _ := r.t.Chunk(id); ok && len(factors) > 0 && rec.SetPinReplication(pin, slices.Max(factors)) {
 		r.t.SetChunk(id, rec)
 		r.changed = append(r.changed, id)
@@ -138,14 +139,14 @@ func (r *review) factors(inode dfs.InodeID, first, last dfs.Index) (factors []ui
 
 func (r *review) readHistory(inode dfs.InodeID) {
 	r.inode, r.history = inode, nil
-	key := appendInodeKey(nil, inode)
-	if n := record[*namespace.Inode](r.t.stored, key); n != nil && n.Nlink > 0 && len(r.t.holdersSince(inode, n.Version)) > 0 {
+	key := schema.AppendInodeKey(nil, inode)
+	if n := schema.Record[*namespace.Inode](r.t.stored, key); n != nil && n.Nlink > 0 && len(r.t.holdersSince(inode, n.Version)) > 0 {
 		r.history = append(r.history, factorSince{n.Version, r.t.index, n.Replication})
 	}
-	first := appendOldKey(nil, key, 0)
+	first := schema.AppendOldKey(nil, key, 0)
 	_ = r.t.scan(first[:len(first)-8], nil, func(until []byte, value any) bool {
 		old := value.(*dfsv1.OldValue)
-		v, err := decode(key, old.GetValue())
+		v, err := schema.Decode(key, old.GetValue())
 		if err != nil {
 			_ = r.t.fail(err)
 			return false

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -32,7 +33,7 @@ func (t *txn) since() dfs.Index {
 func (t *txn) setPreserving(key []byte, value any) {
 	if t.hasSnapshots() {
 		key = bytes.Clone(key) // it may be in t.buf
-		if _, changed := t.dirty.get(key); !changed && (key[0] == kindXattr || record[any](t.stored, key) != nil) {
+		if _, changed := t.dirty.get(key); !changed && (key[0] == schema.KindXattr || schema.Record[any](t.stored, key) != nil) {
 			t.preserve(key)
 		}
 	}
@@ -42,8 +43,8 @@ func (t *txn) setPreserving(key []byte, value any) {
 // beforeInodeChange runs before an inode is set to n, or deleted if n is nil. A change that keeps
 // the version is not preserved: it concerns access times, delegations, fences, locks or sums.
 func (t *txn) beforeInodeChange(id dfs.InodeID, n *namespace.Inode) {
-	key := appendInodeKey(nil, id)
-	was := record[*namespace.Inode](t.load, key)
+	key := schema.AppendInodeKey(nil, id)
+	was := schema.Record[*namespace.Inode](t.load, key)
 	if was == nil {
 		return
 	}
@@ -65,7 +66,7 @@ func (t *txn) beforeInodeChange(id dfs.InodeID, n *namespace.Inode) {
 func (r *reader) heldValue(key []byte) (value []byte, since dfs.Index, h holders) {
 	value, ok, err := r.kv.Get(key)
 	if ok {
-		since, err = sinceOf(key, value)
+		since, err = schema.SinceOf(key, value)
 	}
 	if err != nil {
 		_ = r.fail(err)
@@ -73,29 +74,29 @@ func (r *reader) heldValue(key []byte) (value []byte, since dfs.Index, h holders
 	if err != nil || !ok {
 		return nil, 0, nil
 	}
-	return value, since, r.holdersSince(inodeOfKey(key), since)
+	return value, since, r.holdersSince(schema.InodeOfKey(key), since)
 }
 
 // preserve copies the stored value of a key if a snapshot contains it. The chunk that a c/ value
 // names gets a pin.
 func (t *txn) preserve(key []byte) {
 	value, since, h := t.heldValue(key)
-	oldKey := appendOldKey(nil, key, t.index)
+	oldKey := schema.AppendOldKey(nil, key, t.index)
 	if _, done := t.dirty.get(oldKey); done || len(h) == 0 {
 		return
 	}
 	old := &dfsv1.OldValue{Value: value, Since: uint64(since), References: uint32(len(h)), Bytes: t.dataOf(key)}
 	for _, s := range h {
 		t.addReference(s.Last, oldKey, s.First, old.GetBytes())
-		if key[0] == kindFile {
+		if key[0] == schema.KindFile {
 			old.Pin = max(old.GetPin(), uint64(s.Last))
 		}
 	}
 	t.dirty.set(oldKey, old)
-	if key[0] != kindFile {
+	if key[0] != schema.KindFile {
 		return
 	}
-	id := dfs.ChunkID(record[fileChunk](t.stored, key))
+	id := dfs.ChunkID(schema.Record[schema.FileChunk](t.stored, key))
 	if r, ok, _ := t.Chunk(id); ok {
 		r.Pin(dfs.Index(old.GetPin()))
 		t.SetChunk(id, r)
@@ -104,12 +105,12 @@ func (t *txn) preserve(key []byte) {
 
 // dataOf returns how many bytes of file data the stored value of a key stands for.
 func (t *txn) dataOf(key []byte) int64 {
-	n := record[*namespace.Inode](t.stored, appendInodeKey(nil, inodeOfKey(key)))
+	n := schema.Record[*namespace.Inode](t.stored, schema.AppendInodeKey(nil, schema.InodeOfKey(key)))
 	switch key[0] {
-	case kindInode:
+	case schema.KindInode:
 		return int64(len(n.Inline))
-	case kindFile:
-		index := int64(binary.BigEndian.Uint64(key[prefixLen+8:]))
+	case schema.KindFile:
+		index := int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:]))
 		return min(max(0, n.Length-index<<n.ChunkSizeLog2), n.ChunkSize())
 	}
 	return 0
@@ -117,11 +118,11 @@ func (t *txn) dataOf(key []byte) int64 {
 
 // addReference makes a snapshot the newest of its directory that needs an old value.
 func (t *txn) addReference(index dfs.Index, oldKey []byte, first dfs.Index, bytes int64) {
-	t.dirty.set(appendReferenceKey(nil, index, oldKey), &dfsv1.OldValueReference{First: uint64(first)})
+	t.dirty.set(schema.AppendReferenceKey(nil, index, oldKey), &dfsv1.OldValueReference{First: uint64(first)})
 	if bytes > 0 {
 		s := proto.CloneOf(t.snapshot(index).SnapshotRecord)
 		s.RetainedBytes += bytes
-		t.dirty.set(appendSnapshotKey(nil, index), s)
+		t.dirty.set(schema.AppendSnapshotKey(nil, index), s)
 	}
 }
 
@@ -169,6 +170,6 @@ func (r *reader) Held(rec *chunks.Record) (bool, error) {
 	if totals.GetSnapshots() == 0 {
 		return false, r.err
 	}
-	_, _, h := r.heldValue(appendFileKey(nil, rec.Inode, rec.Index))
+	_, _, h := r.heldValue(schema.AppendFileKey(nil, rec.Inode, rec.Index))
 	return len(h) > 0, r.err
 }

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/planted"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -49,7 +50,7 @@ func (t *txn) quotaRulesOf(cmd *dfsv1.Command) quotaRules {
 // awaitsWriteBack reports whether the command's session has recently created a file by write-back,
 // and may have acknowledged its first bytes by itself.
 func (t *txn) awaitsWriteBack(cmd *dfsv1.Command, id dfs.InodeID) bool {
-	v, _ := t.stored(appendInodeKey(nil, id))
+	v, _ := t.stored(schema.AppendInodeKey(nil, id))
 	if n, _ := v.(*namespace.Inode); n == nil || !n.Awaits {
 		return false
 	}
@@ -79,10 +80,10 @@ func (t *txn) dispatchAndAccount(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 				return nil, err
 			}
 		}
-		res.NearQuota = res.NearQuota || cmd.GetChangeNames() != nil && (g.Names > 0 || g.Space > 0) && s.nearLimit()
+		res.NearQuota = res.NearQuota || cmd.GetChangeNames() != nil && (g.Names > 0 || g.Space > 0) && nearLimit(&s)
 	}
 	for _, g := range l.linked {
-		if s, more := t.sums(g.dir), max(g.Space, g.Length); more > max(0, s.spaceLeft()) {
+		if s, more := t.sums(g.dir), max(g.Space, g.Length); more > max(0, s.SpaceLeft()) {
 			return nil, t.spaceExceeded(within, g.dir, &s, more)
 		}
 	}
@@ -102,8 +103,8 @@ func (t *txn) dispatchAndAccount(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 
 // fitsAsTrash reports whether a command has only created directories in a trash, and may therefore
 // exceed the limit on names in s. A removal needs them, and is the step that frees names.
-func (l *ledger) fitsAsTrash(cmd *dfsv1.Command, within string, s *dirSums) bool {
-	if !l.t.rules.trashNames || cmd.GetCreate() == nil || len(l.changes) > 0 || -s.namesLeft() > max(trashNames, s.limits.GetNames()) {
+func (l *ledger) fitsAsTrash(cmd *dfsv1.Command, within string, s *schema.DirSums) bool {
+	if !l.t.rules.trashNames || cmd.GetCreate() == nil || len(l.changes) > 0 || -s.NamesLeft() > max(trashNames, s.Limits.GetNames()) {
 		return false
 	}
 	return !slices.ContainsFunc(l.added, func(d dirName) bool {
@@ -113,34 +114,18 @@ func (l *ledger) fitsAsTrash(cmd *dfsv1.Command, within string, s *dirSums) bool
 	})
 }
 
-// namesLeft and spaceLeft return how much a directory may still grow. The result is negative if it
-// is over its limit.
-func (s *dirSums) namesLeft() int64 {
-	if s.limits == nil || s.limits.Names == nil {
-		return math.MaxInt64
-	}
-	return s.limits.GetNames() - s.Names - 1
-}
-
-func (s *dirSums) spaceLeft() int64 {
-	if s.limits == nil || s.limits.Space == nil {
-		return math.MaxInt64
-	}
-	return s.limits.GetSpace() - max(s.Space, s.Length) // Space overflows for the longest sparse files
-}
-
-func (s *dirSums) nearLimit() bool {
-	return s.namesLeft() < delegationNames || s.spaceLeft() < delegationSpace
+func nearLimit(s *schema.DirSums) bool {
+	return s.NamesLeft() < delegationNames || s.SpaceLeft() < delegationSpace
 }
 
 // nearQuota reports whether a directory is too close to a limit to be delegated. parent is its
 // parent, which the sums of a new directory do not name yet.
 func (r *reader) nearQuota(dir, parent dfs.InodeID) bool {
-	if r.sums(dir).parent == 0 {
+	if r.sums(dir).Parent == 0 {
 		dir = parent
 	}
 	for _, s := range r.chain(dir) {
-		if s.nearLimit() {
+		if nearLimit(&s) {
 			return r.count().GetComplete()
 		}
 	}
@@ -148,28 +133,28 @@ func (r *reader) nearQuota(dir, parent dfs.InodeID) bool {
 }
 
 // checkGrowth returns an ErrQuota if a sum has grown, and is now beyond its limit.
-func (r *reader) checkGrowth(within string, g growth, s *dirSums) error {
+func (r *reader) checkGrowth(within string, g growth, s *schema.DirSums) error {
 	switch {
-	case g.Names > 0 && s.namesLeft() < 0:
+	case g.Names > 0 && s.NamesLeft() < 0:
 		path, visible := r.quotaPath(within, g.dir)
 		if !visible {
 			return dfserr.Errorf(dfserr.ErrNameQuota, "The NameSpace quota (directories and files) of a directory outside %s is exceeded", path)
 		}
 		return dfserr.Errorf(dfserr.ErrNameQuota, "The NameSpace quota (directories and files) of directory %s is exceeded: quota=%d file count=%d",
-			path, s.limits.GetNames(), s.Names+1)
-	case (g.Space > 0 || g.Length > 0 && s.Space < s.Length) && s.spaceLeft() < 0:
+			path, s.Limits.GetNames(), s.Names+1)
+	case (g.Space > 0 || g.Length > 0 && s.Space < s.Length) && s.SpaceLeft() < 0:
 		return r.spaceExceeded(within, g.dir, s, 0)
 	}
 	return nil
 }
 
 // spaceExceeded returns the error for a directory that has no space for more bytes.
-func (r *reader) spaceExceeded(within string, dir dfs.InodeID, s *dirSums, more int64) error {
+func (r *reader) spaceExceeded(within string, dir dfs.InodeID, s *schema.DirSums, more int64) error {
 	path, visible := r.quotaPath(within, dir)
 	if !visible {
 		return dfserr.Errorf(dfserr.ErrSpaceQuota, "The DiskSpace quota of a directory outside %s is exceeded", path)
 	}
-	return dfserr.Errorf(dfserr.ErrSpaceQuota, "%s", wording.SpaceQuotaExceeded(path, s.limits.GetSpace(), max(s.Space, s.Length)+more))
+	return dfserr.Errorf(dfserr.ErrSpaceQuota, "%s", wording.SpaceQuotaExceeded(path, s.Limits.GetSpace(), max(s.Space, s.Length)+more))
 }
 
 // quotaPath returns a directory's path for a message. If the caller is confined to a directory that
@@ -209,9 +194,9 @@ func (r *reader) checkLength(within string, n *namespace.Inode, length int64, al
 
 func (r *reader) checkLengthWithin(limits iter.Seq[spaceLimit], within string, n *namespace.Inode, length int64, always bool) error {
 	for l := range limits {
-		more := min(length-l.charged, math.MaxInt64/(2*dfs.MaxReplication)) * Copies(n)
-		if (more > 0 || always) && more > l.spaceLeft() {
-			return r.spaceExceeded(within, l.dir, &l.dirSums, more)
+		more := min(length-l.charged, math.MaxInt64/(2*dfs.MaxReplication)) * schema.Copies(n)
+		if (more > 0 || always) && more > l.SpaceLeft() {
+			return r.spaceExceeded(within, l.dir, &l.DirSums, more)
 		}
 	}
 	return r.err
@@ -219,12 +204,10 @@ func (r *reader) checkLengthWithin(limits iter.Seq[spaceLimit], within string, n
 
 // spaceLimit is a directory whose limit on space applies to a file.
 type spaceLimit struct {
-	dirSums
+	schema.DirSums
 	dir     dfs.InodeID
 	charged int64 // how much of the file's length the sums include
 }
-
-func (s *dirSums) limitsSpace() bool { return s.limits != nil && s.limits.Space != nil }
 
 // spaceLimitsOf yields the limits on a file, also if it has no name or is in a removed tree.
 func (r *reader) spaceLimitsOf(n *namespace.Inode) iter.Seq[spaceLimit] {
@@ -235,11 +218,11 @@ func (r *reader) spaceLimitsOf(n *namespace.Inode) iter.Seq[spaceLimit] {
 		}
 		for dir, hops := n.Home, 0; dir != 0 && hops < 2*maxSummedDepth; hops++ {
 			s := r.sums(dir)
-			if s.limitsSpace() && !yield(spaceLimit{s, dir, charged}) {
+			if s.LimitsSpace() && !yield(spaceLimit{s, dir, charged}) {
 				return
 			}
-			if dir = s.addedTo(); s.link == dfsv1.DirectorySums_REMOVED {
-				dir, charged = s.parent, 0
+			if dir = s.AddedTo(); s.Link == dfsv1.DirectorySums_REMOVED {
+				dir, charged = s.Parent, 0
 			}
 		}
 	}
@@ -252,7 +235,7 @@ func (r *reader) quotasEntered(from, to dfs.InodeID) (dirs []dfs.InodeID) {
 		return nil
 	}
 	for at := range r.ancestors(to) {
-		if s := r.sums(at); s.limitsSpace() && !r.isWithin(from, at) {
+		if s := r.sums(at); s.LimitsSpace() && !r.isWithin(from, at) {
 			dirs = append(dirs, at)
 		}
 	}
@@ -275,10 +258,10 @@ func (v *View) CheckReopen(id dfs.InodeID, within string) error {
 func (r *reader) quotaAbove(dir dfs.InodeID) dfs.InodeID {
 	nearest := dfs.InodeID(0)
 	for at, s := range r.chain(dir) {
-		if s.link == dfsv1.DirectorySums_REMOVED {
-			return s.parent
+		if s.Link == dfsv1.DirectorySums_REMOVED {
+			return s.Parent
 		}
-		if s.limits != nil {
+		if s.Limits != nil {
 			nearest = cmp.Or(nearest, at)
 		}
 	}
@@ -311,7 +294,7 @@ func (o op) setQuota(r *dfsv1.QuotaCommand) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	s, limits := o.t.sums(id), &dfsv1.QuotaLimits{}
-	proto.Merge(limits, s.limits)
+	proto.Merge(limits, s.Limits)
 	proto.Merge(limits, r.GetLimits())
 	if limits.GetNames() < 0 {
 		limits.Names = nil
@@ -319,22 +302,14 @@ func (o op) setQuota(r *dfsv1.QuotaCommand) (*dfsv1.Result, error) {
 	if limits.GetSpace() < 0 {
 		limits.Space = nil
 	}
-	if s.limits = limits; limits.Names == nil && limits.Space == nil {
-		s.limits = nil
-		o.t.dirty.set(appendQuotaKey(nil, id), nil)
+	if s.Limits = limits; limits.Names == nil && limits.Space == nil {
+		s.Limits = nil
+		o.t.dirty.set(schema.AppendQuotaKey(nil, id), nil)
 	} else {
-		o.t.dirty.set(appendQuotaKey(nil, id), &dfsv1.QuotaMark{Path: r.GetPath()})
+		o.t.dirty.set(schema.AppendQuotaKey(nil, id), &dfsv1.QuotaMark{Path: r.GetPath()})
 	}
 	o.t.setSums(id, s)
 	return &dfsv1.Result{}, nil
-}
-
-// quota returns the limits with their use, or nil if there are none.
-func (s *dirSums) quota(counted bool) *dfsv1.Quota {
-	if s.limits == nil {
-		return nil
-	}
-	return &dfsv1.Quota{Limits: s.limits, Names: s.Names + 1, Space: s.Space, Counting: !counted}
 }
 
 // ResolveDir is Resolve for a directory. It returns ErrNotDir for anything else.
@@ -350,9 +325,9 @@ func (v *View) ResolveDir(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, n
 // false. It skips removed directories, and those that keep does not accept. keep sees no path.
 func (v *View) Quotas(after dfs.InodeID, keep func(*dfsv1.Quota) bool, fn func(dfs.InodeID, *dfsv1.Quota) bool) error {
 	counted := v.count().GetComplete()
-	err := v.scanIDs(keyQuotas, uint64(after), func(id uint64, mark any) bool {
+	err := v.scanIDs(schema.KeyQuotas, uint64(after), func(id uint64, mark any) bool {
 		s := v.sums(dfs.InodeID(id))
-		q := s.quota(counted)
+		q := s.Quota(counted)
 		if !keep(q) {
 			return true
 		}
@@ -380,18 +355,18 @@ func (v *View) QuotasAbove(c namespace.Caller, ref namespace.Ref) (quotas []*dfs
 		dir = n.Home
 	}
 	for at, s := range v.chain(dir) {
-		q := s.quota(v.count().GetComplete())
+		q := s.Quota(v.count().GetComplete())
 		if q == nil {
 			continue
 		}
 		q.Path, _ = v.pathOf(at)
 		if _, visible := v.quotaPath(c.Within, at); !visible {
 			q = &dfsv1.Quota{Path: []byte(c.Within), Limits: &dfsv1.QuotaLimits{}, Counting: q.GetCounting()}
-			if s.limits.Names != nil {
-				q.Limits.Names = new(max(s.namesLeft(), 0))
+			if s.Limits.Names != nil {
+				q.Limits.Names = new(max(s.NamesLeft(), 0))
 			}
-			if s.limitsSpace() {
-				q.Limits.Space = new(max(s.spaceLeft(), 0))
+			if s.LimitsSpace() {
+				q.Limits.Space = new(max(s.SpaceLeft(), 0))
 			}
 		}
 		quotas = append(quotas, q)
@@ -404,7 +379,7 @@ func (v *View) QuotasAbove(c namespace.Caller, ref namespace.Ref) (quotas []*dfs
 // retains, so the default counts.
 func (v *View) CheckRetained(c namespace.Caller, dir dfs.InodeID) error {
 	for at, s := range v.chain(dir) {
-		if !s.limitsSpace() {
+		if !s.LimitsSpace() {
 			continue
 		}
 		retained := int64(0)
@@ -416,7 +391,7 @@ func (v *View) CheckRetained(c namespace.Caller, dir dfs.InodeID) error {
 		}); err != nil {
 			return err
 		}
-		if retained <= s.limits.GetSpace() {
+		if retained <= s.Limits.GetSpace() {
 			continue
 		}
 		path, visible := v.quotaPath(c.Within, at)
@@ -424,7 +399,7 @@ func (v *View) CheckRetained(c namespace.Caller, dir dfs.InodeID) error {
 			return dfserr.Errorf(dfserr.ErrSpaceQuota, "Your snapshots retain more than the quota of a directory outside %s: delete some first", path)
 		}
 		return dfserr.Errorf(dfserr.ErrSpaceQuota, "Your snapshots retain %s with all replicas, but the quota of %s is %s: delete some first",
-			wording.Size(retained), path, wording.Size(s.limits.GetSpace()))
+			wording.Size(retained), path, wording.Size(s.Limits.GetSpace()))
 	}
 	return v.err
 }
@@ -447,13 +422,13 @@ func (v *View) TightestQuota(c namespace.Caller, ref namespace.Ref) (*dfsv1.Quot
 	q := &dfsv1.Quota{Limits: &dfsv1.QuotaLimits{}}
 	names, space := int64(math.MaxInt64), int64(math.MaxInt64)
 	for at, s := range v.chain(dir) {
-		if s.namesLeft() < names {
-			if names, q.Limits.Names, q.Names = s.namesLeft(), s.limits.Names, s.Names+1; confined.Above(at) {
+		if s.NamesLeft() < names {
+			if names, q.Limits.Names, q.Names = s.NamesLeft(), s.Limits.Names, s.Names+1; confined.Above(at) {
 				q.Limits.Names, q.Names = new(max(names, 0)), 0
 			}
 		}
-		if s.spaceLeft() < space {
-			if space, q.Limits.Space, q.Space = s.spaceLeft(), s.limits.Space, s.Space; confined.Above(at) {
+		if s.SpaceLeft() < space {
+			if space, q.Limits.Space, q.Space = s.SpaceLeft(), s.Limits.Space, s.Space; confined.Above(at) {
 				q.Limits.Space, q.Space = new(max(space, 0)), 0
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -177,9 +178,9 @@ func checkState(t testing.TB, v *View) {
 	if len(inodes) == 0 {
 		return // not formatted
 	}
-	if err := v.scan([]byte{kindDentry, '/'}, nil, func(suffix []byte, value any) bool {
+	if err := v.scan([]byte{schema.KindDentry, '/'}, nil, func(suffix []byte, value any) bool {
 		d := value.(namespace.Dentry)
-		dir, err := idAt(suffix, 0)
+		dir, err := schema.IDAt(suffix, 0)
 		if err != nil || inodes[dfs.InodeID(dir)] == nil || inodes[d.Inode] == nil || inodes[d.Inode].n.Type() != d.Type {
 			t.Fatalf("name %q stands for %+v (%v)", suffix, d, err)
 		}
@@ -189,11 +190,11 @@ func checkState(t testing.TB, v *View) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := v.scan([]byte{kindFile, '/'}, nil, func(suffix []byte, value any) bool {
-		inode, _ := idAt(suffix, 0)
-		index, err := idAt(suffix, 8)
+	if err := v.scan([]byte{schema.KindFile, '/'}, nil, func(suffix []byte, value any) bool {
+		inode, _ := schema.IDAt(suffix, 0)
+		index, err := schema.IDAt(suffix, 8)
 		s := inodes[dfs.InodeID(inode)]
-		rec, ok, _ := v.Chunk(dfs.ChunkID(value.(fileChunk)))
+		rec, ok, _ := v.Chunk(dfs.ChunkID(value.(schema.FileChunk)))
 		if err != nil || s == nil || !ok || rec.Inode != dfs.InodeID(inode) || rec.Index != int64(index) {
 			t.Fatalf("chunk %v at %d of inode %d: %+v", value, index, inode, rec)
 		}
@@ -234,8 +235,8 @@ func checkState(t testing.TB, v *View) {
 		}
 	}
 	marks := map[dfs.SessionID]int64{}
-	if err := v.scan([]byte{kindLocks, '/'}, nil, func(suffix []byte, value any) bool {
-		inode, err := idAt(suffix, 0)
+	if err := v.scan([]byte{schema.KindLocks, '/'}, nil, func(suffix []byte, value any) bool {
+		inode, err := schema.IDAt(suffix, 0)
 		r := value.(*locks.Record)
 		if err != nil || inodes[dfs.InodeID(inode)] == nil {
 			t.Fatalf("locks %+v on inode %d, which does not exist (%v)", r, inode, err)
@@ -245,7 +246,7 @@ func checkState(t testing.TB, v *View) {
 			of[l.Owner.Session] = true
 		}
 		for id := range of {
-			mark, err := v.load(appendMarkKey(nil, id, dfs.InodeID(inode)))
+			mark, err := v.load(schema.AppendMarkKey(nil, id, dfs.InodeID(inode)))
 			if err != nil || mark == nil {
 				t.Fatalf("session %d has locks on inode %d and no mark (%v)", id, inode, err)
 			}
@@ -255,8 +256,8 @@ func checkState(t testing.TB, v *View) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := v.scan([]byte{kindMark, '/'}, nil, func(suffix []byte, _ any) bool {
-		id, err := idAt(suffix, 0)
+	if err := v.scan([]byte{schema.KindMark, '/'}, nil, func(suffix []byte, _ any) bool {
+		id, err := schema.IDAt(suffix, 0)
 		if s, serr := v.Session(dfs.SessionID(id)); err != nil || serr != nil || s == nil || s.GetLockedFiles() != marks[dfs.SessionID(id)] {
 			t.Fatalf("session %d is %+v, and has locks on %d files (%v, %v)", id, s, marks[dfs.SessionID(id)], err, serr)
 		}
@@ -366,13 +367,13 @@ func compareView(f *FSM, r *rand.Rand) error {
 		var key []byte
 		switch r.IntN(5) {
 		case 0, 1:
-			key = appendInodeKey(nil, dfs.InodeID(1+r.Uint64N(60)))
+			key = schema.AppendInodeKey(nil, dfs.InodeID(1+r.Uint64N(60)))
 		case 2:
-			key = appendDentryKey(nil, dfs.InodeID(1+r.Uint64N(4)), []byte{byte('a' + r.IntN(4))})
+			key = schema.AppendDentryKey(nil, dfs.InodeID(1+r.Uint64N(4)), []byte{byte('a' + r.IntN(4))})
 		case 3:
-			key = keyCounters
+			key = schema.KeyCounters
 		case 4:
-			key = appendLocksKey(nil, dfs.InodeID(1+r.Uint64N(60)))
+			key = schema.AppendLocksKey(nil, dfs.InodeID(1+r.Uint64N(60)))
 		}
 		got, err := v.load(key)
 		if err != nil {

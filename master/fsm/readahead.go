@@ -7,17 +7,18 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 )
 
 // ReadAhead prefetches what the commands that delete the next n names of a directory will read: the
 // dentries that follow after, their inodes, and the inodes' locks. It returns the names.
 func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, err error) {
 	var ids []dfs.InodeID
-	prefix := appendDentryKey(nil, dir, nil)
+	prefix := schema.AppendDentryKey(nil, dir, nil)
 	var inner error
 	err = v.txn.Iterate(prefix, append(bytes.Clone(prefix), after...), func(key, value []byte) bool {
 		var d any
-		if d, inner = decode(key, value); inner != nil {
+		if d, inner = schema.Decode(key, value); inner != nil {
 			return false
 		}
 		v.txn.Prefetch(key, bytes.Clone(value))
@@ -30,11 +31,11 @@ func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, 
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	for _, run := range runs(ids) {
-		if err := v.readRun(kindInode, run); err != nil {
+		if err := v.readRun(schema.KindInode, run); err != nil {
 			return nil, err
 		}
 	}
-	return names, v.scanRun(kindLocks, ids) // few files have locks, so one scan is cheapest
+	return names, v.scanRun(schema.KindLocks, ids) // few files have locks, so one scan is cheapest
 }
 
 // Files that were created in sequence have consecutive inode numbers. A range scan over them is
@@ -65,7 +66,7 @@ func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
 		return v.scanRun(kind, ids)
 	}
 	for _, id := range ids {
-		key := appendID(nil, kind, uint64(id))
+		key := schema.AppendID(nil, kind, uint64(id))
 		value, ok, err := v.txn.Get(key)
 		if err != nil {
 			return err
@@ -88,13 +89,13 @@ func (v *View) scanRun(kind byte, ids []dfs.InodeID) error {
 	// till records the remaining ids below id as absent.
 	till := func(id dfs.InodeID) {
 		for ; next < len(ids) && ids[next] < id && inner == nil; next++ {
-			inner = v.cachePrefetched(appendID(nil, kind, uint64(ids[next])), nil)
+			inner = v.cachePrefetched(schema.AppendID(nil, kind, uint64(ids[next])), nil)
 		}
 	}
 	last := ids[len(ids)-1]
-	err := v.txn.Range(appendID(nil, kind, uint64(ids[0])), appendID(nil, kind, uint64(last)), func(key, value []byte) bool {
+	err := v.txn.Range(schema.AppendID(nil, kind, uint64(ids[0])), schema.AppendID(nil, kind, uint64(last)), func(key, value []byte) bool {
 		var id uint64
-		if id, inner = idAt(key, prefixLen); inner != nil {
+		if id, inner = schema.IDAt(key, schema.PrefixLen); inner != nil {
 			return false
 		}
 		till(dfs.InodeID(id))
@@ -121,7 +122,7 @@ func (v *View) cachePrefetched(key, value []byte) error {
 	if value != nil {
 		v.txn.Prefetch(key, value)
 		var err error
-		if decoded, err = decode(key, value); err != nil {
+		if decoded, err = schema.Decode(key, value); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -93,7 +94,7 @@ func (r *reader) stored(key []byte) (any, error) {
 	}
 	var v any
 	if ok {
-		if v, err = decode(key, value); err != nil {
+		if v, err = schema.Decode(key, value); err != nil {
 			return nil, r.fail(err)
 		}
 	}
@@ -112,7 +113,7 @@ func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) 
 	}
 	var inner error
 	err := r.kv.Iterate(prefix, after, func(key, value []byte) bool {
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if err != nil {
 			inner = err
 			return false
@@ -132,11 +133,11 @@ func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) 
 func (r *reader) scanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error {
 	var from []byte
 	if after > 0 {
-		from = appendID(nil, 0, after)[prefixLen:]
+		from = schema.AppendID(nil, 0, after)[schema.PrefixLen:]
 	}
 	var inner error
 	err := r.scan(prefix, from, func(suffix []byte, value any) bool {
-		id, err := idAt(suffix, 0)
+		id, err := schema.IDAt(suffix, 0)
 		if err != nil {
 			inner = r.fail(err)
 			return false
@@ -161,7 +162,7 @@ func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 // inode is Inode without the copy.
 func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 	r.recordSeen(id)
-	r.buf = appendInodeKey(r.buf[:0], id)
+	r.buf = schema.AppendInodeKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return nil, err
@@ -176,7 +177,7 @@ func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 // Dentry looks up a name in a directory. It implements namespace.Reader.
 func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
 	r.recordSeen(dir)
-	r.buf = appendDentryKey(r.buf[:0], dir, name)
+	r.buf = schema.AppendDentryKey(r.buf[:0], dir, name)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return namespace.Dentry{}, false, err
@@ -187,7 +188,7 @@ func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, e
 // Dentries iterates over a directory in byte order of names. It implements namespace.Reader.
 func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d namespace.Dentry) bool) error {
 	r.recordSeen(dir)
-	prefix := appendDentryKey(nil, dir, nil)
+	prefix := schema.AppendDentryKey(nil, dir, nil)
 	var from []byte
 	if len(after) > 0 {
 		from = append(bytes.Clone(prefix), after...)
@@ -213,23 +214,23 @@ func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d 
 
 // Xattr returns an extended attribute, whose value is shared. It implements namespace.Reader.
 func (r *reader) Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error) {
-	r.buf = appendXattrKey(r.buf[:0], id, name)
+	r.buf = schema.AppendXattrKey(r.buf[:0], id, name)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return nil, false, err
 	}
-	return v.(xattrValue), true, nil
+	return v.(schema.XattrValue), true, nil
 }
 
 // XattrNames iterates over an inode's extended attributes. It implements namespace.Reader.
 func (r *reader) XattrNames(id dfs.InodeID, fn func(name []byte) bool) error {
-	return r.scan(appendXattrKey(nil, id, nil), nil, func(name []byte, _ any) bool { return fn(name) })
+	return r.scan(schema.AppendXattrKey(nil, id, nil), nil, func(name []byte, _ any) bool { return fn(name) })
 }
 
 // Parent returns a directory's parent, and whether the directory is still linked. It implements
 // namespace.Reader. It ignores delegations, because write-back never moves a directory.
 func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
-	r.buf = appendInodeKey(r.buf[:0], dir)
+	r.buf = schema.AppendInodeKey(r.buf[:0], dir)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return 0, false, err
@@ -240,7 +241,7 @@ func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 
 // Orphan returns the orphan record of an inode.
 func (r *reader) Orphan(id dfs.InodeID) (namespace.Orphan, bool, error) {
-	r.buf = appendOrphanKey(r.buf[:0], id)
+	r.buf = schema.AppendOrphanKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return namespace.Orphan{}, false, err
@@ -250,7 +251,7 @@ func (r *reader) Orphan(id dfs.InodeID) (namespace.Orphan, bool, error) {
 
 // Chunk returns a chunk's record.
 func (r *reader) Chunk(id dfs.ChunkID) (chunks.Record, bool, error) {
-	r.buf = appendChunkKey(r.buf[:0], id)
+	r.buf = schema.AppendChunkKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return chunks.Record{}, false, err
@@ -260,12 +261,12 @@ func (r *reader) Chunk(id dfs.ChunkID) (chunks.Record, bool, error) {
 
 // FileChunk returns the chunk at an index of a file; false is a hole.
 func (r *reader) FileChunk(inode dfs.InodeID, index int64) (dfs.ChunkID, bool, error) {
-	r.buf = appendFileKey(r.buf[:0], inode, index)
+	r.buf = schema.AppendFileKey(r.buf[:0], inode, index)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return 0, false, err
 	}
-	return dfs.ChunkID(v.(fileChunk)), true, nil
+	return dfs.ChunkID(v.(schema.FileChunk)), true, nil
 }
 
 // FileChunks calls fn for a file's chunks from an index on, ascending, until it returns false.
@@ -275,13 +276,13 @@ func (r *reader) FileChunks(inode dfs.InodeID, from int64, fn func(index int64, 
 		after = binary.BigEndian.AppendUint64(nil, uint64(from-1))
 	}
 	var inner error
-	err := r.scan(appendID(nil, kindFile, uint64(inode)), after, func(suffix []byte, v any) bool {
-		index, err := idAt(suffix, 0)
+	err := r.scan(schema.AppendID(nil, schema.KindFile, uint64(inode)), after, func(suffix []byte, v any) bool {
+		index, err := schema.IDAt(suffix, 0)
 		if err != nil {
 			inner = r.fail(err)
 			return false
 		}
-		return fn(int64(index), dfs.ChunkID(v.(fileChunk)))
+		return fn(int64(index), dfs.ChunkID(v.(schema.FileChunk)))
 	})
 	if err == nil {
 		err = inner
@@ -291,7 +292,7 @@ func (r *reader) FileChunks(inode dfs.InodeID, from int64, fn func(index int64, 
 
 // Garbage returns a garbage record.
 func (r *reader) Garbage(index dfs.Index, id dfs.ChunkID) (chunks.Garbage, bool, error) {
-	r.buf = appendGarbageKey(r.buf[:0], index, id)
+	r.buf = schema.AppendGarbageKey(r.buf[:0], index, id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return chunks.Garbage{}, false, err
@@ -301,7 +302,7 @@ func (r *reader) Garbage(index dfs.Index, id dfs.ChunkID) (chunks.Garbage, bool,
 
 // Locks returns the locks on a file. They are shared.
 func (r *reader) Locks(inode dfs.InodeID) (locks.Record, bool, error) {
-	r.buf = appendLocksKey(r.buf[:0], inode)
+	r.buf = schema.AppendLocksKey(r.buf[:0], inode)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return locks.Record{}, false, err
@@ -312,8 +313,8 @@ func (r *reader) Locks(inode dfs.InodeID) (locks.Record, bool, error) {
 // Marks calls fn with the files that a session has locks on, ascending, until it returns false.
 func (r *reader) Marks(id dfs.SessionID, fn func(inode dfs.InodeID) bool) error {
 	var inner error
-	err := r.scan(appendID(nil, kindMark, uint64(id)), nil, func(suffix []byte, _ any) bool {
-		inode, err := idAt(suffix, 0)
+	err := r.scan(schema.AppendID(nil, schema.KindMark, uint64(id)), nil, func(suffix []byte, _ any) bool {
+		inode, err := schema.IDAt(suffix, 0)
 		if err != nil {
 			inner = r.fail(err)
 			return false
@@ -333,12 +334,12 @@ func (r *reader) LockedFiles(id dfs.SessionID) (int64, error) {
 	return s.GetLockedFiles(), err
 }
 
-func (r *reader) counters() (counters, error) {
-	v, err := r.load(keyCounters)
+func (r *reader) counters() (schema.Counters, error) {
+	v, err := r.load(schema.KeyCounters)
 	if v == nil {
-		return counters{}, err
+		return schema.Counters{}, err
 	}
-	return v.(counters), nil
+	return v.(schema.Counters), nil
 }
 
 // Totals returns the namespace's counts and its next inode id.
@@ -350,12 +351,12 @@ func (r *reader) Totals() (namespace.Totals, error) {
 // ChunkTotals returns the chunks' counts and the next chunk id.
 func (r *reader) ChunkTotals() (chunks.Totals, error) {
 	c, err := r.counters()
-	return c.chunk, err
+	return c.Chunk, err
 }
 
 // Session returns a session's record, nil when there is none. It is shared.
 func (r *reader) Session(id dfs.SessionID) (*dfsv1.SessionRecord, error) {
-	r.buf = appendSessionKey(r.buf[:0], id)
+	r.buf = schema.AppendSessionKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return nil, err
@@ -365,7 +366,7 @@ func (r *reader) Session(id dfs.SessionID) (*dfsv1.SessionRecord, error) {
 
 // Server returns the record of a chunkserver, nil when there is none.
 func (r *reader) Server(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
-	r.buf = appendServerKey(r.buf[:0], id)
+	r.buf = schema.AppendServerKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -94,7 +95,9 @@ func TestRemovalInSteps(t *testing.T) {
 					}
 				}
 				more := m.must(reclaimCmd(limit, orphans, below)).GetMore()
-				ofSums := func(c change) bool { return c.key[0] == kindSums || c.key[0] == kindDirName || c.key[0] == kindFurther }
+				ofSums := func(c change) bool {
+					return c.key[0] == schema.KindSums || c.key[0] == schema.KindDirName || c.key[0] == schema.KindFurther
+				}
 				if n := len(slices.DeleteFunc(slices.Clone(m.fsm.txn.dirty.list), ofSums)); n > int(limit)+10 { // the limit leaves out the sums
 					t.Fatalf("a step of %d keys has changed %d", limit, n)
 				}
@@ -229,9 +232,9 @@ func TestEndlessWalkStopsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Parent = dfs.InodeID(b) // in place of a million directories
-	value, err := encode(&n)
+	value, err := schema.Encode(&n)
 	if err == nil {
-		err = txn.Set(appendInodeKey(nil, dfs.InodeID(a)), value)
+		err = txn.Set(schema.AppendInodeKey(nil, dfs.InodeID(a)), value)
 	}
 	if err != nil || txn.Commit() != nil || m.db.Flush() != nil {
 		t.Fatal(err)

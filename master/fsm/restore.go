@@ -14,6 +14,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -107,17 +108,17 @@ type Pairs func(fn func(key, value []byte) error) error
 // backup has an apply level that this version does not support.
 func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID, servers []Server, err error) {
 	err = backup(func(key, value []byte) error {
-		if key[0] != kindSetting {
+		if key[0] != schema.KindSetting {
 			return nil
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		switch v := v.(type) {
-		case counters:
-			nextInode, nextChunk = v.NextInode, v.chunk.NextChunk
+		case schema.Counters:
+			nextInode, nextChunk = v.NextInode, v.Chunk.NextChunk
 		case *dfsv1.ClusterRecord:
 			return checkLevel(v.GetLevel())
 		case *dfsv1.ServerRecord:
-			id, err := idAt(key, len(keyServers))
+			id, err := schema.IDAt(key, len(schema.KeyServers))
 			servers = append(servers, Server{dfs.ServerID(id), v.GetAddr(), v.GetRack(), dfs.Index(v.GetNoted())})
 			return err
 		}
@@ -132,11 +133,11 @@ func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID,
 // BackupMembers calls fn with the members that a backup knows, by role and name.
 func BackupMembers(backup Pairs, fn func(role, name string, m *dfsv1.MemberRecord)) error {
 	return backup(func(key, value []byte) error {
-		suffix, ok := bytes.CutPrefix(key, keyMembers)
+		suffix, ok := bytes.CutPrefix(key, schema.KeyMembers)
 		if !ok {
 			return nil
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if m, ok := v.(*dfsv1.MemberRecord); ok {
 			role, name, _ := strings.Cut(string(suffix), "/")
 			fn(role, name, m)
@@ -148,10 +149,10 @@ func BackupMembers(backup Pairs, fn func(role, name string, m *dfsv1.MemberRecor
 // BackupMasters returns the addresses of the masters that a backup knows.
 func BackupMasters(backup Pairs) (addrs []string, err error) {
 	err = backup(func(key, value []byte) error {
-		if !bytes.HasPrefix(key, keyMasters) {
+		if !bytes.HasPrefix(key, schema.KeyMasters) {
 			return nil
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if m, ok := v.(*dfsv1.MasterRecord); ok && !m.GetRemoved() {
 			addrs = append(addrs, m.GetAddr())
 		}
@@ -163,10 +164,10 @@ func BackupMasters(backup Pairs) (addrs []string, err error) {
 // BackupChunks calls fn with the ids of the chunks that a backup knows, ascending.
 func BackupChunks(backup Pairs, fn func(id dfs.ChunkID) error) error {
 	return backup(func(key, _ []byte) error {
-		if key[0] != kindChunk {
+		if key[0] != schema.KindChunk {
 			return nil
 		}
-		id, err := idAt(key, prefixLen)
+		id, err := schema.IDAt(key, schema.PrefixLen)
 		if err != nil {
 			return err
 		}
@@ -234,22 +235,22 @@ func (r *Restoration) survey(backup Pairs) (map[dfs.InodeID]*truncatedFile, exce
 	var snapshots excerpt
 	truncated := map[dfs.InodeID]*truncatedFile{}
 	r.modified = map[dfs.InodeID]bool{}
-	root := appendInodeKey(nil, dfs.RootInode)
+	root := schema.AppendInodeKey(nil, dfs.RootInode)
 	err := backup(func(key, value []byte) error {
 		if describesSnapshots(key) {
 			snapshots.add(key, value)
 		}
 		if bytes.Equal(key, root) {
-			v, err := decode(key, value)
+			v, err := schema.Decode(key, value)
 			if n, ok := v.(*namespace.Inode); ok {
 				r.uid, r.gid = n.UID, n.GID
 			}
 			return err
 		}
-		if key[0] != kindChunk {
+		if key[0] != schema.KindChunk {
 			return nil
 		}
-		id, err := idAt(key, prefixLen)
+		id, err := schema.IDAt(key, schema.PrefixLen)
 		if err != nil {
 			return err
 		}
@@ -257,7 +258,7 @@ func (r *Restoration) survey(backup Pairs) (map[dfs.InodeID]*truncatedFile, exce
 		if err != nil || !ok || dfs.Index(max(found.WrittenAt, found.TruncatedAt)) <= r.Backup {
 			return err
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if err != nil {
 			return err
 		}
@@ -291,38 +292,38 @@ func (r *Restoration) found() ([]pair, error) {
 	var list []pair
 	var err error
 	add := func(key []byte, value any) {
-		b, encodeErr := encodeSince(value, r.since)
+		b, encodeErr := schema.EncodeSince(value, r.since)
 		if err == nil {
 			err = encodeErr
 		}
 		list = append(list, pair{key, b})
 	}
 	for _, s := range r.Servers {
-		add(appendServerKey(nil, s.ID), &dfsv1.ServerRecord{Addr: s.Addr, Rack: s.Rack, FirstSeenNs: r.Now.UnixNano()})
+		add(schema.AppendServerKey(nil, s.ID), &dfsv1.ServerRecord{Addr: s.Addr, Rack: s.Rack, FirstSeenNs: r.Now.UnixNano()})
 	}
 	if r.foundFiles() > 0 {
 		now, dir := r.Now.UnixNano(), r.NextInode
-		add(appendDentryKey(nil, dfs.RootInode, []byte(r.foundName())), namespace.Dentry{Inode: dir, Type: namespace.TypeDir})
-		add(appendInodeKey(nil, dir), &namespace.Inode{
+		add(schema.AppendDentryKey(nil, dfs.RootInode, []byte(r.foundName())), namespace.Dentry{Inode: dir, Type: namespace.TypeDir})
+		add(schema.AppendInodeKey(nil, dir), &namespace.Inode{
 			Mode: namespace.TypeDir | 0o700, UID: r.uid, GID: r.gid, Nlink: 2, Atime: now, Mtime: now, Ctime: now,
 			Btime: now, Parent: dfs.RootInode, Entries: r.foundFiles(), Version: r.Index,
 		})
 		for _, u := range r.uploads {
-			add(appendDentryKey(nil, dir, []byte(u.name)), namespace.Dentry{Inode: u.inode, Type: namespace.TypeRegular})
+			add(schema.AppendDentryKey(nil, dir, []byte(u.name)), namespace.Dentry{Inode: u.inode, Type: namespace.TypeRegular})
 		}
 		for i, c := range r.Unknown {
 			inode := dir + 1 + dfs.InodeID(len(r.uploads)+i)
 			size := uint32(max(bits.Len64(uint64(dfs.DefaultChunkSize))-1, bits.Len64(uint64(max(1, c.Length)-1))))
-			add(appendDentryKey(nil, dir, []byte(c.ID.String())), namespace.Dentry{Inode: inode, Type: namespace.TypeRegular})
-			add(appendInodeKey(nil, inode), &namespace.Inode{
+			add(schema.AppendDentryKey(nil, dir, []byte(c.ID.String())), namespace.Dentry{Inode: inode, Type: namespace.TypeRegular})
+			add(schema.AppendInodeKey(nil, inode), &namespace.Inode{
 				Mode: namespace.TypeRegular | 0o600, UID: r.uid, GID: r.gid, Nlink: 1, Atime: now, Mtime: now,
 				Ctime: now, Btime: now, ChunkSizeLog2: size, Replication: dfs.DefaultReplication,
 				TailOpen: true, Chunks: 1, Version: r.Index,
 			})
-			add(appendFileKey(nil, inode, 0), fileChunk(c.ID))
+			add(schema.AppendFileKey(nil, inode, 0), schema.FileChunk(c.ID))
 			rec := chunks.Record{Inode: inode, Replication: dfs.DefaultReplication, ChunkSizeLog2: size, Birth: r.Index}
 			r.confirm(&rec, c.Found)
-			add(appendChunkKey(nil, c.ID), &rec)
+			add(schema.AppendChunkKey(nil, c.ID), &rec)
 		}
 	}
 	return list, err
@@ -381,42 +382,42 @@ func (p *restorer) pair(key, value []byte) error {
 	if err := p.flush(key); err != nil {
 		return err
 	}
-	if key[0] == kindReplica || bytes.Equal(key, keyServerIndex) {
+	if key[0] == schema.KindReplica || bytes.Equal(key, schema.KeyServerIndex) {
 		return nil // the restore changes chunk records, so the leader builds the server index again
 	}
 	recount := !planted.Bug("a restore keeps the sums")
-	if recount && (key[0] == kindDirName || key[0] == kindFurther || bytes.Equal(key, keyCount)) {
+	if recount && (key[0] == schema.KindDirName || key[0] == schema.KindFurther || bytes.Equal(key, schema.KeyCount)) {
 		return nil // it also changes lengths and names, so the leader counts them again
 	}
 	changed, _ := p.kept.get(key)
 	switch key[0] {
-	case kindSession, kindNonce, kindReply, kindLocks, kindMark:
+	case schema.KindSession, schema.KindNonce, schema.KindReply, schema.KindLocks, schema.KindMark:
 		return nil // clients see their sessions as ended
-	case kindFile:
+	case schema.KindFile:
 		if keep, err := p.fileChunk(key); err != nil || !keep {
 			return err
 		}
-	case kindInode, kindChunk, kindSetting, kindSums:
-		v, err := decode(key, value)
+	case schema.KindInode, schema.KindChunk, schema.KindSetting, schema.KindSums:
+		v, err := schema.Decode(key, value)
 		if err != nil {
 			return err
 		}
 		keep := true
 		switch v := v.(type) {
 		case *namespace.Inode:
-			id, err := idAt(key, prefixLen)
+			id, err := schema.IDAt(key, schema.PrefixLen)
 			if err != nil {
 				return err
 			}
 			if p.inode(dfs.InodeID(id), v); recount {
 				v.Home = 0
 			}
-		case dirSums:
+		case schema.DirSums:
 			if recount {
-				changed, keep = dirSums{limits: v.limits}, v.limits != nil
+				changed, keep = schema.DirSums{Limits: v.Limits}, v.Limits != nil
 			}
 		case *chunks.Record:
-			id, idErr := idAt(key, prefixLen)
+			id, idErr := schema.IDAt(key, schema.PrefixLen)
 			if idErr != nil {
 				return idErr
 			}
@@ -426,7 +427,7 @@ func (p *restorer) pair(key, value []byte) error {
 			keep, err = p.chunk(dfs.ChunkID(id), v)
 		case *dfsv1.ExpiryRecord: // a file may have been written since the backup
 			v.Pause = dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE
-		case counters:
+		case schema.Counters:
 			v = p.counters(v)
 			changed = v
 		}
@@ -440,7 +441,7 @@ func (p *restorer) pair(key, value []byte) error {
 	if changed == nil {
 		return p.put(key, value)
 	}
-	b, err := encodeSince(changed, p.since)
+	b, err := schema.EncodeSince(changed, p.since)
 	if err != nil {
 		return err
 	}
@@ -470,11 +471,11 @@ func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 
 // fileChunk reports whether a chunk still belongs to its file after the truncations.
 func (p *restorer) fileChunk(key []byte) (bool, error) {
-	inode, err := idAt(key, prefixLen)
+	inode, err := schema.IDAt(key, schema.PrefixLen)
 	if err != nil {
 		return false, err
 	}
-	index, err := idAt(key, prefixLen+8)
+	index, err := schema.IDAt(key, schema.PrefixLen+8)
 	c := p.truncated[dfs.InodeID(inode)]
 	if err != nil || c == nil {
 		return true, err
@@ -514,9 +515,9 @@ func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
 	return true, err
 }
 
-func (p *restorer) counters(c counters) counters {
-	c.NextInode, c.chunk.NextChunk = p.NextInode, p.NextChunk
-	c.chunk.Chunks -= p.dropped
+func (p *restorer) counters(c schema.Counters) schema.Counters {
+	c.NextInode, c.Chunk.NextChunk = p.NextInode, p.NextChunk
+	c.Chunk.Chunks -= p.dropped
 	c.Bytes -= p.shrunk
 	if n := p.foundFiles(); n > 0 {
 		unknown := int64(len(p.Unknown))
@@ -524,7 +525,7 @@ func (p *restorer) counters(c counters) counters {
 		c.Inodes += unknown + 1
 		c.Directories++
 		c.Orphans -= int64(len(p.uploads))
-		c.chunk.Chunks += unknown
+		c.Chunk.Chunks += unknown
 	}
 	return c
 }

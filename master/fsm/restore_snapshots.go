@@ -9,6 +9,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -51,7 +52,7 @@ func sortPairs(list []pair) {
 
 // describesSnapshots reports whether the transaction needs a key whatever has changed.
 func describesSnapshots(key []byte) bool {
-	return key[0] == kindSnapshot || key[0] == kindDirSnaps || bytes.Equal(key, keySnapshots) || bytes.Equal(key, keyCount)
+	return key[0] == schema.KindSnapshot || key[0] == schema.KindDirSnaps || bytes.Equal(key, schema.KeySnapshots) || bytes.Equal(key, schema.KeyCount)
 }
 
 // changedChunk is a chunk that may have been changed after a snapshot in the backup.
@@ -71,7 +72,7 @@ func (r *Restoration) preserve(backup Pairs, part excerpt, truncated map[dfs.Ino
 	}
 	r.since = r.Index
 	var oldest dfs.Index
-	_ = t.scanSnapshots(kindSnapshot, 0, func(s Snapshot) bool { oldest = s.Index; return false })
+	_ = t.scanSnapshots(schema.KindSnapshot, 0, func(s Snapshot) bool { oldest = s.Index; return false })
 	changed, err := r.findChanged(backup, &part, oldest, truncated)
 	if err == nil {
 		err = part.addFiles(backup, changed)
@@ -82,17 +83,17 @@ func (r *Restoration) preserve(backup Pairs, part excerpt, truncated map[dfs.Ino
 	sortPairs(part)
 	t.kv = part
 	for _, c := range changed {
-		_, _, h := t.heldValue(appendFileKey(nil, c.at.Inode, c.at.Index))
+		_, _, h := t.heldValue(schema.AppendFileKey(nil, c.at.Inode, c.at.Index))
 		written := slices.ContainsFunc(h, func(s namespace.SnapshotRange) bool { return s.Last < c.written })
 		if c.dropped || written && !planted.Bug("a restore adds no pins") {
 			t.keepChunk(c.at.Inode, c.at.Index, c.id)
 		}
 	}
 	for id := range r.modified {
-		t.preserve(appendInodeKey(nil, id))
+		t.preserve(schema.AppendInodeKey(nil, id))
 	}
 	if r.foundFiles() > 0 {
-		t.preserve(appendInodeKey(nil, dfs.RootInode))
+		t.preserve(schema.AppendInodeKey(nil, dfs.RootInode))
 	}
 	return t.dirty, t.err
 }
@@ -101,17 +102,17 @@ func (r *Restoration) preserve(backup Pairs, part excerpt, truncated map[dfs.Ino
 // records to part.
 func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, truncated map[dfs.InodeID]*truncatedFile) (list []changedChunk, err error) {
 	err = backup(func(key, value []byte) error {
-		if key[0] != kindChunk {
+		if key[0] != schema.KindChunk {
 			return nil
 		}
-		id, idErr := idAt(key, prefixLen)
-		v, decodeErr := decode(key, value)
+		id, idErr := schema.IDAt(key, schema.PrefixLen)
+		v, decodeErr := schema.Decode(key, value)
 		found, ok, findErr := r.Find(dfs.ChunkID(id))
 		if err := cmp.Or(idErr, decodeErr, findErr); err != nil {
 			return err
 		}
 		rec := v.(*chunks.Record)
-		c := changedChunk{id: dfs.ChunkID(id), at: FileIndex{rec.Inode, rec.Index}, written: dfs.Index(max(found.WrittenAt, found.TruncatedAt))}
+		c := changedChunk{id: dfs.ChunkID(id), at: FileIndex{Inode: rec.Inode, Index: rec.Index}, written: dfs.Index(max(found.WrittenAt, found.TruncatedAt))}
 		if !ok || found.Stale { // a replica that returns later may have more
 			c.written = r.Index
 		}
@@ -131,21 +132,21 @@ func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, 
 func (e *excerpt) addFiles(backup Pairs, changed []changedChunk) error {
 	files, places := map[dfs.InodeID]bool{}, map[string]bool{}
 	for _, c := range changed {
-		files[c.at.Inode], places[string(appendFileKey(nil, c.at.Inode, c.at.Index))] = true, true
+		files[c.at.Inode], places[string(schema.AppendFileKey(nil, c.at.Inode, c.at.Index))] = true, true
 	}
 	return backup(func(key, value []byte) error {
 		wanted := false
 		switch key[0] {
-		case kindFile:
+		case schema.KindFile:
 			wanted = places[string(key)]
-		case kindFurther:
-			wanted = files[inodeOfKey(key)]
-		case kindInode:
-			v, err := decode(key, value)
+		case schema.KindFurther:
+			wanted = files[schema.InodeOfKey(key)]
+		case schema.KindInode:
+			v, err := schema.Decode(key, value)
 			if err != nil {
 				return err
 			}
-			wanted = files[inodeOfKey(key)] || v.(*namespace.Inode).IsDir()
+			wanted = files[schema.InodeOfKey(key)] || v.(*namespace.Inode).IsDir()
 		}
 		if wanted {
 			e.add(key, value)
@@ -160,7 +161,7 @@ func newPairs(kept *changes) ([]pair, error) {
 	for _, c := range kept.list {
 		switch c.value.(type) {
 		case *dfsv1.OldValue, *dfsv1.OldValueReference:
-			value, err := encode(c.value)
+			value, err := schema.Encode(c.value)
 			if err != nil {
 				return nil, err
 			}

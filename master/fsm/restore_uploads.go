@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 )
 
 // upload is a file that had been created without a name (PutFile, O_TMPFILE, the gateway) and was
@@ -35,14 +36,14 @@ func (r *Restoration) findUploads(backup Pairs) (map[dfs.InodeID]upload, error) 
 	}
 	withData := map[dfs.InodeID]int64{}
 	err = backup(func(key, value []byte) error {
-		if key[0] != kindInode && key[0] != kindChunk {
+		if key[0] != schema.KindInode && key[0] != schema.KindChunk {
 			return nil
 		}
-		id, err := idAt(key, prefixLen)
+		id, err := schema.IDAt(key, schema.PrefixLen)
 		if err != nil {
 			return err
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		inode, hasData := dfs.InodeID(id), false
 		switch v := v.(type) {
 		case *namespace.Inode:
@@ -72,14 +73,14 @@ func (r *Restoration) findUploads(backup Pairs) (map[dfs.InodeID]upload, error) 
 func unpublished(backup Pairs) (map[dfs.InodeID]int64, error) {
 	created := map[dfs.InodeID]int64{}
 	err := backup(func(key, value []byte) error {
-		if key[0] != kindOrphan {
+		if key[0] != schema.KindOrphan {
 			return nil
 		}
-		id, err := idAt(key, prefixLen)
+		id, err := schema.IDAt(key, schema.PrefixLen)
 		if err != nil {
 			return err
 		}
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if o, ok := v.(namespace.Orphan); ok && o.Linkable != 0 && o.ChunksGone == 0 {
 			created[dfs.InodeID(id)] = o.UnlinkedAt
 		}
@@ -100,11 +101,11 @@ func (r *Restoration) linkUpload(n *namespace.Inode) {
 // record, and queues the other pairs under the new inode number, which sorts later.
 func (p *restorer) put(key, value []byte) error {
 	switch key[0] {
-	case kindFile, kindInode, kindOrphan, kindXattr:
+	case schema.KindFile, schema.KindInode, schema.KindOrphan, schema.KindXattr:
 	default:
 		return p.emit(key, value)
 	}
-	id, err := idAt(key, prefixLen)
+	id, err := schema.IDAt(key, schema.PrefixLen)
 	if err != nil {
 		return err
 	}
@@ -112,9 +113,9 @@ func (p *restorer) put(key, value []byte) error {
 	if !ok {
 		return p.emit(key, value)
 	}
-	if key[0] != kindOrphan {
+	if key[0] != schema.KindOrphan {
 		moved := pair{bytes.Clone(key), bytes.Clone(value)}
-		binary.BigEndian.PutUint64(moved.key[prefixLen:], uint64(u.inode))
+		binary.BigEndian.PutUint64(moved.key[schema.PrefixLen:], uint64(u.inode))
 		p.moved = append(p.moved, moved)
 	}
 	return nil

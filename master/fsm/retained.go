@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -39,12 +40,12 @@ func (v *View) RetainedBy(dir dfs.InodeID, after []byte, limit int) (list []Reta
 	if len(all) == 0 || err != nil {
 		return nil, nil, err
 	}
-	for _, kind := range []byte{kindFile, kindInode} { // in the order of their keys
-		from := []byte{kindOld, '/', kind}
+	for _, kind := range []byte{schema.KindFile, schema.KindInode} { // in the order of their keys
+		from := []byte{schema.KindOld, '/', kind}
 		if len(after) > 0 && after[0] > kind {
 			continue
 		} else if len(after) > 0 && after[0] == kind {
-			from = appendOldKey(nil, after, 1<<64-1)
+			from = schema.AppendOldKey(nil, after, 1<<64-1)
 		}
 		merged := referenceMerge{v: v, kind: kind}
 		for _, index := range v.listsFrom(all[0]) {
@@ -64,7 +65,7 @@ func (v *View) RetainedBy(dir dfs.InodeID, after []byte, limit int) (list []Reta
 // retainedUnder describes the old values of one key.
 func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (list []Retained) {
 	for _, ref := range refs {
-		old := record[*dfsv1.OldValue](v.load, ref.oldKey)
+		old := schema.Record[*dfsv1.OldValue](v.load, ref.oldKey)
 		if old == nil {
 			_ = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot %d needs the old value %q, which does not exist", ref.list, ref.oldKey))
 			return nil
@@ -75,9 +76,9 @@ func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (lis
 			value.Only = dfs.Index(holders[0])
 		}
 		var id dfs.ChunkID
-		if key[0] == kindFile {
+		if key[0] == schema.KindFile {
 			var err error
-			if id, err = pinnedChunk(key, old); err != nil {
+			if id, err = schema.PinnedChunk(key, old); err != nil {
 				_ = v.fail(err)
 			}
 			if givenUp, _ := v.GivenUp(id); givenUp { // it holds nothing
@@ -105,9 +106,9 @@ func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (lis
 // recorded length in a snapshot, and otherwise 0.
 func (v *View) openBytes(key []byte, snapshot dfs.Index) int64 {
 	past := v.pastReader(Snapshot{Index: snapshot})
-	n := record[*namespace.Inode](past.load, appendInodeKey(nil, inodeOfKey(key)))
+	n := schema.Record[*namespace.Inode](past.load, schema.AppendInodeKey(nil, schema.InodeOfKey(key)))
 	v.err = cmp.Or(v.err, past.err)
-	if n == nil || !n.TailOpen || int64(binary.BigEndian.Uint64(key[prefixLen+8:])) < n.Length>>n.ChunkSizeLog2 {
+	if n == nil || !n.TailOpen || int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:])) < n.Length>>n.ChunkSizeLog2 {
 		return 0
 	}
 	return n.ChunkSize()
@@ -141,7 +142,7 @@ type referenceMerge struct {
 func (m *referenceMerge) advance(l *referenceList) {
 	if len(l.ahead) == 0 && !l.ended {
 		m.v.references(l.index, l.after, func(oldKey []byte, first dfs.Index) bool {
-			if oldKey[prefixLen] != m.kind {
+			if oldKey[schema.PrefixLen] != m.kind {
 				return false
 			}
 			l.after = bytes.Clone(oldKey)
@@ -158,10 +159,10 @@ func (m *referenceMerge) advance(l *referenceList) {
 
 // takeKey removes and returns the references to all old values of the lowest key.
 func (m *referenceMerge) takeKey() (key []byte, refs []reference) {
-	key, _ = splitOldKey(m.lists[0].ahead[0].oldKey)
+	key, _ = schema.SplitOldKey(m.lists[0].ahead[0].oldKey)
 	for len(m.lists) > 0 {
 		l := m.lists[0]
-		if other, _ := splitOldKey(l.ahead[0].oldKey); !bytes.Equal(other, key) {
+		if other, _ := schema.SplitOldKey(l.ahead[0].oldKey); !bytes.Equal(other, key) {
 			break
 		}
 		refs, l.ahead, m.lists = append(refs, l.ahead[0]), l.ahead[1:], m.lists[1:]

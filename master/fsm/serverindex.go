@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -14,9 +15,6 @@ import (
 // (docs/design/metadata.md). From LevelServerIndex on, every change of a record updates it. Records
 // that are older, or that a restore has written, get their keys from IndexChunksCommand. The index
 // therefore never has a key too many, and lacks none once the record z/index says so.
-
-// indexEntry is the empty value under e/<server><chunk>.
-type indexEntry struct{}
 
 // updateServerIndex changes the index from the replicas in a chunk's stored record to the given
 // ones. SetChunk and DeleteChunk call it, so no command can forget it.
@@ -30,7 +28,7 @@ func (t *txn) updateServerIndex(id dfs.ChunkID, replicas []dfs.ServerID) {
 	}
 	for _, s := range old.Replicas {
 		if !slices.Contains(replicas, s) && !planted.Bug("the server index keeps a dropped replica") {
-			t.buf = appendReplicaKey(t.buf[:0], s, id)
+			t.buf = schema.AppendReplicaKey(t.buf[:0], s, id)
 			t.dirty.set(t.buf, nil)
 		}
 	}
@@ -42,8 +40,8 @@ func (t *txn) updateServerIndex(id dfs.ChunkID, replicas []dfs.ServerID) {
 }
 
 func (t *txn) addToServerIndex(server dfs.ServerID, id dfs.ChunkID) {
-	t.buf = appendReplicaKey(t.buf[:0], server, id)
-	t.dirty.set(t.buf, indexEntry{})
+	t.buf = schema.AppendReplicaKey(t.buf[:0], server, id)
+	t.dirty.set(t.buf, schema.IndexEntry{})
 }
 
 // beginServerIndex runs when the level reaches LevelServerIndex. The index of a state without
@@ -51,7 +49,7 @@ func (t *txn) addToServerIndex(server dfs.ServerID, id dfs.ChunkID) {
 func (t *txn) beginServerIndex() error {
 	totals, err := t.ChunkTotals()
 	if err == nil && totals.Chunks == 0 {
-		t.dirty.set(keyServerIndex, &dfsv1.ServerIndexRecord{Complete: true})
+		t.dirty.set(schema.KeyServerIndex, &dfsv1.ServerIndexRecord{Complete: true})
 	}
 	return err
 }
@@ -66,7 +64,7 @@ func (o op) indexChunks() (*dfsv1.Result, error) {
 		return &dfsv1.Result{}, err
 	}
 	next := &dfsv1.ServerIndexRecord{Complete: true}
-	err = o.t.scanIDs([]byte{kindChunk, '/'}, progress.GetAfter(), func(id uint64, value any) bool {
+	err = o.t.scanIDs([]byte{schema.KindChunk, '/'}, progress.GetAfter(), func(id uint64, value any) bool {
 		for _, s := range value.(*chunks.Record).Replicas {
 			o.t.addToServerIndex(s, dfs.ChunkID(id))
 		}
@@ -75,13 +73,13 @@ func (o op) indexChunks() (*dfsv1.Result, error) {
 		}
 		return next.GetComplete()
 	})
-	o.t.dirty.set(keyServerIndex, next)
+	o.t.dirty.set(schema.KeyServerIndex, next)
 	return &dfsv1.Result{More: !next.GetComplete()}, err
 }
 
 // serverIndex returns the progress of building the index, or nil if that has not begun.
 func (r *reader) serverIndex() (*dfsv1.ServerIndexRecord, error) {
-	v, err := r.load(keyServerIndex)
+	v, err := r.load(schema.KeyServerIndex)
 	progress, _ := v.(*dfsv1.ServerIndexRecord)
 	return progress, err
 }
@@ -95,12 +93,12 @@ func (v *View) ServerIndexComplete() (bool, error) {
 // ServerChunks calls fn with the ids above after that the index has for a server, ascending, until
 // it returns false. They are all chunks that list the server only if ServerIndexComplete holds.
 func (v *View) ServerChunks(server dfs.ServerID, after dfs.ChunkID, fn func(id dfs.ChunkID) bool) error {
-	from := appendReplicaKey(nil, server, after)
-	prefix := from[:prefixLen+8]
+	from := schema.AppendReplicaKey(nil, server, after)
+	prefix := from[:schema.PrefixLen+8]
 	var inner error
 	err := v.kv.Iterate(prefix, from, func(key, _ []byte) bool {
 		var id uint64
-		id, inner = idAt(key, len(prefix))
+		id, inner = schema.IDAt(key, len(prefix))
 		return inner == nil && fn(dfs.ChunkID(id))
 	})
 	if err == nil {

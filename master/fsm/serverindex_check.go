@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 )
 
 // CheckServerIndex compares the index with the chunk records, and returns ErrCorrupt for the first
@@ -19,7 +20,7 @@ func (v *View) CheckServerIndex() error {
 	seed := maphash.MakeSeed()
 	err := v.Chunks(0, func(id dfs.ChunkID, r *chunks.Record) bool {
 		for _, s := range r.Replicas {
-			key = appendReplicaKey(key[:0], s, id)
+			key = schema.AppendReplicaKey(key[:0], s, id)
 			sum += maphash.Bytes(seed, key)
 		}
 		return true
@@ -27,7 +28,7 @@ func (v *View) CheckServerIndex() error {
 	if err != nil {
 		return err
 	}
-	err = v.kv.Iterate([]byte{kindReplica, '/'}, nil, func(key, _ []byte) bool {
+	err = v.kv.Iterate([]byte{schema.KindReplica, '/'}, nil, func(key, _ []byte) bool {
 		sum -= maphash.Bytes(seed, key)
 		return true
 	})
@@ -45,10 +46,10 @@ func (v *View) findIndexDifference() error {
 		return err
 	}
 	var problem error
-	err = v.scan([]byte{kindReplica, '/'}, nil, func(suffix []byte, _ any) bool {
+	err = v.scan([]byte{schema.KindReplica, '/'}, nil, func(suffix []byte, _ any) bool {
 		var id uint64
 		var r chunks.Record
-		if id, problem = idAt(suffix, 8); problem == nil {
+		if id, problem = schema.IDAt(suffix, 8); problem == nil {
 			r, _, problem = v.Chunk(dfs.ChunkID(id))
 		}
 		if problem != nil {
@@ -71,7 +72,7 @@ func (v *View) findIndexDifference() error {
 		}
 		for _, s := range r.Replicas {
 			var entry any
-			if entry, problem = v.load(appendReplicaKey(nil, s, id)); entry == nil && problem == nil {
+			if entry, problem = v.load(schema.AppendReplicaKey(nil, s, id)); entry == nil && problem == nil {
 				problem = dfserr.Errorf(dfserr.ErrCorrupt, "the server index lacks chunk %s on server %s", id, s)
 			}
 			if problem != nil {

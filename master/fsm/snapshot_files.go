@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -56,7 +57,7 @@ type KeptChunk struct {
 // SnapshotLists returns the snapshots from an index on that have a list of old values, ascending.
 // These include deleted ones, whose values the older snapshots have not inherited yet.
 func (v *View) SnapshotLists(from dfs.Index) (all []Snapshot, err error) {
-	for _, kind := range []byte{kindSnapshot, kindDeleted} {
+	for _, kind := range []byte{schema.KindSnapshot, schema.KindDeleted} {
 		_ = v.scanSnapshots(kind, max(from, 1)-1, func(s Snapshot) bool { all = append(all, s); return true })
 	}
 	slices.SortFunc(all, func(a, b Snapshot) int { return cmp.Compare(a.Index, b.Index) })
@@ -66,18 +67,18 @@ func (v *View) SnapshotLists(from dfs.Index) (all []Snapshot, err error) {
 // KeptChunks returns at most limit of the chunks in a snapshot's list. It begins after a cursor, or
 // at the first if that is empty.
 func (v *View) KeptChunks(s Snapshot, cursor []byte, limit int) (list []KeptChunk, err error) {
-	files := []byte{kindOld, '/', kindFile, '/'}
+	files := []byte{schema.KindOld, '/', schema.KindFile, '/'}
 	if len(cursor) == 0 {
 		cursor = files
 	}
 	v.references(s.Index, cursor, func(oldKey []byte, first dfs.Index) bool {
-		key, _ := splitOldKey(oldKey)
-		if key[0] != kindFile {
+		key, _ := schema.SplitOldKey(oldKey)
+		if key[0] != schema.KindFile {
 			return false
 		}
 		k := KeptChunk{First: first, Last: v.previous(s.Dir(), first, s.Index+1), Cursor: slices.Clone(oldKey)}
-		k.Inode, k.Index = inodeOfKey(key), int64(binary.BigEndian.Uint64(key[prefixLen+8:]))
-		k.Chunk, err = pinnedChunk(key, record[*dfsv1.OldValue](v.load, oldKey))
+		k.Inode, k.Index = schema.InodeOfKey(key), int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:]))
+		k.Chunk, err = schema.PinnedChunk(key, schema.Record[*dfsv1.OldValue](v.load, oldKey))
 		list = append(list, k)
 		return err == nil && len(list) < limit
 	})
@@ -101,16 +102,16 @@ func (v *View) KeptLater(k *KeptChunk, pins []dfs.Index, later []Snapshot, cover
 		}
 	}
 	found, prefix := false, k.Cursor[:len(k.Cursor)-8]
-	key, _ := splitOldKey(k.Cursor)
+	key, _ := schema.SplitOldKey(k.Cursor)
 	_ = v.scan(prefix, nil, func(until []byte, value any) bool {
 		old := value.(*dfsv1.OldValue)
-		if id, _ := pinnedChunk(key, old); id != k.Chunk {
+		if id, _ := schema.PinnedChunk(key, old); id != k.Chunk {
 			return true
 		}
 		i, _ := slices.BinarySearchFunc(later, dfs.Index(old.GetSince()), func(s Snapshot, at dfs.Index) int { return cmp.Compare(s.Index, at) })
 		for ; !found && i < len(later) && uint64(later[i].Index) <= old.GetPin(); i++ {
 			s := later[i]
-			ref := record[*dfsv1.OldValueReference](v.load, appendReferenceKey(nil, s.Index, slices.Concat(prefix, until)))
+			ref := schema.Record[*dfsv1.OldValueReference](v.load, schema.AppendReferenceKey(nil, s.Index, slices.Concat(prefix, until)))
 			found = ref != nil && v.previous(s.Dir(), dfs.Index(ref.GetFirst()), s.Index+1) != 0 && covers(s.Dir())
 		}
 		return !found

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -16,31 +17,18 @@ import (
 // snapshots return no storage errors: the reader keeps the first one, and callers check reader.err.
 
 // Snapshot is a snapshot's index and its record, which is shared.
-type Snapshot struct {
-	Index dfs.Index
-	*dfsv1.SnapshotRecord
-}
-
-// Dir returns the directory of which the snapshot was taken.
-func (s Snapshot) Dir() dfs.InodeID { return dfs.InodeID(s.GetDirectory()) }
-
-// record returns the value of a key, or the zero value if load finds none.
-func record[T any](load func(key []byte) (any, error), key []byte) T {
-	v, _ := load(key)
-	typed, _ := v.(T)
-	return typed
-}
+type Snapshot = schema.Snapshot
 
 func (r *reader) snapshotTotals() *dfsv1.SnapshotTotals {
-	return record[*dfsv1.SnapshotTotals](r.load, keySnapshots)
+	return schema.Record[*dfsv1.SnapshotTotals](r.load, schema.KeySnapshots)
 }
 
 func (r *reader) dirSnapshots(dir dfs.InodeID) *dfsv1.DirectorySnapshots {
-	return record[*dfsv1.DirectorySnapshots](r.load, appendDirSnapsKey(nil, dir))
+	return schema.Record[*dfsv1.DirectorySnapshots](r.load, schema.AppendDirSnapsKey(nil, dir))
 }
 
 func (r *reader) snapshot(index dfs.Index) Snapshot {
-	return Snapshot{index, record[*dfsv1.SnapshotRecord](r.load, appendSnapshotKey(nil, index))}
+	return Snapshot{Index: index, SnapshotRecord: schema.Record[*dfsv1.SnapshotRecord](r.load, schema.AppendSnapshotKey(nil, index))}
 }
 
 // snapshotsIn returns the indexes of the existing snapshots in a range, ascending. They are shared.
@@ -59,7 +47,7 @@ func (r *reader) snapshotsIn(s namespace.SnapshotRange) []uint64 {
 func (r *reader) ancestors(dir dfs.InodeID) iter.Seq[dfs.InodeID] {
 	return func(yield func(dfs.InodeID) bool) {
 		for at := dir; ; {
-			n := record[*namespace.Inode](r.load, appendInodeKey(nil, at))
+			n := schema.Record[*namespace.Inode](r.load, schema.AppendInodeKey(nil, at))
 			if n == nil || n.Nlink == 0 || !yield(at) || at == dfs.RootInode {
 				return
 			}
@@ -94,13 +82,13 @@ func (r *reader) Snapshot(index dfs.Index) (Snapshot, error) {
 // AllSnapshots calls fn with the cluster's snapshots above after, oldest first, until it returns
 // false.
 func (v *View) AllSnapshots(after dfs.Index, fn func(Snapshot) bool) error {
-	return v.scanSnapshots(kindSnapshot, after, fn)
+	return v.scanSnapshots(schema.KindSnapshot, after, fn)
 }
 
 // scanSnapshots scans the existing snapshots (kindSnapshot) or the deleted ones (kindDeleted).
 func (r *reader) scanSnapshots(kind byte, after dfs.Index, fn func(Snapshot) bool) error {
 	return r.scanIDs([]byte{kind, '/'}, uint64(after), func(index uint64, value any) bool {
-		return fn(Snapshot{dfs.Index(index), value.(*dfsv1.SnapshotRecord)})
+		return fn(Snapshot{Index: dfs.Index(index), SnapshotRecord: value.(*dfsv1.SnapshotRecord)})
 	})
 }
 
@@ -113,7 +101,7 @@ func (v *View) DirSnapshots(dir dfs.InodeID) (*dfsv1.DirectorySnapshots, error) 
 // SnapshotDirs calls fn with the directories above after that have snapshots or schedules, or whose
 // owners may take snapshots, by inode number, until it returns false. It skips removed directories.
 func (v *View) SnapshotDirs(after dfs.InodeID, fn func(dfs.InodeID, *dfsv1.DirectorySnapshots) bool) error {
-	err := v.scanIDs([]byte{kindDirSnaps, '/'}, uint64(after), func(id uint64, value any) bool {
+	err := v.scanIDs([]byte{schema.KindDirSnaps, '/'}, uint64(after), func(id uint64, value any) bool {
 		d := value.(*dfsv1.DirectorySnapshots)
 		if len(d.GetSnapshots())+len(d.GetSchedules()) == 0 && !d.GetAllowed() || !v.isWithin(dfs.InodeID(id), dfs.RootInode) {
 			return true
@@ -194,7 +182,7 @@ func snapshotDirsIn(d *dfsv1.DirectorySnapshots) int64 {
 // IsBelow reports whether a snapshot of dir would now contain an inode. It may answer true for a
 // file whose names it cannot find quickly.
 func (v *View) IsBelow(id, dir dfs.InodeID) (bool, error) {
-	n := record[*namespace.Inode](v.load, appendInodeKey(nil, id))
+	n := schema.Record[*namespace.Inode](v.load, schema.AppendInodeKey(nil, id))
 	if n == nil || n.IsDir() {
 		return v.isWithin(id, dir), v.err
 	}
@@ -205,7 +193,7 @@ func (v *View) IsBelow(id, dir dfs.InodeID) (bool, error) {
 // references calls fn with a snapshot's w/ keys that follow after, until it returns false. fn gets
 // the key of the old value, which it must not keep, and the lowest index that may need the value.
 func (r *reader) references(s dfs.Index, after []byte, fn func(oldKey []byte, first dfs.Index) bool) {
-	_ = r.scan(appendReferenceKey(nil, s, nil), after, func(oldKey []byte, value any) bool {
+	_ = r.scan(schema.AppendReferenceKey(nil, s, nil), after, func(oldKey []byte, value any) bool {
 		return fn(oldKey, dfs.Index(value.(*dfsv1.OldValueReference).GetFirst()))
 	})
 }
@@ -215,7 +203,7 @@ func (r *reader) references(s dfs.Index, after []byte, fn func(oldKey []byte, fi
 func (r *reader) listsFrom(s Snapshot) []dfs.Index {
 	lists := dfs.Recast[dfs.Index](r.snapshotsIn(namespace.SnapshotRange{Dir: s.Dir(), First: s.Index, Last: r.at}))
 	if r.snapshotTotals().GetDeleting() > 0 {
-		_ = r.scanSnapshots(kindDeleted, s.Index, func(deleted Snapshot) bool {
+		_ = r.scanSnapshots(schema.KindDeleted, s.Index, func(deleted Snapshot) bool {
 			if deleted.Dir() == s.Dir() {
 				lists = append(lists, deleted.Index)
 			}
@@ -253,7 +241,7 @@ func (v *View) Frees(index dfs.Index) (bytes int64, err error) {
 		}
 		v.references(list, nil, func(oldKey []byte, first dfs.Index) bool {
 			if first <= index && v.previous(s.Dir(), first, index) == 0 {
-				if old := record[*dfsv1.OldValue](v.load, oldKey); old.GetReferences() == 1 {
+				if old := schema.Record[*dfsv1.OldValue](v.load, oldKey); old.GetReferences() == 1 {
 					bytes += old.GetBytes()
 				}
 			}

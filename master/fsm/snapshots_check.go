@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -35,12 +36,12 @@ func (c *snapshotCheck) found(format string, a ...any) {
 func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 	retained, own, below := map[dfs.Index]int64{}, map[dfs.InodeID][]uint64{}, map[dfs.InodeID]int64{}
 	var snapshots, deleting, schedules int64
-	_ = c.scanSnapshots(kindSnapshot, 0, func(s Snapshot) bool {
+	_ = c.scanSnapshots(schema.KindSnapshot, 0, func(s Snapshot) bool {
 		snapshots++
 		retained[s.Index], own[s.Dir()] = s.GetRetainedBytes(), append(own[s.Dir()], uint64(s.Index))
 		return true
 	})
-	_ = c.scanSnapshots(kindDeleted, 0, func(s Snapshot) bool {
+	_ = c.scanSnapshots(schema.KindDeleted, 0, func(s Snapshot) bool {
 		deleting++
 		retained[s.Index] = s.GetRetainedBytes()
 		return true
@@ -65,7 +66,7 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 			compare(at)
 		}
 	}
-	_ = c.scanIDs([]byte{kindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
+	_ = c.scanIDs([]byte{schema.KindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
 		if n, _, _ := c.Inode(dfs.InodeID(dir)); !n.IsDir() {
 			c.found("inode %d has a record and is not a directory", dir)
 		}
@@ -84,9 +85,9 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 // need.
 func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.ChunkID][]dfs.Index {
 	references := map[string]uint32{}
-	_ = c.scan([]byte{kindReference, '/'}, nil, func(suffix []byte, _ any) bool {
+	_ = c.scan([]byte{schema.KindReference, '/'}, nil, func(suffix []byte, _ any) bool {
 		index, oldKey := dfs.Index(binary.BigEndian.Uint64(suffix)), suffix[8:]
-		old := record[*dfsv1.OldValue](c.load, oldKey)
+		old := schema.Record[*dfsv1.OldValue](c.load, oldKey)
 		if _, known := retained[index]; !known || old == nil {
 			c.found("snapshot %d refers to %q, and one of them does not exist", index, oldKey)
 		}
@@ -100,14 +101,14 @@ func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.Chu
 		}
 	}
 	pins := map[dfs.ChunkID][]dfs.Index{}
-	prefix := []byte{kindOld, '/'}
+	prefix := []byte{schema.KindOld, '/'}
 	_ = c.scan(prefix, nil, func(suffix []byte, value any) bool {
 		old, oldKey := value.(*dfsv1.OldValue), slices.Concat(prefix, suffix)
 		if n := references[string(oldKey)]; n == 0 || n != old.GetReferences() {
 			c.found("%q has %d references and counts %d", oldKey, n, old.GetReferences())
 		}
-		if key, _ := splitOldKey(oldKey); key[0] == kindFile {
-			id, err := pinnedChunk(key, old)
+		if key, _ := schema.SplitOldKey(oldKey); key[0] == schema.KindFile {
+			id, err := schema.PinnedChunk(key, old)
 			pins[id], c.difference = append(pins[id], dfs.Index(old.GetPin())), cmp.Or(c.difference, err)
 		}
 		return true
@@ -129,7 +130,7 @@ func (c *snapshotCheck) checkPins(pins map[dfs.ChunkID][]dfs.Index) {
 		delete(pins, id)
 		return true
 	})
-	_ = c.scanIDs([]byte{kindGivenUp, '/'}, 0, func(id uint64, value any) bool {
+	_ = c.scanIDs([]byte{schema.KindGivenUp, '/'}, 0, func(id uint64, value any) bool {
 		if n, want := value.(*dfsv1.GivenUpChunk).GetPins(), len(pins[dfs.ChunkID(id)]); n == 0 || int(n) != want {
 			c.found("chunk %s was given up and counts %d pins, want %d", dfs.ChunkID(id), n, want)
 		}

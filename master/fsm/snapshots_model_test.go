@@ -15,6 +15,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -131,14 +132,14 @@ func (m *snapshotModel) someInode(want func(n *namespace.Inode) bool) uint64 {
 func (m *snapshotModel) someName() (dir *dfsv1.Ref, name []byte, free *dfsv1.Ref, freeName []byte) {
 	var keys [][]byte
 	m.inView(func(v *View) {
-		m.check(v.scan([]byte{kindDentry, '/'}, nil, func(suffix []byte, _ any) bool { keys = append(keys, slices.Clone(suffix)); return true }))
+		m.check(v.scan([]byte{schema.KindDentry, '/'}, nil, func(suffix []byte, _ any) bool { keys = append(keys, slices.Clone(suffix)); return true }))
 	})
 	free, freeName = &dfsv1.Ref{Inode: m.someInode((*namespace.Inode).IsDir)}, []byte(pick(m.r, []string{"a", "aa", "a\x01", "b"}))
 	if len(keys) == 0 {
 		return free, freeName, free, freeName
 	}
 	key := pick(m.r, keys)
-	parent, _ := idAt(key, 0)
+	parent, _ := schema.IDAt(key, 0)
 	return &dfsv1.Ref{Inode: parent}, key[8:], free, freeName
 }
 
@@ -440,7 +441,7 @@ func TestSnapshotsEqualTheirCopies(t *testing.T) {
 			m.compareSnapshots()
 		}
 		m.purgeAll()
-		if n := m.countKeys(kindOld, kindReference, kindSnapshot, kindDeleted, kindDirSnaps); n > 0 {
+		if n := m.countKeys(schema.KindOld, schema.KindReference, schema.KindSnapshot, schema.KindDeleted, schema.KindDirSnaps); n > 0 {
 			t.Fatalf("seed %d: %d keys are left after the last snapshot", seed, n)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -155,7 +156,7 @@ func TestDirectoriesWithSnapshotsAreNotDelegated(t *testing.T) {
 		t.Fatal("no delegation was granted")
 	}
 	res := m.apply(takeCmd(dir, "n"))
-	if !errors.Is(ResultError(res), dfserr.ErrNamesHeld) || m.countKeys(kindSnapshot) > 0 {
+	if !errors.Is(ResultError(res), dfserr.ErrNamesHeld) || m.countKeys(schema.KindSnapshot) > 0 {
 		t.Fatalf("got %v", res)
 	}
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: res.GetHeld()}}})
@@ -191,7 +192,7 @@ func TestSchedulesGoWithTheirDirectory(t *testing.T) {
 	m.must(removeCmd("/", "d", dfsv1.RemoveRequest_ANY))
 	removed := list()
 	m.reclaimAll()
-	if len(removed)+len(list())+m.countKeys(kindDirSnaps) > 0 {
+	if len(removed)+len(list())+m.countKeys(schema.KindDirSnaps) > 0 {
 		t.Error("the schedules outlive their directory")
 	}
 }
@@ -206,7 +207,7 @@ func TestSnapshotsKeepNothingElse(t *testing.T) {
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_Accessed{Accessed: &dfsv1.AccessedRequest{Accesses: []*dfsv1.Access{{Inode: dir, AtNs: 1e18}}}}})
 	m.mkfile("/", "other")
 	m.inView(func(v *View) {
-		if changed, err := v.ChangedSince(first); changed || err != nil || m.countKeys(kindOld) > 0 {
+		if changed, err := v.ChangedSince(first); changed || err != nil || m.countKeys(schema.KindOld) > 0 {
 			t.Errorf("a change outside counts: %v, %v", changed, err)
 		}
 	})
@@ -252,7 +253,7 @@ func TestSpaceReturnsWithTheLastSnapshot(t *testing.T) {
 			})
 			m.must(deleteSnapshotCmd(all[at]))
 			m.purgeAll()
-			if garbage := m.countKeys(kindGarbage); garbage != 2*int(last) || len(m.records()) != 2-garbage {
+			if garbage := m.countKeys(schema.KindGarbage); garbage != 2*int(last) || len(m.records()) != 2-garbage {
 				t.Fatalf("order %v: %d chunks are garbage after snapshot %d", order, garbage, at)
 			}
 		}
@@ -464,9 +465,9 @@ func TestStepsUnderASnapshotAreBounded(t *testing.T) {
 		}
 	})
 	m.must(deleteSnapshotCmd(s))
-	before := m.countKeys(kindOld, kindReference)
-	if more := m.must(purgeCmd(100)).GetMore(); !more || before-m.countKeys(kindOld, kindReference) != 100 {
-		t.Errorf("a step has deleted %d keys", before-m.countKeys(kindOld, kindReference))
+	before := m.countKeys(schema.KindOld, schema.KindReference)
+	if more := m.must(purgeCmd(100)).GetMore(); !more || before-m.countKeys(schema.KindOld, schema.KindReference) != 100 {
+		t.Errorf("a step has deleted %d keys", before-m.countKeys(schema.KindOld, schema.KindReference))
 	}
 }
 
@@ -570,7 +571,7 @@ func TestGiveUp(t *testing.T) {
 		m.must(deleteSnapshotCmd(s))
 		m.purgeAll()
 	}
-	if n := m.countKeys(kindGivenUp, kindOld, kindChunk, kindReplica); n > 0 {
+	if n := m.countKeys(schema.KindGivenUp, schema.KindOld, schema.KindChunk, schema.KindReplica); n > 0 {
 		t.Errorf("%d keys are left", n)
 	}
 }

@@ -9,13 +9,14 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // recount is the sums as they follow from the names and inodes.
 type recount struct {
 	v     *View
-	sums  map[dfs.InodeID]Sums
+	sums  map[dfs.InodeID]schema.Sums
 	names map[dfs.InodeID]dirName       // of directories
 	links map[[2]dfs.InodeID]int64      // the number of names of a file in a directory
 	files map[dfs.InodeID]struct{}      // those with a name
@@ -27,7 +28,7 @@ type recount struct {
 // first difference from the stored sums. It needs memory for every name, so it is meant for tests.
 func (v *View) CheckSums() (difference error) {
 	c := recount{
-		v: v, sums: map[dfs.InodeID]Sums{}, names: map[dfs.InodeID]dirName{}, links: map[[2]dfs.InodeID]int64{},
+		v: v, sums: map[dfs.InodeID]schema.Sums{}, names: map[dfs.InodeID]dirName{}, links: map[[2]dfs.InodeID]int64{},
 		files: map[dfs.InodeID]struct{}{}, kept: map[dfs.InodeID]struct{}{},
 		found: func(format string, a ...any) {
 			difference = cmp.Or(difference, dfserr.Errorf(dfserr.ErrCorrupt, "the sums differ from a recount: "+format, a...))
@@ -41,7 +42,7 @@ func (v *View) CheckSums() (difference error) {
 
 func (c *recount) readNames() {
 	progress := c.v.count()
-	_ = c.v.scan([]byte{kindDentry, '/'}, nil, func(suffix []byte, value any) bool {
+	_ = c.v.scan([]byte{schema.KindDentry, '/'}, nil, func(suffix []byte, value any) bool {
 		if !progress.GetComplete() && "d/"+string(suffix) > string(progress.GetAfter()) {
 			return false
 		}
@@ -51,7 +52,7 @@ func (c *recount) readNames() {
 		} else {
 			c.links[[2]dfs.InodeID{d.Inode, parent}]++
 			c.files[d.Inode] = struct{}{}
-			c.sums[parent] = c.sums[parent].plus(Sums{Names: 1})
+			c.sums[parent] = c.sums[parent].Plus(schema.Sums{Names: 1})
 		}
 		return true
 	})
@@ -62,11 +63,11 @@ func (c *recount) checkFiles() {
 	_ = c.v.Inodes(0, func(id dfs.InodeID, n *namespace.Inode) bool {
 		if _, named := c.files[id]; named || n.Home != 0 && n.Nlink > 0 {
 			c.links[[2]dfs.InodeID{id, n.Home}]--
-			c.sums[n.Home] = c.sums[n.Home].plus(chargeOf(n))
+			c.sums[n.Home] = c.sums[n.Home].Plus(schema.ChargeOf(n))
 		}
 		return true
 	})
-	_ = c.v.scan([]byte{kindFurther, '/'}, nil, func(suffix []byte, value any) bool {
+	_ = c.v.scan([]byte{schema.KindFurther, '/'}, nil, func(suffix []byte, value any) bool {
 		file, dir := binary.BigEndian.Uint64(suffix), binary.BigEndian.Uint64(suffix[8:])
 		c.links[[2]dfs.InodeID{dfs.InodeID(file), dfs.InodeID(dir)}] -= value.(*dfsv1.FurtherNames).GetCount()
 		return true
@@ -89,7 +90,7 @@ func (c *recount) checkDirectories() {
 		}
 		return true
 	})
-	for _, prefix := range [][]byte{{kindSums, '/'}, {kindDirName, '/'}, keyQuotas} {
+	for _, prefix := range [][]byte{{schema.KindSums, '/'}, {schema.KindDirName, '/'}, schema.KeyQuotas} {
 		_ = c.v.scanIDs(prefix, 0, func(id uint64, _ any) bool {
 			if _, ok := c.kept[dfs.InodeID(id)]; !ok {
 				c.found("%s has a record for inode %d, which is not a directory", prefix, id)
@@ -100,30 +101,30 @@ func (c *recount) checkDirectories() {
 }
 
 // checkTree checks a directory and all below it, and returns its record.
-func (c *recount) checkTree(dir dfs.InodeID, below map[dfs.InodeID][]dfs.InodeID) dirSums {
+func (c *recount) checkTree(dir dfs.InodeID, below map[dfs.InodeID][]dfs.InodeID) schema.DirSums {
 	c.kept[dir] = struct{}{}
 	want, height := c.sums[dir], uint32(0)
 	for _, sub := range below[dir] {
 		s := c.checkTree(sub, below)
-		if want = want.plus(s.charge()); s.addedTo() != 0 {
-			height = max(height, s.height+1)
+		if want = want.Plus(s.Charge()); s.AddedTo() != 0 {
+			height = max(height, s.Height+1)
 		}
 	}
 	s := c.v.sums(dir)
-	if s.Sums != want || s.height < height {
-		c.found("directory %d has %+v and height %d, want %+v and %d", dir, s.Sums, s.height, want, height)
+	if s.Sums != want || s.Height < height {
+		c.found("directory %d has %+v and height %d, want %+v and %d", dir, s.Sums, s.Height, want, height)
 	}
-	stored, _ := c.v.load(appendDirNameKey(nil, dir))
+	stored, _ := c.v.load(schema.AppendDirNameKey(nil, dir))
 	name, _ := stored.(*dfsv1.DirectoryName)
-	got := dirName{dir, s.parent, string(name.GetName())}
-	if s.link == dfsv1.DirectorySums_REMOVED {
+	got := dirName{dir, s.Parent, string(name.GetName())}
+	if s.Link == dfsv1.DirectorySums_REMOVED {
 		got.parent = 0
 	}
 	if want := c.names[dir]; got.parent != want.parent || got.name != want.name {
 		c.found("directory %d is %q in %d, want %q in %d", dir, got.name, got.parent, want.name, want.parent)
 	}
-	if mark, _ := c.v.load(appendQuotaKey(nil, dir)); (mark != nil) != (s.limits != nil) {
-		c.found("directory %d has the limits {%v} and the mark {%v}", dir, s.limits, mark)
+	if mark, _ := c.v.load(schema.AppendQuotaKey(nil, dir)); (mark != nil) != (s.Limits != nil) {
+		c.found("directory %d has the limits {%v} and the mark {%v}", dir, s.Limits, mark)
 	}
 	return s
 }

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -44,7 +45,7 @@ func (m *machine) checkSums() {
 }
 
 // sumsOf checks all sums, and returns those of one directory.
-func (m *machine) sumsOf(path string) (s Sums) {
+func (m *machine) sumsOf(path string) (s schema.Sums) {
 	m.t.Helper()
 	m.checkSums()
 	dir := dfs.InodeID(m.attr(path).GetInode())
@@ -52,7 +53,7 @@ func (m *machine) sumsOf(path string) (s Sums) {
 	return s
 }
 
-func (m *machine) expectSums(path string, want Sums) {
+func (m *machine) expectSums(path string, want schema.Sums) {
 	m.t.Helper()
 	if got := m.sumsOf(path); got != want {
 		m.t.Fatalf("%s has %+v, want %+v", path, got, want)
@@ -87,11 +88,11 @@ func TestSumsFollowChanges(t *testing.T) {
 	m.mkdir("/", "b")
 	file := m.mkfile("/a/sub", "f")
 	m.must(truncateCmd(file, 100, 0))
-	m.expectSums("/a", Sums{Names: 2, Directories: 1, Files: 1, Length: 100, Space: 300})
+	m.expectSums("/a", schema.Sums{Names: 2, Directories: 1, Files: 1, Length: 100, Space: 300})
 
 	m.must(hardLinkCmd("/a/sub/f", "/b", "g"))
-	m.expectSums("/b", Sums{Names: 1})
-	m.expectSums("/", Sums{Names: 5, Directories: 3, Files: 1, Length: 100, Space: 300})
+	m.expectSums("/b", schema.Sums{Names: 1})
+	m.expectSums("/", schema.Sums{Names: 5, Directories: 3, Files: 1, Length: 100, Space: 300})
 	m.inView(func(v *View) {
 		for path, exact := range map[string]bool{"/a": true, "/b": false, "/": false} {
 			if _, s, err := v.Summary(namespace.Root(), RefOf(pathRef(path))); err != nil || s.GetExact() != exact {
@@ -102,7 +103,7 @@ func TestSumsFollowChanges(t *testing.T) {
 
 	m.must(removeCmd("/", "a", dfsv1.RemoveRequest_TREE))
 	m.reclaimAll()
-	m.expectSums("/", Sums{Names: 2, Directories: 1, Files: 1, Length: 100, Space: 300})
+	m.expectSums("/", schema.Sums{Names: 2, Directories: 1, Files: 1, Length: 100, Space: 300})
 }
 
 // treeCommand returns a random command that is likely to succeed in a small tree: the ordinary ones
@@ -220,7 +221,7 @@ func TestBatchMovesADirectoryBelowItsChild(t *testing.T) {
 		{Change: &dfsv1.BatchChange_Rename{Rename: moveCmd("/a", "b", "/", "b").GetRename()}},
 		{Change: &dfsv1.BatchChange_Rename{Rename: moveCmd("/", "a", "/b", "a").GetRename()}},
 	}}}})
-	m.expectSums("/b", Sums{Names: 2, Directories: 1, Files: 1})
+	m.expectSums("/b", schema.Sums{Names: 2, Directories: 1, Files: 1})
 }
 
 // deepen makes a chain of directories in the root, moves "/top" to its end unless that is missing,
@@ -248,7 +249,7 @@ func TestMovesCannotMakeATreeTooDeep(t *testing.T) {
 	if err := m.deepen(2); !errors.Is(err, dfserr.ErrTooBig) || !strings.Contains(err.Error(), "2002 levels deep") {
 		t.Fatalf("got %v", err)
 	}
-	m.expectSums("/top", Sums{Names: 4*levels - 1, Directories: 4*levels - 1})
+	m.expectSums("/top", schema.Sums{Names: 4*levels - 1, Directories: 4*levels - 1})
 }
 
 // An earlier level allowed any depth. The first count must still end, and the tree be removable.
@@ -268,7 +269,7 @@ func TestCountOfATreeThatIsTooDeep(t *testing.T) {
 	}
 	m.must(removeCmd("/", "top", dfsv1.RemoveRequest_TREE))
 	m.reclaimAll()
-	m.expectSums("/", Sums{})
+	m.expectSums("/", schema.Sums{})
 }
 
 func TestCheckSumsFindsDifferences(t *testing.T) {

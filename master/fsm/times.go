@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -18,7 +19,7 @@ func (t *txn) trackDate(id dfs.InodeID, n *namespace.Inode) {
 		return
 	}
 	n.DatedAt = t.index
-	if was := record[*namespace.Inode](t.load, appendInodeKey(nil, id)); was != nil && was.Mtime == n.Mtime {
+	if was := schema.Record[*namespace.Inode](t.load, schema.AppendInodeKey(nil, id)); was != nil && was.Mtime == n.Mtime {
 		n.DatedAt = was.DatedAt
 	}
 }
@@ -27,8 +28,8 @@ func (t *txn) trackDate(id dfs.InodeID, n *namespace.Inode) {
 // earlier write can arrive, and the next one must be dated: the program may have copied that time
 // from a snapshot, as a restore does.
 func (t *txn) dateNextWrite(id dfs.InodeID) {
-	key := appendInodeKey(nil, id)
-	if was := record[*namespace.Inode](t.load, key); was != nil && was.DatedAt != 0 && was.Chunks > 0 && !was.TailOpen && !was.Awaits {
+	key := schema.AppendInodeKey(nil, id)
+	if was := schema.Record[*namespace.Inode](t.load, key); was != nil && was.DatedAt != 0 && was.Chunks > 0 && !was.TailOpen && !was.Awaits {
 		n := *was
 		n.DatedAt = 0
 		t.dirty.set(key, &n)
@@ -39,7 +40,7 @@ func (t *txn) dateNextWrite(id dfs.InodeID) {
 // a program has set the file's time or a snapshot may have it. Deleted snapshots count too, because
 // their copies may still exist.
 func (r *reader) AwaitsDate(id dfs.InodeID) (bool, error) {
-	n := record[*namespace.Inode](r.load, appendInodeKey(nil, id))
+	n := schema.Record[*namespace.Inode](r.load, schema.AppendInodeKey(nil, id))
 	if n == nil || !n.WritesWatched && uint64(n.DatedAt) >= r.snapshotTotals().GetNewest() {
 		return false, r.err
 	}
@@ -50,7 +51,7 @@ func (r *reader) AwaitsDate(id dfs.InodeID) (bool, error) {
 // dateWrite dates a file for a write that is waiting for a KeepCommand.
 func (o op) dateWrite(id dfs.InodeID) error {
 	due, err := o.t.AwaitsDate(id)
-	was := record[*namespace.Inode](o.t.load, appendInodeKey(nil, id))
+	was := schema.Record[*namespace.Inode](o.t.load, schema.AppendInodeKey(nil, id))
 	if was == nil || err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/kv"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -100,8 +101,8 @@ func (f *FSM) begin(index dfs.Index) *txn {
 func (c *changes) inodes(list []dfs.InodeID) []dfs.InodeID {
 	for i := range c.list {
 		switch key := c.list[i].key; key[0] {
-		case kindInode, kindDentry, kindXattr:
-			id := dfs.InodeID(binary.BigEndian.Uint64([]byte(key[prefixLen : prefixLen+8])))
+		case schema.KindInode, schema.KindDentry, schema.KindXattr:
+			id := dfs.InodeID(binary.BigEndian.Uint64([]byte(key[schema.PrefixLen : schema.PrefixLen+8])))
 			if n := len(list); n == 0 || list[n-1] != id {
 				list = append(list, id)
 			}
@@ -128,7 +129,7 @@ func (t *txn) stage() error {
 			}
 			continue
 		}
-		value, err := encodeSince(c.value, t.since())
+		value, err := schema.EncodeSince(c.value, t.since())
 		if err != nil {
 			return err
 		}
@@ -155,7 +156,7 @@ func (t *txn) SetInode(id dfs.InodeID, n namespace.Inode) {
 		t.beforeInodeChange(id, &n)
 		t.trackDate(id, &n)
 	}
-	t.buf = appendInodeKey(t.buf[:0], id)
+	t.buf = schema.AppendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &n)
 }
 
@@ -163,37 +164,37 @@ func (t *txn) DeleteInode(id dfs.InodeID) {
 	if t.snapshots != nil {
 		t.beforeInodeChange(id, nil)
 	}
-	t.buf = appendInodeKey(t.buf[:0], id)
+	t.buf = schema.AppendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }
 
 func (t *txn) SetDentry(dir dfs.InodeID, name []byte, d namespace.Dentry) {
-	t.buf = appendDentryKey(t.buf[:0], dir, name)
+	t.buf = schema.AppendDentryKey(t.buf[:0], dir, name)
 	t.setPreserving(t.buf, d)
 }
 
 func (t *txn) DeleteDentry(dir dfs.InodeID, name []byte) {
-	t.buf = appendDentryKey(t.buf[:0], dir, name)
+	t.buf = schema.AppendDentryKey(t.buf[:0], dir, name)
 	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetXattr(id dfs.InodeID, name, value []byte) {
-	t.buf = appendXattrKey(t.buf[:0], id, name)
-	t.setPreserving(t.buf, xattrValue(value))
+	t.buf = schema.AppendXattrKey(t.buf[:0], id, name)
+	t.setPreserving(t.buf, schema.XattrValue(value))
 }
 
 func (t *txn) DeleteXattr(id dfs.InodeID, name []byte) {
-	t.buf = appendXattrKey(t.buf[:0], id, name)
+	t.buf = schema.AppendXattrKey(t.buf[:0], id, name)
 	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetOrphan(id dfs.InodeID, o namespace.Orphan) {
-	t.buf = appendOrphanKey(t.buf[:0], id)
+	t.buf = schema.AppendOrphanKey(t.buf[:0], id)
 	t.dirty.set(t.buf, o)
 }
 
 func (t *txn) DeleteOrphan(id dfs.InodeID) {
-	t.buf = appendOrphanKey(t.buf[:0], id)
+	t.buf = schema.AppendOrphanKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }
 
@@ -205,7 +206,7 @@ func (t *txn) SetTotals(n namespace.Totals) {
 		return // fail has kept the error, which stops the replica
 	}
 	c.Totals = n
-	t.dirty.set(keyCounters, c)
+	t.dirty.set(schema.KeyCounters, c)
 }
 
 func (t *txn) SetChunk(id dfs.ChunkID, r chunks.Record) {
@@ -213,33 +214,33 @@ func (t *txn) SetChunk(id dfs.ChunkID, r chunks.Record) {
 		t.noteOwnerless(id, &r)
 	}
 	t.updateServerIndex(id, r.Replicas)
-	t.buf = appendChunkKey(t.buf[:0], id)
+	t.buf = schema.AppendChunkKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &r)
 }
 
 func (t *txn) DeleteChunk(id dfs.ChunkID) {
 	t.updateServerIndex(id, nil)
-	t.buf = appendChunkKey(t.buf[:0], id)
+	t.buf = schema.AppendChunkKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }
 
 func (t *txn) SetFileChunk(inode dfs.InodeID, index int64, id dfs.ChunkID) {
-	t.buf = appendFileKey(t.buf[:0], inode, index)
-	t.setPreserving(t.buf, fileChunk(id))
+	t.buf = schema.AppendFileKey(t.buf[:0], inode, index)
+	t.setPreserving(t.buf, schema.FileChunk(id))
 }
 
 func (t *txn) DeleteFileChunk(inode dfs.InodeID, index int64) {
-	t.buf = appendFileKey(t.buf[:0], inode, index)
+	t.buf = schema.AppendFileKey(t.buf[:0], inode, index)
 	t.setPreserving(t.buf, nil)
 }
 
 func (t *txn) SetGarbage(index dfs.Index, id dfs.ChunkID, g chunks.Garbage) {
-	t.buf = appendGarbageKey(t.buf[:0], index, id)
+	t.buf = schema.AppendGarbageKey(t.buf[:0], index, id)
 	t.dirty.set(t.buf, g)
 }
 
 func (t *txn) DeleteGarbage(index dfs.Index, id dfs.ChunkID) {
-	t.buf = appendGarbageKey(t.buf[:0], index, id)
+	t.buf = schema.AppendGarbageKey(t.buf[:0], index, id)
 	t.dirty.set(t.buf, nil)
 }
 
@@ -249,27 +250,27 @@ func (t *txn) SetChunkTotals(n chunks.Totals) {
 	if err != nil {
 		return // fail has kept the error, which stops the replica
 	}
-	c.chunk = n
-	t.dirty.set(keyCounters, c)
+	c.Chunk = n
+	t.dirty.set(schema.KeyCounters, c)
 }
 
 func (t *txn) SetLocks(inode dfs.InodeID, r locks.Record) {
-	t.buf = appendLocksKey(t.buf[:0], inode)
+	t.buf = schema.AppendLocksKey(t.buf[:0], inode)
 	t.dirty.set(t.buf, &r)
 }
 
 func (t *txn) DeleteLocks(inode dfs.InodeID) {
-	t.buf = appendLocksKey(t.buf[:0], inode)
+	t.buf = schema.AppendLocksKey(t.buf[:0], inode)
 	t.dirty.set(t.buf, nil)
 }
 
 func (t *txn) Mark(id dfs.SessionID, inode dfs.InodeID) {
-	t.buf = appendMarkKey(t.buf[:0], id, inode)
+	t.buf = schema.AppendMarkKey(t.buf[:0], id, inode)
 	t.dirty.set(t.buf, &dfsv1.LockMark{})
 }
 
 func (t *txn) Unmark(id dfs.SessionID, inode dfs.InodeID) {
-	t.buf = appendMarkKey(t.buf[:0], id, inode)
+	t.buf = schema.AppendMarkKey(t.buf[:0], id, inode)
 	t.dirty.set(t.buf, nil)
 }
 
@@ -287,13 +288,13 @@ func (t *txn) setSession(id dfs.SessionID, fn func(s *dfsv1.SessionRecord)) {
 	s := &dfsv1.SessionRecord{}
 	proto.Merge(s, old)
 	fn(s)
-	t.buf = appendSessionKey(t.buf[:0], id)
+	t.buf = schema.AppendSessionKey(t.buf[:0], id)
 	t.dirty.set(t.buf, s)
 }
 
 // reply returns the cached reply in a request's slot, or nil if the slot is empty.
 func (t *txn) reply(session dfs.SessionID, seq uint64) (*dfsv1.CachedReply, error) {
-	t.buf = appendReplyKey(t.buf[:0], session, seq)
+	t.buf = schema.AppendReplyKey(t.buf[:0], session, seq)
 	v, err := t.load(t.buf)
 	if v == nil {
 		return nil, err
@@ -306,6 +307,6 @@ func (t *txn) reply(session dfs.SessionID, seq uint64) (*dfsv1.CachedReply, erro
 }
 
 func (t *txn) setReply(session dfs.SessionID, r *dfsv1.CachedReply) {
-	t.buf = appendReplyKey(t.buf[:0], session, r.GetSeq())
+	t.buf = schema.AppendReplyKey(t.buf[:0], session, r.GetSeq())
 	t.dirty.set(t.buf, r)
 }

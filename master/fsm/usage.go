@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -25,13 +26,13 @@ func (o op) recordUsage(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
 	days := slices.DeleteFunc(slices.Clone(known), func(d *dfsv1.DayUsed) bool { return DayOf(d.GetAtNs()) == DayOf(at) })
 	days = append(days, &dfsv1.DayUsed{AtNs: at, UsedBytes: r.GetUsedBytes()})
 	slices.SortFunc(days, func(a, b *dfsv1.DayUsed) int { return cmp.Compare(a.GetAtNs(), b.GetAtNs()) })
-	o.t.dirty.set(keyUsed, &dfsv1.UsedRecord{Days: days[max(0, len(days)-usedDays):]})
+	o.t.dirty.set(schema.KeyUsed, &dfsv1.UsedRecord{Days: days[max(0, len(days)-usedDays):]})
 	return &dfsv1.Result{}, nil
 }
 
 // UsedByDay returns the chunkservers' used space by day, oldest first. The result is shared.
 func (r *reader) UsedByDay() ([]*dfsv1.DayUsed, error) {
-	v, err := r.load(keyUsed)
+	v, err := r.load(schema.KeyUsed)
 	record, _ := v.(*dfsv1.UsedRecord)
 	return record.GetDays(), err
 }

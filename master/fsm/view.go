@@ -5,6 +5,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -161,7 +162,7 @@ type Stats struct {
 func (v *View) Stats() (Stats, error) {
 	c, err := v.counters()
 	return Stats{
-		Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage, ACLs: c.ACLs,
+		Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Chunks: c.Chunk.Chunks, Garbage: c.Chunk.Garbage, ACLs: c.ACLs,
 	}, err
 }
 
@@ -194,7 +195,7 @@ func (v *View) FileConfigs(inode dfs.InodeID, first int64, count int) ([]*dfsv1.
 			if !ok {
 				continue
 			}
-			if out, err = v.appendConfig(out, FileIndex{inode, index}, id); err != nil {
+			if out, err = v.appendConfig(out, FileIndex{Inode: inode, Index: index}, id); err != nil {
 				return nil, err
 			}
 		}
@@ -205,7 +206,7 @@ func (v *View) FileConfigs(inode dfs.InodeID, first int64, count int) ([]*dfsv1.
 		if index >= first+int64(count) {
 			return false
 		}
-		out, inner = v.appendConfig(out, FileIndex{inode, index}, id)
+		out, inner = v.appendConfig(out, FileIndex{Inode: inode, Index: index}, id)
 		return inner == nil
 	})
 	if err == nil {
@@ -258,19 +259,19 @@ func (v *View) LastConfig(inode dfs.InodeID) (*dfsv1.ChunkConfig, error) {
 // Chunks calls fn with the records of chunks with ids above after, ascending, until it returns
 // false. The records are shared.
 func (v *View) Chunks(after dfs.ChunkID, fn func(id dfs.ChunkID, r *chunks.Record) bool) error {
-	return v.scanIDs([]byte{kindChunk, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.ChunkID(id), value.(*chunks.Record)) })
+	return v.scanIDs([]byte{schema.KindChunk, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.ChunkID(id), value.(*chunks.Record)) })
 }
 
 // Inodes calls fn with inodes with ids above after, ascending, until it returns false. The inodes
 // are shared.
 func (v *View) Inodes(after dfs.InodeID, fn func(id dfs.InodeID, n *namespace.Inode) bool) error {
-	return v.scanIDs([]byte{kindInode, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(*namespace.Inode)) })
+	return v.scanIDs([]byte{schema.KindInode, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(*namespace.Inode)) })
 }
 
 // Orphans calls fn with the inodes above after that have no name, ascending, until it returns
 // false.
 func (v *View) Orphans(after dfs.InodeID, fn func(id dfs.InodeID, o namespace.Orphan) bool) error {
-	return v.scanIDs([]byte{kindOrphan, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(namespace.Orphan)) })
+	return v.scanIDs([]byte{schema.KindOrphan, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(namespace.Orphan)) })
 }
 
 // GarbageID names a garbage record: the index of the command that deleted the chunk, and the chunk.
@@ -284,14 +285,14 @@ type GarbageID struct {
 func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garbage) bool) error {
 	var from []byte
 	if after != (GarbageID{}) {
-		from = appendGarbageKey(nil, after.Index, after.Chunk)[prefixLen:]
+		from = schema.AppendGarbageKey(nil, after.Index, after.Chunk)[schema.PrefixLen:]
 	}
 	var inner error
-	err := v.scan([]byte{kindGarbage, '/'}, from, func(suffix []byte, value any) bool {
-		index, err := idAt(suffix, 0)
+	err := v.scan([]byte{schema.KindGarbage, '/'}, from, func(suffix []byte, value any) bool {
+		index, err := schema.IDAt(suffix, 0)
 		if err == nil {
 			var chunk uint64
-			if chunk, err = idAt(suffix, 8); err == nil {
+			if chunk, err = schema.IDAt(suffix, 8); err == nil {
 				return fn(GarbageID{dfs.Index(index), dfs.ChunkID(chunk)}, value.(chunks.Garbage))
 			}
 		}
@@ -307,7 +308,7 @@ func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garba
 // Truncations calls fn with the truncations that are not recorded as finished, in index order,
 // until it returns false.
 func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) error {
-	return v.scanIDs([]byte{kindTruncation, '/'}, 0, func(id uint64, value any) bool {
+	return v.scanIDs([]byte{schema.KindTruncation, '/'}, 0, func(id uint64, value any) bool {
 		return fn(dfs.Index(id), dfs.InodeID(value.(*dfsv1.Truncation).GetInode()))
 	})
 }
@@ -315,25 +316,25 @@ func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) err
 // TruncatedOwnerless returns the chunks that the truncation at an index removed from its file and
 // that snapshots need. They have no garbage records, and their version is at least that index.
 func (v *View) TruncatedOwnerless(index dfs.Index) ([]dfs.ChunkID, error) {
-	t := record[*dfsv1.Truncation](v.load, appendTruncationKey(nil, index))
-	return recastOrNil[dfs.ChunkID](t.GetOwnerless()), v.err
+	t := schema.Record[*dfsv1.Truncation](v.load, schema.AppendTruncationKey(nil, index))
+	return schema.RecastOrNil[dfs.ChunkID](t.GetOwnerless()), v.err
 }
 
 // Sessions calls fn with all sessions, ascending, until it returns false.
 func (v *View) Sessions(fn func(id dfs.SessionID, s *dfsv1.SessionRecord) bool) error {
-	return v.scanIDs([]byte{kindSession, '/'}, 0, func(id uint64, value any) bool { return fn(dfs.SessionID(id), value.(*dfsv1.SessionRecord)) })
+	return v.scanIDs([]byte{schema.KindSession, '/'}, 0, func(id uint64, value any) bool { return fn(dfs.SessionID(id), value.(*dfsv1.SessionRecord)) })
 }
 
 // Servers calls fn with all chunkservers that have ever registered, ascending, until it returns
 // false.
 func (v *View) Servers(fn func(id dfs.ServerID, s *dfsv1.ServerRecord) bool) error {
-	return v.scanIDs(keyServers, 0, func(id uint64, value any) bool { return fn(dfs.ServerID(id), value.(*dfsv1.ServerRecord)) })
+	return v.scanIDs(schema.KeyServers, 0, func(id uint64, value any) bool { return fn(dfs.ServerID(id), value.(*dfsv1.ServerRecord)) })
 }
 
 // Masters returns the records of all current and removed masters, by id.
 func (v *View) Masters() (map[uint64]*dfsv1.MasterRecord, error) {
 	all := map[uint64]*dfsv1.MasterRecord{}
-	err := v.scanIDs(keyMasters, 0, func(id uint64, value any) bool {
+	err := v.scanIDs(schema.KeyMasters, 0, func(id uint64, value any) bool {
 		all[id] = value.(*dfsv1.MasterRecord)
 		return true
 	})
@@ -343,7 +344,7 @@ func (v *View) Masters() (map[uint64]*dfsv1.MasterRecord, error) {
 // Settings returns the records of settings, by name.
 func (v *View) Settings() (map[string]*dfsv1.SettingRecord, error) {
 	records := map[string]*dfsv1.SettingRecord{}
-	err := v.scan(keySettings, nil, func(suffix []byte, value any) bool {
+	err := v.scan(schema.KeySettings, nil, func(suffix []byte, value any) bool {
 		records[string(suffix)] = value.(*dfsv1.SettingRecord)
 		return true
 	})

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -278,7 +279,7 @@ func TestViewAt(t *testing.T) {
 // TestCacheRules checks the three rules in the comment of cache, one by one.
 func TestCacheRules(t *testing.T) {
 	c := newCache(cacheShards*1000, 0)
-	key := appendInodeKey(nil, 5)
+	key := schema.AppendInodeKey(nil, 5)
 	value := func(mode uint32) *namespace.Inode { return &namespace.Inode{Mode: mode} }
 	get := func(at dfs.Index) uint32 {
 		v, ok := c.get(key, at)
@@ -306,7 +307,7 @@ func TestCacheRules(t *testing.T) {
 	// Evict the change; a reader from before it must not bring the old value back.
 	s := c.shard(key)
 	for i := dfs.InodeID(1000); s.find(key) != nil; i++ {
-		if k := appendInodeKey(nil, i); c.shard(k) == s {
+		if k := schema.AppendInodeKey(nil, i); c.shard(k) == s {
 			c.fill(k, value(3), 26)
 		}
 	}
@@ -331,11 +332,11 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte("i/12345678"), []byte{0x08, 0x01})
 	f.Add([]byte("z/counters"), []byte{0x08, 0x01})
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		v, err := decode(key, value)
+		v, err := schema.Decode(key, value)
 		if err != nil {
 			return
 		}
-		if _, err := encode(v); err != nil {
+		if _, err := schema.Encode(v); err != nil {
 			t.Errorf("%T was read and cannot be written: %v", v, err)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -25,14 +26,14 @@ func (v *View) WriteLimit(id dfs.InodeID, written func() []dfs.InodeID) (*dfsv1.
 	var w *dfsv1.WriteLimit
 	for l := range v.limitsOfWriter(id, n, written) {
 		if w == nil {
-			w = &dfsv1.WriteLimit{Length: n.Length, Limit: dfs.MaxFileLength, Copies: Copies(n)}
+			w = &dfsv1.WriteLimit{Length: n.Length, Limit: dfs.MaxFileLength, Copies: schema.Copies(n)}
 		}
-		if w.GetDirectory() == 0 || l.spaceLeft() < w.GetSpaceLeft() {
-			w.Directory, w.SpaceLeft = uint64(l.dir), l.spaceLeft()
+		if w.GetDirectory() == 0 || l.SpaceLeft() < w.GetSpaceLeft() {
+			w.Directory, w.SpaceLeft = uint64(l.dir), l.SpaceLeft()
 		}
-		fits := l.charged + min(max(0, l.spaceLeft())/Copies(n), dfs.MaxFileLength)
+		fits := l.charged + min(max(0, l.SpaceLeft())/schema.Copies(n), dfs.MaxFileLength)
 		w.Limit = min(w.GetLimit(), max(n.Length, fits))
-		if l.spaceLeft() <= nearSpace {
+		if l.SpaceLeft() <= nearSpace {
 			w.Limit, w.Near = min(w.GetLimit(), n.Length+dfs.WriteStep), true
 		}
 	}
@@ -67,7 +68,7 @@ func (v *View) limitsOfWriter(id dfs.InodeID, n *namespace.Inode, written func()
 		}
 		for shared := range v.spaceLimitsOf(other) {
 			if i := slices.IndexFunc(limits, func(l spaceLimit) bool { return l.dir == shared.dir }); i >= 0 {
-				limits[i].Sums = limits[i].plus(chargeOf(other))
+				limits[i].Sums = limits[i].Plus(schema.ChargeOf(other))
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/async"
 	"dfs/master/fsm"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -46,7 +47,7 @@ func (s *Service) Summary(ctx context.Context, r *dfsv1.SummaryRequest) (*dfsv1.
 	err = g.Wait()
 	for i, id := range files {
 		reply.Length += more[i]
-		reply.Space += more[i] * fsm.Copies(open[id])
+		reply.Space += more[i] * schema.Copies(open[id])
 	}
 	return reply, err
 }

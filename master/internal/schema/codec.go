@@ -1,4 +1,4 @@
-package fsm
+package schema
 
 import (
 	"bytes"
@@ -13,24 +13,27 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// counters is the value under z/counters.
-type counters struct {
+// Counters is the value under z/counters.
+type Counters struct {
 	namespace.Totals
-	chunk chunks.Totals
+	Chunk chunks.Totals
 }
 
-// fileChunk is the value under c/<inode><n>.
-type fileChunk dfs.ChunkID
+// FileChunk is the value under c/<inode><n>.
+type FileChunk dfs.ChunkID
 
-// xattrValue is the value under x/<inode><name>.
-type xattrValue []byte
+// XattrValue is the value under x/<inode><name>.
+type XattrValue []byte
 
-// encode returns the stored form of a decoded value.
-func encode(v any) ([]byte, error) { return encodeSince(v, 0) }
+// IndexEntry is the empty value under e/<server><chunk>.
+type IndexEntry struct{}
 
-// encodeSince is encode that also dates the value of a d/, x/ or c/ key. Only sinceOf reads that
+// Encode returns the stored form of a decoded value.
+func Encode(v any) ([]byte, error) { return EncodeSince(v, 0) }
+
+// EncodeSince is Encode that also dates the value of a d/, x/ or c/ key. Only SinceOf reads that
 // index.
-func encodeSince(v any, since dfs.Index) ([]byte, error) {
+func EncodeSince(v any, since dfs.Index) ([]byte, error) {
 	var m proto.Message
 	switch v := v.(type) {
 	case *namespace.Inode:
@@ -39,13 +42,13 @@ func encodeSince(v any, since dfs.Index) ([]byte, error) {
 		m = &dfsv1.Dentry{Inode: uint64(v.Inode), Type: v.Type, Since: uint64(since)}
 	case *chunks.Record:
 		m = recordProto(v)
-	case fileChunk:
+	case FileChunk:
 		m = &dfsv1.ChunkRef{Chunk: uint64(v), Since: uint64(since)}
-	case indexEntry:
+	case IndexEntry:
 		return []byte{}, nil
-	case dirSums:
+	case DirSums:
 		m = v.proto()
-	case xattrValue:
+	case XattrValue:
 		m = &dfsv1.Xattr{Value: v, Since: uint64(since)}
 	case namespace.Orphan:
 		m = &dfsv1.Orphan{
@@ -55,7 +58,7 @@ func encodeSince(v any, since dfs.Index) ([]byte, error) {
 		m = &dfsv1.Garbage{Replicas: dfs.Recast[uint64](v.Replicas), Version: uint64(v.Version), DeletedAtNs: v.DeletedAt}
 	case *locks.Record:
 		m = &dfsv1.FileLocks{Flock: heldProto(v.Flock), Posix: heldProto(v.Posix)}
-	case counters:
+	case Counters:
 		m = countersProto(v)
 	case proto.Message: // sessions, nonces, replies, servers, the cluster
 		m = v
@@ -69,24 +72,24 @@ func encodeSince(v any, since dfs.Index) ([]byte, error) {
 	return b, nil
 }
 
-// sinceOf returns the index from which an i/, d/, x/ or c/ key has had a stored value.
-func sinceOf(key, value []byte) (dfs.Index, error) {
+// SinceOf returns the index from which an i/, d/, x/ or c/ key has had a stored value.
+func SinceOf(key, value []byte) (dfs.Index, error) {
 	var since uint64
 	var err error
 	switch key[0] {
-	case kindInode:
+	case KindInode:
 		var m dfsv1.Inode
 		err = proto.Unmarshal(value, &m)
 		since = m.GetVersion()
-	case kindDentry:
+	case KindDentry:
 		var m dfsv1.Dentry
 		err = proto.Unmarshal(value, &m)
 		since = m.GetSince()
-	case kindXattr:
+	case KindXattr:
 		var m dfsv1.Xattr
 		err = proto.Unmarshal(value, &m)
 		since = m.GetSince()
-	case kindFile:
+	case KindFile:
 		var m dfsv1.ChunkRef
 		err = proto.Unmarshal(value, &m)
 		since = m.GetSince()
@@ -97,55 +100,55 @@ func sinceOf(key, value []byte) (dfs.Index, error) {
 	return dfs.Index(since), nil
 }
 
-// decode reads the stored value of a key. The result shares nothing with value. Errors wrap
+// Decode reads the stored value of a key. The result shares nothing with value. Errors wrap
 // ErrCorrupt.
-func decode(key, value []byte) (any, error) {
+func Decode(key, value []byte) (any, error) {
 	bad := func(err error) (any, error) {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
 	}
-	if len(key) < prefixLen {
+	if len(key) < PrefixLen {
 		return bad(dfserr.ErrFormat)
 	}
 	switch key[0] {
-	case kindInode:
+	case KindInode:
 		var m dfsv1.Inode
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
 		return inodeOf(&m), nil
-	case kindDentry:
+	case KindDentry:
 		var m dfsv1.Dentry
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
 		return namespace.Dentry{Inode: dfs.InodeID(m.GetInode()), Type: m.GetType()}, nil
-	case kindChunk:
+	case KindChunk:
 		var m dfsv1.ChunkRecord
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
 		return recordOf(&m), nil
-	case kindFile:
+	case KindFile:
 		var m dfsv1.ChunkRef
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
-		return fileChunk(m.GetChunk()), nil
-	case kindReplica:
-		return indexEntry{}, nil
-	case kindSums:
+		return FileChunk(m.GetChunk()), nil
+	case KindReplica:
+		return IndexEntry{}, nil
+	case KindSums:
 		var m dfsv1.DirectorySums
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
 		return dirSumsOf(&m), nil
-	case kindXattr:
+	case KindXattr:
 		var m dfsv1.Xattr
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
-		return xattrValue(m.GetValue()), nil
-	case kindOrphan:
+		return XattrValue(m.GetValue()), nil
+	case KindOrphan:
 		var m dfsv1.Orphan
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
@@ -154,13 +157,13 @@ func decode(key, value []byte) (any, error) {
 			UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()),
 			ChunksGone: m.GetChunksGone(), Linkable: dfs.SessionID(m.GetLinkable()),
 		}, nil
-	case kindGarbage:
+	case KindGarbage:
 		var m dfsv1.Garbage
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
-		return chunks.Garbage{Replicas: serverIDs(m.GetReplicas()), Version: dfs.Version(m.GetVersion()), DeletedAt: m.GetDeletedAtNs()}, nil
-	case kindLocks:
+		return chunks.Garbage{Replicas: ServerIDs(m.GetReplicas()), Version: dfs.Version(m.GetVersion()), DeletedAt: m.GetDeletedAtNs()}, nil
+	case KindLocks:
 		var m dfsv1.FileLocks
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
@@ -173,59 +176,59 @@ func decode(key, value []byte) (any, error) {
 	}
 	var m proto.Message
 	switch {
-	case key[0] == kindMark:
+	case key[0] == KindMark:
 		m = &dfsv1.LockMark{}
-	case key[0] == kindDirName:
+	case key[0] == KindDirName:
 		m = &dfsv1.DirectoryName{}
-	case key[0] == kindFurther:
+	case key[0] == KindFurther:
 		m = &dfsv1.FurtherNames{}
-	case (key[0] == kindSnapshot || key[0] == kindDeleted) && len(key) == prefixLen+8:
+	case (key[0] == KindSnapshot || key[0] == KindDeleted) && len(key) == PrefixLen+8:
 		m = &dfsv1.SnapshotRecord{}
-	case key[0] == kindDirSnaps:
+	case key[0] == KindDirSnaps:
 		m = &dfsv1.DirectorySnapshots{}
-	case key[0] == kindGivenUp:
+	case key[0] == KindGivenUp:
 		m = &dfsv1.GivenUpChunk{}
-	case key[0] == kindOld:
+	case key[0] == KindOld:
 		m = &dfsv1.OldValue{}
-	case key[0] == kindReference:
+	case key[0] == KindReference:
 		m = &dfsv1.OldValueReference{}
-	case string(key) == string(keySnapshots):
+	case string(key) == string(KeySnapshots):
 		m = &dfsv1.SnapshotTotals{}
-	case string(key) == string(keyCount):
+	case string(key) == string(KeyCount):
 		m = &dfsv1.CountRecord{}
-	case under(key, keyQuotas):
+	case under(key, KeyQuotas):
 		m = &dfsv1.QuotaMark{}
-	case under(key, keyExpiry):
+	case under(key, KeyExpiry):
 		m = &dfsv1.ExpiryRecord{}
-	case key[0] == kindTruncation:
+	case key[0] == KindTruncation:
 		m = &dfsv1.Truncation{}
-	case key[0] == kindSession:
+	case key[0] == KindSession:
 		m = &dfsv1.SessionRecord{}
-	case key[0] == kindNonce:
+	case key[0] == KindNonce:
 		m = &dfsv1.NonceRecord{}
-	case key[0] == kindReply:
+	case key[0] == KindReply:
 		m = &dfsv1.CachedReply{}
-	case string(key) == string(keyCounters):
+	case string(key) == string(KeyCounters):
 		m = &dfsv1.Counters{}
-	case string(key) == string(keyClock):
+	case string(key) == string(KeyClock):
 		m = &dfsv1.ClockRecord{}
-	case string(key) == string(keyServerIndex):
+	case string(key) == string(KeyServerIndex):
 		m = &dfsv1.ServerIndexRecord{}
-	case string(key) == string(keyUsed):
+	case string(key) == string(KeyUsed):
 		m = &dfsv1.UsedRecord{}
-	case string(key) == string(keyCluster):
+	case string(key) == string(KeyCluster):
 		m = &dfsv1.ClusterRecord{}
-	case under(key, keyServers):
+	case under(key, KeyServers):
 		m = &dfsv1.ServerRecord{}
-	case under(key, keyMasters):
+	case under(key, KeyMasters):
 		m = &dfsv1.MasterRecord{}
-	case under(key, keyTokens):
+	case under(key, KeyTokens):
 		m = &dfsv1.TokenRecord{}
-	case under(key, keyKeys):
+	case under(key, KeyKeys):
 		m = &dfsv1.KeyRecord{}
-	case under(key, keyMembers):
+	case under(key, KeyMembers):
 		m = &dfsv1.MemberRecord{}
-	case under(key, keySettings):
+	case under(key, KeySettings):
 		m = &dfsv1.SettingRecord{}
 	default:
 		return bad(dfserr.ErrFormat)
@@ -290,8 +293,8 @@ func movesOf(m *dfsv1.Inode) *namespace.Moves {
 	return moves
 }
 
-// recastOrNil is dfs.Recast that allocates nothing for an empty list.
-func recastOrNil[To, From ~uint64](list []From) []To {
+// RecastOrNil is dfs.Recast that allocates nothing for an empty list.
+func RecastOrNil[To, From ~uint64](list []From) []To {
 	if len(list) == 0 {
 		return nil
 	}
@@ -311,7 +314,7 @@ func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
 		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version),
 		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.NeedsActivation,
-		Pins: recastOrNil[uint64](r.Pins), Adoptable: uint64(r.Adoptable), LostAfter: uint64(r.LostAfter), LostBefore: uint64(r.LostBefore),
+		Pins: RecastOrNil[uint64](r.Pins), Adoptable: uint64(r.Adoptable), LostAfter: uint64(r.LostAfter), LostBefore: uint64(r.LostBefore),
 		PinReplication: r.PinReplication,
 	}
 }
@@ -319,13 +322,13 @@ func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 func recordOf(m *dfsv1.ChunkRecord) *chunks.Record {
 	return &chunks.Record{
 		Inode: dfs.InodeID(m.GetInode()), Index: m.GetIndex(), Version: dfs.Version(m.GetVersion()),
-		Replicas: serverIDs(m.GetReplicas()), Replication: m.GetReplication(),
+		Replicas: ServerIDs(m.GetReplicas()), Replication: m.GetReplication(),
 		ChunkSizeLog2: m.GetChunkSizeLog2(), Birth: dfs.Index(m.GetBirthIndex()), Born: m.GetBorn(),
 		Seed: m.GetSeed(), TruncateLength: m.GetCutLength(), TruncateVersion: dfs.Version(m.GetCutVersion()),
-		Joining: serverIDs(m.GetJoining()), Holes: m.GetHoles(),
+		Joining: ServerIDs(m.GetJoining()), Holes: m.GetHoles(),
 		Counted:         chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
 		NeedsActivation: m.GetUnsettled(),
-		Pins:            recastOrNil[dfs.Index](m.GetPins()), Adoptable: dfs.Index(m.GetAdoptable()),
+		Pins:            RecastOrNil[dfs.Index](m.GetPins()), Adoptable: dfs.Index(m.GetAdoptable()),
 		LostAfter: dfs.Index(m.GetLostAfter()), LostBefore: dfs.Index(m.GetLostBefore()),
 		PinReplication: m.GetPinReplication(),
 	}
@@ -350,93 +353,51 @@ func heldOf(list []*dfsv1.HeldLock) []locks.Lock {
 	for i, l := range list {
 		out[i] = locks.Lock{
 			Owner: locks.Owner{Session: dfs.SessionID(l.GetSession()), ID: l.GetOwner()}, First: l.GetFirst(), Last: l.GetLast(),
-			Mode: modeOf(l.GetExclusive()), PID: l.GetPid(), Since: dfs.Index(l.GetSince()), Guard: l.GetGuard(),
+			Mode: ModeOf(l.GetExclusive()), PID: l.GetPid(), Since: dfs.Index(l.GetSince()), Guard: l.GetGuard(),
 		}
 	}
 	return out
 }
 
-func modeOf(exclusive bool) locks.Mode {
+// ModeOf returns the mode of a lock.
+func ModeOf(exclusive bool) locks.Mode {
 	if exclusive {
 		return locks.Exclusive
 	}
 	return locks.Shared
 }
 
-// LockOf decodes the lock in a session's request.
-func LockOf(session dfs.SessionID, s *dfsv1.LockSpec) (locks.Kind, locks.Lock) {
-	l := locks.Lock{
-		Owner: locks.Owner{Session: session, ID: s.GetOwner()}, First: s.GetFirst(), Last: s.GetLast(),
-		Mode: modeOf(s.GetExclusive()), PID: s.GetPid(), Guard: s.GetGuard(),
-	}
-	if s.GetPosix() {
-		return locks.Posix, l
-	}
-	l.First, l.Last = 0, locks.End
-	return locks.Flock, l
-}
-
-func countersProto(c counters) *dfsv1.Counters {
+func countersProto(c Counters) *dfsv1.Counters {
 	return &dfsv1.Counters{
 		NextInode: uint64(c.NextInode), Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes,
 		Orphans: c.Orphans, Subtrees: c.Subtrees, Protected: c.Protected, Acls: c.ACLs,
-		NextChunk: uint64(c.chunk.NextChunk), Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage,
+		NextChunk: uint64(c.Chunk.NextChunk), Chunks: c.Chunk.Chunks, Garbage: c.Chunk.Garbage,
 	}
 }
 
-func countersOf(m *dfsv1.Counters) counters {
-	return counters{
+func countersOf(m *dfsv1.Counters) Counters {
+	return Counters{
 		Totals: namespace.Totals{
 			NextInode: dfs.InodeID(m.GetNextInode()), Inodes: m.GetInodes(), Directories: m.GetDirectories(), Bytes: m.GetBytes(),
 			Orphans: m.GetOrphans(), Subtrees: m.GetSubtrees(), Protected: m.GetProtected(), ACLs: m.GetAcls(),
 		},
-		chunk: chunks.Totals{NextChunk: dfs.ChunkID(m.GetNextChunk()), Chunks: m.GetChunks(), Garbage: m.GetGarbage()},
+		Chunk: chunks.Totals{NextChunk: dfs.ChunkID(m.GetNextChunk()), Chunks: m.GetChunks(), Garbage: m.GetGarbage()},
 	}
 }
 
-func serverIDs(numbers []uint64) []dfs.ServerID { return recastOrNil[dfs.ServerID](numbers) }
-
-// nobody is the uid and gid of a request without a caller, which must not run as root.
-const nobody = 65534
-
-// CallerOf reads the caller of a request. A request without one runs as nobody (uid and gid 65534),
-// not as root.
-func CallerOf(c *dfsv1.Caller) namespace.Caller {
-	if c == nil {
-		return namespace.Caller{UID: nobody, GID: nobody}
-	}
-	who := namespace.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(), Within: string(c.GetWithin())}
-	if p := c.GetCapabilities(); p.GetSet() != 0 {
-		who.Capabilities = &namespace.Capabilities{
-			Set: p.GetSet(), Users: rangesOf(p.GetUsers()), Groups: rangesOf(p.GetGroups()), Given: rangesOf(p.GetGiven()),
-		}
-	}
-	return who
-}
-
-func rangesOf(list []*dfsv1.IDRange) []namespace.Range {
-	out := make([]namespace.Range, len(list))
-	for i, r := range list {
-		out[i] = namespace.Range{First: r.GetFirst(), Last: r.GetLast()}
-	}
-	return out
-}
-
-// RefOf reads a reference; nil is the root. The path is shared.
-func RefOf(r *dfsv1.Ref) namespace.Ref {
-	return namespace.Ref{Inode: dfs.InodeID(r.GetInode()), Path: r.GetPath(), NoFollow: r.GetNoFollow()}
-}
+// ServerIDs converts the ids in a message.
+func ServerIDs(numbers []uint64) []dfs.ServerID { return RecastOrNil[dfs.ServerID](numbers) }
 
 // AttrOf returns an inode's stat(2) attributes as the state records them. For a file with TailOpen,
 // the length is a lower bound.
 func AttrOf(id dfs.InodeID, n *namespace.Inode) *dfsv1.Attr {
 	a := &dfsv1.Attr{}
-	setAttr(a, id, n)
+	SetAttr(a, id, n)
 	return a
 }
 
-// setAttr fills an empty message, which may be part of a slice of them.
-func setAttr(a *dfsv1.Attr, id dfs.InodeID, n *namespace.Inode) {
+// SetAttr fills an empty message, which may be part of a slice of them.
+func SetAttr(a *dfsv1.Attr, id dfs.InodeID, n *namespace.Inode) {
 	a.Inode, a.Mode, a.Uid, a.Gid, a.Nlink, a.Rdev = uint64(id), n.Mode, n.UID, n.GID, n.Nlink, n.Rdev
 	a.Length, a.AtimeNs, a.MtimeNs, a.CtimeNs, a.BtimeNs = n.Length, n.Atime, n.Mtime, n.Ctime, n.Btime
 	a.SymlinkTarget, a.ChunkSize, a.Replication, a.Inline = n.Target, n.ChunkSize(), n.Replication, n.IsRegular() && n.Chunks == 0
@@ -444,18 +405,5 @@ func setAttr(a *dfsv1.Attr, id dfs.InodeID, n *namespace.Inode) {
 	a.Acl, a.DefaultAcl, a.Flags = bytesOf(n.ACL), bytesOf(n.DefaultACL), uint32(n.Flags)
 	if a.Holes = n.Holes; a.GetInline() {
 		a.Holes = n.Length - int64(len(n.Inline))
-	}
-}
-
-// ConfigOf returns a chunk's configuration, with server ids but no addresses.
-func ConfigOf(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
-	replicas := make([]*dfsv1.ServerAddr, len(r.Replicas))
-	for i, s := range r.Replicas {
-		replicas[i] = &dfsv1.ServerAddr{Server: uint64(s)}
-	}
-	return &dfsv1.ChunkConfig{
-		Chunk: uint64(id), Version: uint64(r.Version), Replicas: replicas, ChunkSize: 1 << r.ChunkSizeLog2, Replication: r.Replication,
-		Index: r.Index, Inode: uint64(r.Inode), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
-		Pins: recastOrNil[uint64](r.Pins), Ownerless: r.Inode == 0,
 	}
 }

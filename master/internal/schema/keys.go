@@ -1,0 +1,188 @@
+// Package schema defines the keys of the master's state and the encoding of their values
+// (docs/format/metadata.md). It holds no state and does no I/O. Every byte that it writes is
+// stored data, and the state machine's results depend on it, so nothing here may change its effect.
+package schema
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// The key schema (docs/format/metadata.md, "Keys"): a kind, a slash, and big-endian ids, so that
+// byte order is id order. A name, if present, is the last part and runs to the end of the key.
+const (
+	KindInode      = 'i' // i/<inode>
+	KindDentry     = 'd' // d/<parent><name>
+	KindFile       = 'c' // c/<inode><n>
+	KindChunk      = 'k' // k/<chunk>
+	KindReplica    = 'e' // e/<server><chunk>
+	KindXattr      = 'x' // x/<inode><name>
+	KindSession    = 's' // s/<session>
+	KindNonce      = 'n' // n/<nonce>
+	KindReply      = 'r' // r/<session><slot>
+	KindOrphan     = 'o' // o/<inode>
+	KindGarbage    = 'g' // g/<index><chunk>
+	KindLocks      = 'l' // l/<inode>
+	KindMark       = 'h' // h/<session><inode>
+	KindTruncation = 't' // t/<index>
+	KindSums       = 'q' // q/<directory>
+	KindDirName    = 'b' // b/<directory>
+	KindFurther    = 'p' // p/<file><directory>
+	KindSnapshot   = 'y' // y/<index>
+	KindDeleted    = 'j' // j/<index>
+	KindDirSnaps   = 'u' // u/<directory>
+	KindOld        = 'v' // v/<key> 0 <until>
+	KindReference  = 'w' // w/<index><v/ key>
+	KindGivenUp    = 'f' // f/<chunk>
+	KindSetting    = 'z' // z/…
+)
+
+// PrefixLen is the length of a kind and its slash.
+const PrefixLen = 2
+
+// The keys and prefixes of kind z. They are never modified.
+var (
+	KeyCounters    = []byte("z/counters")
+	KeyCluster     = []byte("z/cluster")
+	KeyClock       = []byte("z/clock")
+	KeyUsed        = []byte("z/used")
+	KeyServerIndex = []byte("z/index")
+	KeyCount       = []byte("z/count")
+	KeySnapshots   = []byte("z/snapshots")
+	KeyQuotas      = []byte("z/quota/")
+	KeyExpiry      = []byte("z/expiry/")
+	KeyServers     = []byte("z/server/")
+	KeyMasters     = []byte("z/master/")
+	KeyKeys        = []byte("z/key/")
+	KeyTokens      = []byte("z/token/")
+	KeyMembers     = []byte("z/member/")
+	KeySettings    = []byte("z/setting/")
+)
+
+// AppendID appends a kind, its slash and an id. The other Append functions each append the key that
+// the table above gives for their kind.
+func AppendID(b []byte, kind byte, id uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(b, kind, '/'), id)
+}
+
+func AppendInodeKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindInode, uint64(id)) }
+
+func AppendDentryKey(b []byte, dir dfs.InodeID, name []byte) []byte {
+	return append(AppendID(b, KindDentry, uint64(dir)), name...)
+}
+
+func AppendFileKey(b []byte, inode dfs.InodeID, index int64) []byte {
+	return binary.BigEndian.AppendUint64(AppendID(b, KindFile, uint64(inode)), uint64(index))
+}
+
+func AppendChunkKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindChunk, uint64(id)) }
+
+func AppendGivenUpKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindGivenUp, uint64(id)) }
+
+func AppendReplicaKey(b []byte, server dfs.ServerID, id dfs.ChunkID) []byte {
+	return binary.BigEndian.AppendUint64(AppendID(b, KindReplica, uint64(server)), uint64(id))
+}
+
+func AppendXattrKey(b []byte, inode dfs.InodeID, name []byte) []byte {
+	return append(AppendID(b, KindXattr, uint64(inode)), name...)
+}
+
+func AppendSessionKey(b []byte, id dfs.SessionID) []byte { return AppendID(b, KindSession, uint64(id)) }
+
+func AppendReplyKey(b []byte, id dfs.SessionID, seq uint64) []byte {
+	return binary.BigEndian.AppendUint16(AppendID(b, KindReply, uint64(id)), uint16(seq%dfs.ReplyWindow))
+}
+
+func AppendOrphanKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindOrphan, uint64(id)) }
+
+func AppendGarbageKey(b []byte, index dfs.Index, id dfs.ChunkID) []byte {
+	return binary.BigEndian.AppendUint64(AppendID(b, KindGarbage, uint64(index)), uint64(id))
+}
+
+func AppendLocksKey(b []byte, inode dfs.InodeID) []byte { return AppendID(b, KindLocks, uint64(inode)) }
+
+func AppendMarkKey(b []byte, id dfs.SessionID, inode dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(AppendID(b, KindMark, uint64(id)), uint64(inode))
+}
+
+func AppendTruncationKey(b []byte, index dfs.Index) []byte {
+	return AppendID(b, KindTruncation, uint64(index))
+}
+
+func AppendSumsKey(b []byte, dir dfs.InodeID) []byte { return AppendID(b, KindSums, uint64(dir)) }
+
+func AppendDirNameKey(b []byte, dir dfs.InodeID) []byte { return AppendID(b, KindDirName, uint64(dir)) }
+
+func AppendFurtherKey(b []byte, file, dir dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(AppendID(b, KindFurther, uint64(file)), uint64(dir))
+}
+
+func AppendSnapshotKey(b []byte, s dfs.Index) []byte { return AppendID(b, KindSnapshot, uint64(s)) }
+
+func AppendDeletedKey(b []byte, s dfs.Index) []byte { return AppendID(b, KindDeleted, uint64(s)) }
+
+func AppendDirSnapsKey(b []byte, dir dfs.InodeID) []byte {
+	return AppendID(b, KindDirSnaps, uint64(dir))
+}
+
+// AppendOldKey appends the key of an old value. No name contains a zero byte, so old values sort by
+// their keys first, and then by until.
+func AppendOldKey(b, key []byte, until dfs.Index) []byte {
+	return binary.BigEndian.AppendUint64(append(append(append(b, KindOld, '/'), key...), 0), uint64(until))
+}
+
+// SplitOldKey is the inverse of AppendOldKey.
+func SplitOldKey(old []byte) (key []byte, until dfs.Index) {
+	return old[PrefixLen : len(old)-9], dfs.Index(binary.BigEndian.Uint64(old[len(old)-8:]))
+}
+
+func AppendReferenceKey(b []byte, s dfs.Index, old []byte) []byte {
+	return append(AppendID(b, KindReference, uint64(s)), old...)
+}
+
+// InodeOfKey returns the inode to which an i/, d/, x/ or c/ key belongs.
+func InodeOfKey(key []byte) dfs.InodeID { return dfs.InodeID(binary.BigEndian.Uint64(key[PrefixLen:])) }
+
+func AppendQuotaKey(b []byte, dir dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(append(b, KeyQuotas...), uint64(dir))
+}
+
+func AppendExpiryKey(b []byte, dir dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(append(b, KeyExpiry...), uint64(dir))
+}
+
+func AppendServerKey(b []byte, id dfs.ServerID) []byte {
+	return binary.BigEndian.AppendUint64(append(b, KeyServers...), uint64(id))
+}
+
+func AppendMasterKey(b []byte, id uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(b, KeyMasters...), id)
+}
+
+// IDAt reads the id that starts at an offset of a key.
+func IDAt(key []byte, off int) (uint64, error) {
+	if len(key) < off+8 {
+		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "key %q is too short", key)
+	}
+	return binary.BigEndian.Uint64(key[off:]), nil
+}
+
+// KeysOf returns the prefix of a user's keys.
+func KeysOf(uid uint32) []byte { return binary.BigEndian.AppendUint32(bytes.Clone(KeyKeys), uid) }
+
+// KeyKey returns the kv key for a key id, or nil if the id is malformed.
+func KeyKey(id string) []byte {
+	uid, ok := dfs.KeyUser(id)
+	if !ok {
+		return nil
+	}
+	return append(KeysOf(uid), id...)
+}
+
+func AppendMemberKey(b []byte, role, name string) []byte {
+	return slices.Concat(b, KeyMembers, []byte(role), []byte{'/'}, []byte(name))
+}
