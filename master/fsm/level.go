@@ -138,8 +138,8 @@ func rulesOf(level uint32) rules {
 	return r
 }
 
-// checkLevel returns ErrFormat for a level that this version does not support.
-func checkLevel(level uint32) error {
+// CheckKnownLevel returns ErrFormat for a level that this version does not support.
+func CheckKnownLevel(level uint32) error {
 	if level > Level {
 		return dfserr.Errorf(dfserr.ErrFormat,
 			"the metadata is at apply level %d, but this version of dfs supports levels up to %d: use a newer dfs",
@@ -160,7 +160,7 @@ func (f *FSM) CheckLevel() error {
 	if err != nil {
 		return err
 	}
-	return checkLevel(level)
+	return CheckKnownLevel(level)
 }
 
 // rulesNow returns the rules for the command in t. It caches them until the level may have changed.
@@ -168,7 +168,7 @@ func (f *FSM) rulesNow(t *txn) (rules, error) {
 	if f.rules == nil {
 		level, err := t.Level()
 		if err == nil {
-			err = checkLevel(level)
+			err = CheckKnownLevel(level)
 		}
 		if err != nil {
 			return rules{}, err
@@ -181,7 +181,7 @@ func (f *FSM) rulesNow(t *txn) (rules, error) {
 
 // raiseLevel raises the apply level for the commands that follow.
 func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
-	if err := checkLevel(r.GetLevel()); err != nil {
+	if err := CheckKnownLevel(r.GetLevel()); err != nil {
 		return nil, err // this error stops the replica
 	}
 	c, err := o.t.cluster()

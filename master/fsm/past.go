@@ -14,11 +14,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// past is a backend that shows the i/, d/, x/ and c/ keys as they were when a snapshot was taken,
+// past is a store that shows the i/, d/, x/ and c/ keys as they were when a snapshot was taken,
 // and all other keys as they are. A key outside the snapshot has either the value that it had then,
 // or none.
 type past struct {
-	present  backend
+	present  schema.Store
 	index    dfs.Index
 	outside  dfs.InodeID // the parent of the snapshot's directory, if paths must not lead there; else 0
 	cacheKey []byte      // a buffer

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -62,8 +63,8 @@ func TestRestoreKeepsTheFactorsOfPins(t *testing.T) {
 	m.must(setReplicationCmd(file, 1))
 	m.take(1)
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
-		return Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 1, TruncatedAt: dfs.Version(r.Backup + 1)}, id == ids[0], nil
+	r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) {
+		return rebuild.Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 1, TruncatedAt: dfs.Version(r.Backup + 1)}, id == ids[0], nil
 	}
 	m = restoredFrom(t, m, r)
 	for id, own := range map[dfs.ChunkID]uint32{ids[0]: 1, ids[1]: 3} {

@@ -3,11 +3,13 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -172,4 +174,27 @@ func (r *reader) Held(rec *chunks.Record) (bool, error) {
 	}
 	_, _, h := r.heldValue(schema.AppendFileKey(nil, rec.Inode, rec.Index))
 	return len(h) > 0, r.err
+}
+
+// Preserve does for a restore what the setters do for a command with an index that changes some
+// chunks and inodes of a backup. state is the part of the backup that concerns them, and at is its
+// index. Preserve stores nothing, and returns the decoded new values by key.
+func Preserve(state schema.Store, at, index dfs.Index, changed []schema.ChangedChunk, inodes []dfs.InodeID) (map[string]any, error) {
+	t := &txn{reader: reader{kv: state, at: at, dirty: &changes{pos: map[string]int{}}}, index: index}
+	t.snapshots = t.snapshotTotals()
+	for _, c := range changed {
+		_, _, h := t.heldValue(schema.AppendFileKey(nil, c.At.Inode, c.At.Index))
+		written := slices.ContainsFunc(h, func(s namespace.SnapshotRange) bool { return s.Last < c.Written })
+		if c.Dropped || written && !planted.Bug("a restore adds no pins") {
+			t.keepChunk(c.At.Inode, c.At.Index, c.ID)
+		}
+	}
+	for _, id := range inodes {
+		t.preserve(schema.AppendInodeKey(nil, id))
+	}
+	values := map[string]any{}
+	for _, c := range t.dirty.list {
+		values[c.key] = c.value
+	}
+	return values, t.err
 }

@@ -15,17 +15,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// backend is what a reader needs of kv.Txn and kv.ReadTxn.
-type backend interface {
-	Get(key []byte) ([]byte, bool, error)
-	Iterate(prefix, after []byte, fn func(key, value []byte) bool) error
-}
-
 // reader gives typed access to the state as of one index. It consults the running command's
 // changes, if any, then the cache, then kv. It implements the read methods of namespace.Txn,
 // chunks.Txn and locks.Txn. It is not safe for concurrent use, because it reuses its key buffer.
 type reader struct {
-	kv    backend
+	kv    schema.Store
 	cache *cache // nil: none
 	at    dfs.Index
 	dirty *changes // nil in a view

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,12 +11,13 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/rebuild"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // pairs returns the state as a backup has it.
-func (m *machine) pairs() Pairs {
+func (m *machine) pairs() rebuild.Pairs {
 	m.t.Helper()
 	var b bytes.Buffer
 	if err := m.db.WriteSnapshot(m.t.Context(), m.db.Applied(), &b); err != nil {
@@ -30,9 +30,9 @@ func (m *machine) pairs() Pairs {
 }
 
 // restoredFrom returns a machine that is restored from another's state.
-func restoredFrom(t *testing.T, m *machine, r *Restoration) *machine {
+func restoredFrom(t *testing.T, m *machine, r *rebuild.Restoration) *machine {
 	t.Helper()
-	state, err := r.State(m.pairs())
+	state, err := r.State(m.pairs(), Preserve)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,13 +48,16 @@ func restoredFrom(t *testing.T, m *machine, r *Restoration) *machine {
 	return next
 }
 
-func restorationOf(t *testing.T, m *machine) *Restoration {
+// lostFound is the path of lost+found after the restore that restorationOf plans.
+const lostFound = "/lost+found-20261221T074339Z"
+
+func restorationOf(t *testing.T, m *machine) *rebuild.Restoration {
 	t.Helper()
-	nextInode, nextChunk, _, err := BackupCounters(m.pairs())
+	nextInode, nextChunk, _, err := rebuild.BackupCounters(m.pairs(), CheckKnownLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Restoration{Find: func(dfs.ChunkID) (Found, bool, error) { return Found{}, false, nil }}
+	r := &rebuild.Restoration{Find: func(dfs.ChunkID) (rebuild.Found, bool, error) { return rebuild.Found{}, false, nil }}
 	r.Backup = m.db.Applied()
 	r.ChooseNumbers(r.Backup, nextInode, nextChunk, time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC))
 	return r
@@ -71,10 +74,10 @@ func TestRestoredState(t *testing.T) {
 		}
 		r := restorationOf(t, m)
 		rng := rand.New(rand.NewPCG(seed, 1))
-		found := map[dfs.ChunkID]Found{}
+		found := map[dfs.ChunkID]rebuild.Found{}
 		m.inView(func(v *View) {
 			if err := v.Chunks(0, func(id dfs.ChunkID, rec *chunks.Record) bool {
-				f := Found{Replicas: []dfs.ServerID{7, 8}, Written: true, Length: 1 + rng.Int64N(1<<rec.ChunkSizeLog2)}
+				f := rebuild.Found{Replicas: []dfs.ServerID{7, 8}, Written: true, Length: 1 + rng.Int64N(1<<rec.ChunkSizeLog2)}
 				if rng.IntN(4) == 0 {
 					f.Joining = f.Replicas[1:]
 				}
@@ -89,13 +92,13 @@ func TestRestoredState(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
-		r.Find = func(id dfs.ChunkID) (Found, bool, error) { f, ok := found[id]; return f, ok, nil }
+		r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) { f, ok := found[id]; return f, ok, nil }
 		for i := range rng.IntN(5) {
-			r.Unknown = append(r.Unknown, UnknownChunk{
-				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
+			r.Unknown = append(r.Unknown, rebuild.UnknownChunk{
+				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: rebuild.Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
 			})
 		}
-		r.Servers = []Server{{ID: 1 << 60, Addr: "new:1", Rack: "r"}}
+		r.Servers = []rebuild.Server{{ID: 1 << 60, Addr: "new:1", Rack: "r"}}
 		next := restoredFrom(t, m, r)
 		next.inView(func(v *View) {
 			checkState(t, v)
@@ -138,9 +141,9 @@ func TestFoundDataHasAnOwner(t *testing.T) {
 	uid := uint32(1000)
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Path: []byte("/")}, Uid: &uid}}})
 	r := restorationOf(t, m)
-	r.Unknown = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
+	r.Unknown = []rebuild.UnknownChunk{{ID: 500, Found: rebuild.Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)
-	for _, path := range []string{"/" + r.foundName(), "/" + r.foundName() + "/" + dfs.ChunkID(500).String()} {
+	for _, path := range []string{lostFound, lostFound + "/" + dfs.ChunkID(500).String()} {
 		if a := next.attr(path); a.GetUid() != uid {
 			t.Errorf("%s belongs to %d", path, a.GetUid())
 		}
@@ -156,8 +159,8 @@ func TestRestoredTruncation(t *testing.T) {
 		ids = append(ids, dfs.ChunkID(m.addChunk(file, i, i*dfs.DefaultChunkSize).GetChunk()))
 	}
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
-		f := Found{Replicas: []dfs.ServerID{7}, Written: true, Length: dfs.DefaultChunkSize}
+	r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) {
+		f := rebuild.Found{Replicas: []dfs.ServerID{7}, Written: true, Length: dfs.DefaultChunkSize}
 		if id == ids[1] {
 			f.Length, f.TruncatedAt = 1000, dfs.Version(r.Backup+5)
 		}
@@ -169,57 +172,4 @@ func TestRestoredTruncation(t *testing.T) {
 		t.Errorf("the file is %v", a)
 	}
 	next.inView(func(v *View) { checkState(t, v) })
-}
-
-func TestRestoredNumbersAreUnused(t *testing.T) {
-	now := time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC)
-	var r, again, behind Restoration
-	r.ChooseNumbers(5000, 100, 200, now)
-	again.ChooseNumbers(5000, 100, 200, now.Add(2*time.Second)) // the same backup
-	if again.Index-r.Index < 1<<20 || again.NextInode-r.NextInode < 1<<17 || again.NextChunk <= r.NextChunk || r.NextChunk>>48 != 0 {
-		t.Errorf("first %v, then %v", &r, &again)
-	}
-	behind.ChooseNumbers(r.Index+10, r.NextInode+10, r.NextChunk+10, time.Unix(0, 0)) // the clock has stopped
-	if behind.Index <= r.Index+10 || behind.NextInode <= r.NextInode+10 || behind.NextChunk <= r.NextChunk+10 {
-		t.Errorf("with a clock that is behind: %v after %v", &behind, &r)
-	}
-}
-
-func TestNewest(t *testing.T) {
-	state := func(server, version, lastVersion, seq uint64) *dfsv1.ReplicaState {
-		return &dfsv1.ReplicaState{Server: server, Version: version, LastVersion: lastVersion, Seq: seq, Length: int64(seq)}
-	}
-	for _, c := range []struct {
-		name              string
-		states            []*dfsv1.ReplicaState
-		replicas, joining []dfs.ServerID
-	}{
-		{"all the same", []*dfsv1.ReplicaState{state(1, 5, 5, 9), state(2, 5, 5, 9), state(3, 5, 5, 9)}, []dfs.ServerID{1, 2, 3}, nil},
-		{"one was left out", []*dfsv1.ReplicaState{state(1, 5, 5, 12), state(2, 8, 8, 11), state(3, 8, 8, 11)}, []dfs.ServerID{2, 3}, nil},
-		{"one has not all yet", []*dfsv1.ReplicaState{state(1, 8, 5, 9), state(2, 8, 8, 11)}, []dfs.ServerID{2, 1}, []dfs.ServerID{1}},
-		{"a new version has not reached all", []*dfsv1.ReplicaState{state(1, 5, 5, 9), state(2, 8, 5, 9)}, []dfs.ServerID{1, 2}, nil},
-		{"of an older release", []*dfsv1.ReplicaState{state(1, 5, 0, 12), state(2, 8, 0, 9), state(3, 8, 0, 9)}, []dfs.ServerID{2, 3}, nil},
-	} {
-		f := Newest(c.states)
-		if !slices.Equal(f.Replicas, c.replicas) || !slices.Equal(f.Joining, c.joining) {
-			t.Errorf("%s: %+v", c.name, f)
-		}
-	}
-}
-
-// Clients recognize a restore by the jump of the index.
-func TestRestoreIsVisibleInIndex(t *testing.T) {
-	start, index := time.Date(2026, 12, 21, 7, 43, 39, 0, time.UTC), dfs.Index(5000)
-	for _, hours := range []time.Duration{1, 2, -1000} { // at the last restore, the clock is behind
-		snapshot, takenAt := index+100, start.Add(time.Minute)
-		if dfs.RestoredBetween(snapshot, takenAt, snapshot+10_000_000) {
-			t.Errorf("commits after index %d look like a restore", snapshot)
-		}
-		var r Restoration
-		start = start.Add(hours * time.Hour)
-		r.ChooseNumbers(index, 100, 200, start)
-		if index = r.Index; !dfs.RestoredBetween(snapshot, takenAt, index) {
-			t.Errorf("the restore from index %d to %d is not visible", snapshot, index)
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -48,15 +49,15 @@ func TestRestoreChoosesUploads(t *testing.T) {
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: []uint64{halfReclaimed}, Limit: 1}}})
 
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
+	r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) {
 		if !stored[id] {
-			return Found{}, false, nil
+			return rebuild.Found{}, false, nil
 		}
-		return Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 5000}, true, nil
+		return rebuild.Found{Replicas: []dfs.ServerID{7}, Written: true, Length: 5000}, true, nil
 	}
-	r.Unknown = []UnknownChunk{{ID: 500, Found: Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
+	r.Unknown = []rebuild.UnknownChunk{{ID: 500, Found: rebuild.Found{Replicas: []dfs.ServerID{7}, Length: 5, Written: true}}}
 	next := restoredFrom(t, m, r)
-	dir := dfs.InodeID(next.attr("/" + r.foundName()).GetInode())
+	dir := dfs.InodeID(next.attr(lostFound).GetInode())
 	next.inView(func(v *View) {
 		checkState(t, v)
 		var got []string
@@ -98,10 +99,11 @@ func TestRestoredUploadIsPrivate(t *testing.T) {
 	}
 	r := restorationOf(t, m)
 	next := restoredFrom(t, m, r)
-	if dir := next.attr("/" + r.foundName()); dir.GetMode() != namespace.TypeDir|0o700 || dir.GetUid() == uploader {
+	if dir := next.attr(lostFound); dir.GetMode() != namespace.TypeDir|0o700 || dir.GetUid() == uploader {
 		t.Errorf("lost+found is %v", dir)
 	}
-	restored := dfs.InodeID(next.attr("/" + r.foundName() + "/" + r.uploads[dfs.InodeID(id)].name).GetInode())
+	name := fmt.Sprint("partial-upload-19700101T000000Z-inode", id)
+	restored := dfs.InodeID(next.attr(lostFound + "/" + name).GetInode())
 	next.inView(func(v *View) {
 		n, err := v.GetInode(restored)
 		if err != nil || n.Mode != namespace.TypeRegular|0o600 || n.ACL != "" || n.UID != uploader || n.Nlink != 1 || string(n.Inline) != "secret" {

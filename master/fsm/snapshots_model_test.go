@@ -15,6 +15,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/rebuild"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -393,10 +394,10 @@ func checkDiff(changes []*dfsv1.SnapshotChange, from, to treeCopy) error {
 // restore continues with a state that is restored from a backup, after which some chunks were
 // written or truncated.
 func (m *snapshotModel) restore(t *testing.T) {
-	r, found := restorationOf(t, m.machine), map[dfs.ChunkID]Found{}
+	r, found := restorationOf(t, m.machine), map[dfs.ChunkID]rebuild.Found{}
 	records := m.records()
 	for _, id := range slices.Sorted(maps.Keys(records)) {
-		f := Found{Replicas: []dfs.ServerID{1}, Written: true, Length: 1000}
+		f := rebuild.Found{Replicas: []dfs.ServerID{1}, Written: true, Length: 1000}
 		if rec := records[id]; (rec.Inode != 0 || rec.Adoptable != 0) && m.r.IntN(2) == 0 {
 			m.writes[id] = append(m.writes[id], dfs.Version(r.Backup+1))
 			f.TruncatedAt = pick(m.r, []dfs.Version{0, dfs.Version(r.Backup + 1)})
@@ -404,8 +405,8 @@ func (m *snapshotModel) restore(t *testing.T) {
 		f.WrittenAt = slices.Max(append([]dfs.Version{0}, m.writes[id]...))
 		found[id] = f
 	}
-	r.Find = func(id dfs.ChunkID) (Found, bool, error) { return found[id], true, nil }
-	r.Unknown = []UnknownChunk{{ID: r.NextChunk - 1, Found: Found{Replicas: []dfs.ServerID{9}, Length: 5, Written: true}}}
+	r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) { return found[id], true, nil }
+	r.Unknown = []rebuild.UnknownChunk{{ID: r.NextChunk - 1, Found: rebuild.Found{Replicas: []dfs.ServerID{9}, Length: 5, Written: true}}}
 	m.machine = restoredFrom(t, m.machine, r)
 }
 

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/rebuild"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -287,8 +288,8 @@ func TestRestorePinsWrittenChunks(t *testing.T) {
 	_, outside := m.chunkedFile("/", "g", 1)
 	s := m.take(dir)
 	r := restorationOf(t, m)
-	r.Find = func(id dfs.ChunkID) (Found, bool, error) {
-		f := Found{Replicas: []dfs.ServerID{7}, Written: true, WrittenAt: dfs.Version(r.Backup + 1)}
+	r.Find = func(id dfs.ChunkID) (rebuild.Found, bool, error) {
+		f := rebuild.Found{Replicas: []dfs.ServerID{7}, Written: true, WrittenAt: dfs.Version(r.Backup + 1)}
 		if id == inside[0] {
 			f.WrittenAt = dfs.Version(s - 1)
 		}

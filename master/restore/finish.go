@@ -24,6 +24,7 @@ import (
 	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/group"
+	"dfs/master/internal/rebuild"
 	"dfs/master/kv"
 	"dfs/master/pki"
 	"dfs/master/raftlog"
@@ -72,14 +73,14 @@ func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
 	if b.File, err = backup.Open(f, b.size); err != nil {
 		return nil, dfserr.Errorf(dfserr.Sentinel(err), "backup %s: %s", name, dfserr.Words(err))
 	}
-	if _, _, _, err := fsm.BackupCounters(b.pairs(ctx)); err != nil {
+	if _, _, _, err := rebuild.BackupCounters(b.pairs(ctx), fsm.CheckKnownLevel); err != nil {
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
 	return b, nil
 }
 
 // pairs returns the backup's key-value pairs. Iterating verifies them.
-func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
+func (b *openedBackup) pairs(ctx context.Context) rebuild.Pairs {
 	return func(fn func(key, value []byte) error) error {
 		_, err := kv.ReadSnapshot(ctx, b.State(), func(_ kv.SnapshotInfo, key, value []byte) error { return fn(key, value) })
 		return err
@@ -113,14 +114,14 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	log.Info("restoring from a backup", "cluster", b.Cluster.String(), "created", b.Time, "index", uint64(b.Index))
 	members := pki.NewAdmissions()
 	if authority != nil {
-		if err := fsm.BackupMembers(b.pairs(ctx), members.Add); err != nil {
+		if err := rebuild.BackupMembers(b.pairs(ctx), members.Add); err != nil {
 			return err
 		}
 		authority.Guard.Expel(members.Lowest)
 	}
 	pool := rpc.NewPool(cfg.Network, authority.PoolOptions(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
 	defer pool.Close()
-	former, err := fsm.BackupMasters(b.pairs(ctx))
+	former, err := rebuild.BackupMasters(b.pairs(ctx))
 	if err != nil {
 		return err
 	}
@@ -146,7 +147,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	if err != nil {
 		return err
 	}
-	state, err := how.State(b.pairs(ctx))
+	state, err := how.State(b.pairs(ctx), fsm.Preserve)
 	if err != nil {
 		return err
 	}

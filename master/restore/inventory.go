@@ -18,6 +18,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
+	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -35,7 +36,7 @@ type Config struct {
 	Cluster dfs.ClusterID
 	Pool    *rpc.Pool
 	Log     hclog.Logger
-	Backup  fsm.Pairs
+	Backup  rebuild.Pairs
 	// Scratch holds the chunk reports and the result of the inventory.
 	Scratch *Scratch
 	// Index is the backup's index.
@@ -68,7 +69,7 @@ type Inventory struct {
 
 // server is a chunkserver. Inventory.mu guards it.
 type server struct {
-	fsm.Server
+	rebuild.Server
 	incarnation uint64
 	streams     int // open heartbeat streams
 	reported    bool
@@ -83,7 +84,7 @@ func New(cfg Config) (*Inventory, error) {
 		cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{},
 		servers: map[dfs.ServerID]*server{},
 	}
-	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)
+	nextInode, nextChunk, servers, err := rebuild.BackupCounters(cfg.Backup, fsm.CheckKnownLevel)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	for _, m := range req.GetMembers() {
 		other := dfs.ServerID(m.GetServer())
 		if s.servers[other] == nil && !slices.Contains(s.cfg.Without, other) {
-			s.servers[other] = &server{Server: fsm.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}
+			s.servers[other] = &server{Server: rebuild.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}
 		}
 	}
 	sv := s.servers[id]
@@ -173,7 +174,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 			"server", id.String(), "addr", req.GetAddr(), "in_backup", s.inBackup[id])
 		sv.reported, sv.chunks = false, chunkList{}
 	}
-	sv.Server, sv.incarnation = fsm.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
+	sv.Server, sv.incarnation = rebuild.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
 	sv.streams++
 	s.highestIndex = max(s.highestIndex, dfs.Index(req.GetObeyed()))
 	return sv, nil

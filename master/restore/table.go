@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/master/fsm"
+	"dfs/master/internal/rebuild"
 )
 
 // rowsPerBlock is the number of chunks in one block of a table.
@@ -32,13 +32,13 @@ type table struct {
 
 	loaded int           // the block that ids and rows are of, if they are not empty
 	ids    []dfs.ChunkID // ascending
-	rows   []fsm.Found
+	rows   []rebuild.Found
 }
 
 func newTable(s *Scratch) *table { return &table{scratch: s, positions: map[dfs.ServerID]uint64{}} }
 
 // add appends a chunk, whose id must be greater than all before.
-func (t *table) add(id dfs.ChunkID, f fsm.Found) error {
+func (t *table) add(id dfs.ChunkID, f rebuild.Found) error {
 	if len(t.pending) == 0 {
 		t.firsts = append(t.firsts, id)
 	}
@@ -83,23 +83,23 @@ func (t *table) flush() error {
 	return err
 }
 
-// find implements fsm.Restoration.Find.
-func (t *table) find(id dfs.ChunkID) (fsm.Found, bool, error) {
+// find implements rebuild.Restoration.Find.
+func (t *table) find(id dfs.ChunkID) (rebuild.Found, bool, error) {
 	n, exact := slices.BinarySearch(t.firsts, id)
 	if !exact {
 		n--
 	}
 	if n < 0 {
-		return fsm.Found{}, false, nil
+		return rebuild.Found{}, false, nil
 	}
 	if n != t.loaded || len(t.ids) == 0 {
 		if err := t.load(n); err != nil {
-			return fsm.Found{}, false, err
+			return rebuild.Found{}, false, err
 		}
 	}
 	i, ok := slices.BinarySearch(t.ids, id)
 	if !ok {
-		return fsm.Found{}, false, nil
+		return rebuild.Found{}, false, nil
 	}
 	return t.rows[i], true, nil
 }
@@ -113,7 +113,7 @@ func (t *table) load(n int) error {
 	for len(data) > 0 {
 		t.ids = append(t.ids, t.firsts[n]+dfs.ChunkID(data.take()))
 		length, writtenAt, truncatedAt, flags := data.take(), data.take(), data.take(), data.take()
-		f := fsm.Found{
+		f := rebuild.Found{
 			Length: int64(length), WrittenAt: dfs.Version(writtenAt), TruncatedAt: dfs.Version(truncatedAt),
 			Written: flags&flagWritten != 0, Stale: flags&flagStale != 0, Pinned: flags&flagPinned != 0,
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/fsm"
+	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -16,7 +16,7 @@ const roundChunks = 1 << 16
 
 // Take waits for all chunkservers, queries each replica, and returns the plan for the new state.
 // The plan reads from the Scratch.
-func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
+func (s *Inventory) Take(ctx context.Context) (*rebuild.Restoration, error) {
 	lists, highestIndex, err := s.await(ctx)
 	if err != nil {
 		return nil, err
@@ -25,7 +25,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &fsm.Restoration{Backup: s.cfg.Index}
+	r := &rebuild.Restoration{Backup: s.cfg.Index}
 	r.ChooseNumbers(max(s.cfg.Index, highestIndex), s.nextInode, max(s.nextChunk, reported.last+1), time.Now())
 	c := &comparison{inventory: s, found: newTable(s.cfg.Scratch), loggedAt: time.Now()}
 	if err := c.run(ctx, reported); err != nil {
@@ -50,7 +50,7 @@ type comparison struct {
 	round     []chunkHolders // not queried yet
 	known     int64          // chunks of the backup so far
 	found     *table
-	unknown   []fsm.UnknownChunk
+	unknown   []rebuild.UnknownChunk
 	loggedAt  time.Time
 }
 
@@ -69,7 +69,7 @@ func (c *comparison) run(ctx context.Context, reported *merge) error {
 			return c.query(ctx)
 		})
 	}
-	err := fsm.BackupChunks(s.cfg.Backup, func(id dfs.ChunkID) error {
+	err := rebuild.BackupChunks(s.cfg.Backup, func(id dfs.ChunkID) error {
 		c.known++
 		return advance(id, true)
 	})
@@ -96,11 +96,11 @@ func (c *comparison) query(ctx context.Context) error {
 		switch {
 		case len(states[i]) == 0:
 		case h.chunk < s.nextChunk:
-			if err := c.found.add(h.chunk, fsm.Newest(states[i])); err != nil {
+			if err := c.found.add(h.chunk, rebuild.Newest(states[i])); err != nil {
 				return err
 			}
 		case !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded): // otherwise it was deleted after the backup
-			c.unknown = append(c.unknown, fsm.UnknownChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
+			c.unknown = append(c.unknown, rebuild.UnknownChunk{ID: h.chunk, Found: rebuild.Newest(states[i])})
 		}
 	}
 	c.round = c.round[:0]

@@ -18,7 +18,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/rpc/memnet"
-	"dfs/master/fsm"
+	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -41,12 +41,12 @@ func newScratch(t *testing.T) *Scratch {
 func TestReportsMergeIntoTheTable(t *testing.T) {
 	const chunks = 5 * rowsPerBlock
 	scratch, rng := newScratch(t), rand.New(rand.NewPCG(1, 2))
-	lists, want := map[dfs.ServerID]chunkList{1: {}}, map[dfs.ChunkID]fsm.Found{}
+	lists, want := map[dfs.ServerID]chunkList{1: {}}, map[dfs.ChunkID]rebuild.Found{}
 	for server := dfs.ServerID(1 << 60); server < 1<<60+9; server++ {
 		var ids []uint64
 		for id := dfs.ChunkID(5); id < chunks; id++ {
 			if rng.IntN(3) == 0 {
-				f := fsm.Found{Length: rng.Int64N(64 << 20), Written: id%2 == 0, Stale: id%3 == 0, Replicas: append(want[id].Replicas, server)}
+				f := rebuild.Found{Length: rng.Int64N(64 << 20), Written: id%2 == 0, Stale: id%3 == 0, Replicas: append(want[id].Replicas, server)}
 				if id%7 == 0 {
 					f.Joining, f.WrittenAt, f.TruncatedAt = f.Replicas[:1], dfs.Version(id), dfs.Version(rng.Uint64())
 				}
@@ -171,7 +171,7 @@ func TestAskInBatches(t *testing.T) {
 func inventoryOf(pool *rpc.Pool, id dfs.ServerID, addr string) *Inventory {
 	return &Inventory{
 		cfg:     Config{Pool: pool, Log: hclog.NewNullLogger()},
-		servers: map[dfs.ServerID]*server{id: {Server: fsm.Server{ID: id, Addr: addr}}},
+		servers: map[dfs.ServerID]*server{id: {Server: rebuild.Server{ID: id, Addr: addr}}},
 	}
 }
 

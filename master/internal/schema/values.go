@@ -33,3 +33,17 @@ func PinnedChunk(key []byte, old *dfsv1.OldValue) (dfs.ChunkID, error) {
 	id, _ := v.(FileChunk)
 	return dfs.ChunkID(id), err
 }
+
+// ChangedChunk is a chunk that may have been changed after a snapshot in a backup.
+type ChangedChunk struct {
+	ID      dfs.ChunkID
+	At      FileIndex
+	Written dfs.Index // it has no mutation with a higher version
+	Dropped bool      // a truncation has removed it from its file
+}
+
+// Store has the stored form of a state. kv.Txn and kv.ReadTxn implement it.
+type Store interface {
+	Get(key []byte) ([]byte, bool, error)
+	Iterate(prefix, after []byte, fn func(key, value []byte) bool) error
+}

@@ -1,4 +1,8 @@
-package fsm
+// Package rebuild builds a cluster's new state from a backup and from what the chunkservers hold
+// (docs/design/metadata.md). It makes several passes over the backup's pairs, and does no I/O of its
+// own. It runs once, before the master starts, so it needs no apply level. Package restore takes
+// the inventory of the chunkservers, and stores the result.
+package rebuild
 
 import (
 	"bytes"
@@ -17,8 +21,6 @@ import (
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-// This file builds a cluster's new state from a backup (docs/design/metadata.md).
 
 // Found describes the replicas of a chunk that the inventory found on the chunkservers.
 type Found struct {
@@ -104,9 +106,9 @@ func (r *Restoration) ChooseNumbers(known dfs.Index, nextInode dfs.InodeID, next
 // repeatedly. The slices are valid only during the call to fn.
 type Pairs func(fn func(key, value []byte) error) error
 
-// BackupCounters returns a backup's next ids and its chunkservers. It returns ErrFormat if the
-// backup has an apply level that this version does not support.
-func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID, servers []Server, err error) {
+// BackupCounters returns a backup's next ids and its chunkservers. It passes the backup's apply
+// level to checkLevel, and returns that function's error.
+func BackupCounters(backup Pairs, checkLevel func(uint32) error) (nextInode dfs.InodeID, nextChunk dfs.ChunkID, servers []Server, err error) {
 	err = backup(func(key, value []byte) error {
 		if key[0] != schema.KindSetting {
 			return nil
@@ -186,9 +188,9 @@ type truncatedFile struct {
 type restorer struct {
 	*Restoration
 	truncated map[dfs.InodeID]*truncatedFile
-	kept      *changes // what snapshots need (restore_snapshots.go)
-	extra     []pair   // new pairs to merge in, in key order
-	moved     []pair   // pairs of uploads under their new inode numbers; merged in like extra
+	kept      map[string]any // what snapshots need (snapshots.go)
+	extra     []pair         // new pairs to merge in, in key order
+	moved     []pair         // pairs of uploads under their new inode numbers; merged in like extra
 	emit      func(key, value []byte) error
 	dropped   int64 // chunks removed by truncations
 	shrunk    int64 // bytes removed by truncations
@@ -197,7 +199,7 @@ type restorer struct {
 type pair struct{ key, value []byte }
 
 // State returns the pairs of the new state.
-func (r *Restoration) State(backup Pairs) (Pairs, error) {
+func (r *Restoration) State(backup Pairs, preserve Preserve) (Pairs, error) {
 	truncated, snapshots, err := r.survey(backup)
 	if err != nil {
 		return nil, err
@@ -205,7 +207,7 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	if r.uploads, err = r.findUploads(backup); err != nil {
 		return nil, err
 	}
-	kept, err := r.preserve(backup, snapshots, truncated)
+	kept, err := r.preserve(backup, preserve, snapshots, truncated)
 	if err != nil {
 		return nil, err
 	}
@@ -389,7 +391,7 @@ func (p *restorer) pair(key, value []byte) error {
 	if recount && (key[0] == schema.KindDirName || key[0] == schema.KindFurther || bytes.Equal(key, schema.KeyCount)) {
 		return nil // it also changes lengths and names, so the leader counts them again
 	}
-	changed, _ := p.kept.get(key)
+	changed := p.kept[string(key)]
 	switch key[0] {
 	case schema.KindSession, schema.KindNonce, schema.KindReply, schema.KindLocks, schema.KindMark:
 		return nil // clients see their sessions as ended

@@ -1,13 +1,13 @@
-package fsm
+package rebuild
 
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -19,7 +19,7 @@ import (
 // over the part of the backup that this needs: the snapshots' records, the directories and the
 // changed files.
 
-// excerpt is a backend that holds some pairs of a backup in memory. It must be sorted before use.
+// excerpt is a schema.Store that holds some pairs of a backup in memory. It must be sorted before use.
 type excerpt []pair
 
 func (e *excerpt) add(key, value []byte) { *e = append(*e, pair{bytes.Clone(key), bytes.Clone(value)}) }
@@ -55,52 +55,36 @@ func describesSnapshots(key []byte) bool {
 	return key[0] == schema.KindSnapshot || key[0] == schema.KindDirSnaps || bytes.Equal(key, schema.KeySnapshots) || bytes.Equal(key, schema.KeyCount)
 }
 
-// changedChunk is a chunk that may have been changed after a snapshot in the backup.
-type changedChunk struct {
-	id      dfs.ChunkID
-	at      FileIndex
-	written dfs.Index // it has no mutation with a higher version
-	dropped bool      // a truncation has removed it from its file
-}
+// Preserve is fsm.Preserve, which runs the transaction.
+type Preserve func(state schema.Store, at, index dfs.Index, changed []schema.ChangedChunk, inodes []dfs.InodeID) (map[string]any, error)
 
 // preserve returns the changes that the backup's snapshots need, which are none if there are no
-// snapshots. part holds the pairs that describesSnapshots accepts.
-func (r *Restoration) preserve(backup Pairs, part excerpt, truncated map[dfs.InodeID]*truncatedFile) (*changes, error) {
-	t := &txn{reader: reader{kv: part, at: r.Backup, dirty: &changes{pos: map[string]int{}}}, index: r.Index}
-	if t.snapshots = t.snapshotTotals(); !t.hasSnapshots() {
-		return t.dirty, t.err
+// snapshots. part holds the pairs that describesSnapshots accepts, in key order.
+func (r *Restoration) preserve(backup Pairs, run Preserve, part excerpt, truncated map[dfs.InodeID]*truncatedFile) (map[string]any, error) {
+	first := slices.IndexFunc(part, func(p pair) bool { return p.key[0] == schema.KindSnapshot })
+	if first < 0 {
+		return nil, nil
 	}
 	r.since = r.Index
-	var oldest dfs.Index
-	_ = t.scanSnapshots(schema.KindSnapshot, 0, func(s Snapshot) bool { oldest = s.Index; return false })
-	changed, err := r.findChanged(backup, &part, oldest, truncated)
-	if err == nil {
+	oldest, idErr := schema.IDAt(part[first].key, schema.PrefixLen)
+	changed, err := r.findChanged(backup, &part, dfs.Index(oldest), truncated)
+	if err = cmp.Or(idErr, err); err == nil {
 		err = part.addFiles(backup, changed)
 	}
 	if err != nil {
 		return nil, err
 	}
 	sortPairs(part)
-	t.kv = part
-	for _, c := range changed {
-		_, _, h := t.heldValue(schema.AppendFileKey(nil, c.at.Inode, c.at.Index))
-		written := slices.ContainsFunc(h, func(s namespace.SnapshotRange) bool { return s.Last < c.written })
-		if c.dropped || written && !planted.Bug("a restore adds no pins") {
-			t.keepChunk(c.at.Inode, c.at.Index, c.id)
-		}
-	}
-	for id := range r.modified {
-		t.preserve(schema.AppendInodeKey(nil, id))
-	}
+	inodes := slices.Collect(maps.Keys(r.modified))
 	if r.foundFiles() > 0 {
-		t.preserve(schema.AppendInodeKey(nil, dfs.RootInode))
+		inodes = append(inodes, dfs.RootInode)
 	}
-	return t.dirty, t.err
+	return run(part, r.Backup, r.Index, changed, inodes)
 }
 
 // findChanged returns the files' chunks that may have been changed after an index, and adds their
 // records to part.
-func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, truncated map[dfs.InodeID]*truncatedFile) (list []changedChunk, err error) {
+func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, truncated map[dfs.InodeID]*truncatedFile) (list []schema.ChangedChunk, err error) {
 	err = backup(func(key, value []byte) error {
 		if key[0] != schema.KindChunk {
 			return nil
@@ -112,14 +96,15 @@ func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, 
 			return err
 		}
 		rec := v.(*chunks.Record)
-		c := changedChunk{id: dfs.ChunkID(id), at: FileIndex{Inode: rec.Inode, Index: rec.Index}, written: dfs.Index(max(found.WrittenAt, found.TruncatedAt))}
+		c := schema.ChangedChunk{ID: dfs.ChunkID(id), At: schema.FileIndex{Inode: rec.Inode, Index: rec.Index}}
+		c.Written = dfs.Index(max(found.WrittenAt, found.TruncatedAt))
 		if !ok || found.Stale { // a replica that returns later may have more
-			c.written = r.Index
+			c.Written = r.Index
 		}
 		if f := truncated[rec.Inode]; f != nil {
-			c.dropped = rec.Index > f.last
+			c.Dropped = rec.Index > f.last
 		}
-		if rec.Inode != 0 && (c.dropped || c.written > after) {
+		if rec.Inode != 0 && (c.Dropped || c.Written > after) {
 			list = append(list, c)
 			part.add(key, value)
 		}
@@ -129,10 +114,10 @@ func (r *Restoration) findChanged(backup Pairs, part *excerpt, after dfs.Index, 
 }
 
 // addFiles adds the directories' inodes, and what the backup says about the files of some chunks.
-func (e *excerpt) addFiles(backup Pairs, changed []changedChunk) error {
+func (e *excerpt) addFiles(backup Pairs, changed []schema.ChangedChunk) error {
 	files, places := map[dfs.InodeID]bool{}, map[string]bool{}
 	for _, c := range changed {
-		files[c.at.Inode], places[string(schema.AppendFileKey(nil, c.at.Inode, c.at.Index))] = true, true
+		files[c.At.Inode], places[string(schema.AppendFileKey(nil, c.At.Inode, c.At.Index))] = true, true
 	}
 	return backup(func(key, value []byte) error {
 		wanted := false
@@ -156,16 +141,16 @@ func (e *excerpt) addFiles(backup Pairs, changed []changedChunk) error {
 }
 
 // newPairs returns the v/ and w/ pairs among the changes that preserve has returned.
-func newPairs(kept *changes) ([]pair, error) {
+func newPairs(kept map[string]any) ([]pair, error) {
 	var list []pair
-	for _, c := range kept.list {
-		switch c.value.(type) {
+	for key, v := range kept {
+		switch v.(type) {
 		case *dfsv1.OldValue, *dfsv1.OldValueReference:
-			value, err := schema.Encode(c.value)
+			value, err := schema.Encode(v)
 			if err != nil {
 				return nil, err
 			}
-			list = append(list, pair{[]byte(c.key), value})
+			list = append(list, pair{[]byte(key), value})
 		}
 	}
 	return list, nil
