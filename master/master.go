@@ -61,6 +61,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/group"
 	"dfs/master/intents"
+	"dfs/master/internal/invariant"
 	"dfs/master/kv"
 	"dfs/master/meta"
 	"dfs/master/pki"
@@ -329,7 +330,7 @@ func (m *Master) CheckServerIndex() error {
 		return err
 	}
 	defer v.Close()
-	return v.CheckServerIndex()
+	return invariant.ServerIndex(v.Records())
 }
 
 // CheckSums compares the sums of all directories with a recount, and returns an error for the first
@@ -340,7 +341,7 @@ func (m *Master) CheckSums() error {
 		return err
 	}
 	defer v.Close()
-	return v.CheckSums()
+	return invariant.Sums(v.Records())
 }
 
 // CheckSnapshots returns an error if the records of snapshots, old values and pins disagree. It
@@ -351,7 +352,7 @@ func (m *Master) CheckSnapshots() error {
 		return err
 	}
 	defer v.Close()
-	return v.CheckSnapshots()
+	return invariant.Snapshots(v.Records())
 }
 
 // logFS returns the disk with the Raft log.

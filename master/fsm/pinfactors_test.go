@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/master/internal/invariant"
 	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -21,7 +22,7 @@ func (m *machine) wantFactors(what string, id dfs.ChunkID, own, pinned uint32) {
 		if r.Replication != own || r.SnapshotReplication() != pinned {
 			m.t.Errorf("%s: the factors are %d and %d, want %d and %d", what, r.Replication, r.SnapshotReplication(), own, pinned)
 		}
-		if err := v.CheckSnapshots(); err != nil {
+		if err := invariant.Snapshots(v.Records()); err != nil {
 			m.t.Error(err)
 		}
 		checkState(m.t, v)

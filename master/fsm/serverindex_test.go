@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/invariant"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -42,7 +43,7 @@ func (m *machine) indexed(server dfs.ServerID) (ids []dfs.ChunkID, complete bool
 	m.inView(func(v *View) {
 		var err error
 		complete, err = v.ServerIndexComplete()
-		err = errors.Join(err, v.CheckServerIndex(), v.ServerChunks(server, 0, func(id dfs.ChunkID) bool {
+		err = errors.Join(err, invariant.ServerIndex(v.Records()), v.ServerChunks(server, 0, func(id dfs.ChunkID) bool {
 			ids = append(ids, id)
 			return true
 		}))
@@ -144,7 +145,7 @@ func TestCheckServerIndexFindsDifferences(t *testing.T) {
 			m.fsm.rules.serverIndex = false
 			damage(m)
 			m.inView(func(v *View) {
-				if err := v.CheckServerIndex(); !errors.Is(err, dfserr.ErrCorrupt) {
+				if err := invariant.ServerIndex(v.Records()); !errors.Is(err, dfserr.ErrCorrupt) {
 					t.Fatalf("got %v", err)
 				}
 			})

@@ -15,6 +15,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/invariant"
 	"dfs/master/internal/rebuild"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -284,7 +285,7 @@ func (m *snapshotModel) deleteSome() {
 func (m *snapshotModel) compareSnapshots() {
 	dir := dfs.InodeID(m.someInode((*namespace.Inode).IsDir))
 	m.inView(func(v *View) {
-		m.check(v.CheckSnapshots())
+		m.check(invariant.Snapshots(v.Records()))
 		checkState(m.t, v)
 		around, err := v.SnapshotsAround(dir, nil)
 		m.check(err)

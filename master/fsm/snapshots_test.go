@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/internal/invariant"
 	"dfs/master/internal/rebuild"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -181,7 +182,7 @@ func TestSchedulesGoWithTheirDirectory(t *testing.T) {
 				}
 				return true
 			})
-			if err := errors.Join(err, v.CheckSnapshots()); err != nil {
+			if err := errors.Join(err, invariant.Snapshots(v.Records())); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -272,7 +273,7 @@ func TestChunkOutlivesItsFirstSnapshot(t *testing.T) {
 	m.must(deleteSnapshotCmd(first))
 	res := m.must(purgeCmd(maxReclaimKeys))
 	m.inView(func(v *View) {
-		if err := v.CheckSnapshots(); err != nil {
+		if err := invariant.Snapshots(v.Records()); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -562,7 +563,7 @@ func TestGiveUp(t *testing.T) {
 	for _, s := range []dfs.Index{second, first} {
 		m.inView(func(v *View) {
 			past, err := v.AsOf(s)
-			if err := errors.Join(err, v.CheckSnapshots()); err != nil {
+			if err := errors.Join(err, invariant.Snapshots(v.Records())); err != nil {
 				t.Fatal(err)
 			}
 			if got, err := past.FileConfigs(dfs.InodeID(inode), 0, 1); err != nil || len(got) != 1 || len(got[0].GetReplicas()) > 0 {

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
+	"dfs/master/internal/invariant"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -38,7 +39,7 @@ func hardLinkCmd(target, dir, name string) *dfsv1.Command {
 func (m *machine) checkSums() {
 	m.t.Helper()
 	m.inView(func(v *View) {
-		if err := v.CheckSums(); err != nil {
+		if err := invariant.Sums(v.Records()); err != nil {
 			m.t.Fatalf("at index %d: %v", m.index, err)
 		}
 	})
@@ -285,7 +286,7 @@ func TestCheckSumsFindsDifferences(t *testing.T) {
 		m.fsm.rules.sums = false
 		m.must(proto.CloneOf(cmd))
 		m.inView(func(v *View) {
-			if err := v.CheckSums(); !errors.Is(err, dfserr.ErrCorrupt) {
+			if err := invariant.Sums(v.Records()); !errors.Is(err, dfserr.ErrCorrupt) {
 				t.Errorf("%s: got %v", name, err)
 			}
 		})

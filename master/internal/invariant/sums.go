@@ -1,4 +1,4 @@
-package fsm
+package invariant
 
 import (
 	"cmp"
@@ -13,9 +13,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// dirName is where a directory has its name.
+type dirName struct {
+	parent dfs.InodeID
+	name   string
+}
+
 // recount is the sums as they follow from the names and inodes.
 type recount struct {
-	v     *View
+	v     schema.Records
 	sums  map[dfs.InodeID]schema.Sums
 	names map[dfs.InodeID]dirName       // of directories
 	links map[[2]dfs.InodeID]int64      // the number of names of a file in a directory
@@ -24,9 +30,9 @@ type recount struct {
 	found func(format string, a ...any) // reports a difference
 }
 
-// CheckSums counts all names that the first count has reached again, and returns ErrCorrupt for the
+// Sums counts all names that the first count has reached again, and returns ErrCorrupt for the
 // first difference from the stored sums. It needs memory for every name, so it is meant for tests.
-func (v *View) CheckSums() (difference error) {
+func Sums(v schema.Records) (difference error) {
 	c := recount{
 		v: v, sums: map[dfs.InodeID]schema.Sums{}, names: map[dfs.InodeID]dirName{}, links: map[[2]dfs.InodeID]int64{},
 		files: map[dfs.InodeID]struct{}{}, kept: map[dfs.InodeID]struct{}{},
@@ -37,18 +43,18 @@ func (v *View) CheckSums() (difference error) {
 	c.readNames()
 	c.checkFiles()
 	c.checkDirectories()
-	return cmp.Or(v.err, difference)
+	return cmp.Or(v.Err(), difference)
 }
 
 func (c *recount) readNames() {
-	progress := c.v.count()
-	_ = c.v.scan([]byte{schema.KindDentry, '/'}, nil, func(suffix []byte, value any) bool {
+	progress := schema.Record[*dfsv1.CountRecord](c.v.Load, schema.KeyCount)
+	_ = c.v.Scan([]byte{schema.KindDentry, '/'}, nil, func(suffix []byte, value any) bool {
 		if !progress.GetComplete() && "d/"+string(suffix) > string(progress.GetAfter()) {
 			return false
 		}
 		d, parent := value.(namespace.Dentry), dfs.InodeID(binary.BigEndian.Uint64(suffix))
 		if d.Type == namespace.TypeDir {
-			c.names[d.Inode] = dirName{d.Inode, parent, string(suffix[8:])}
+			c.names[d.Inode] = dirName{parent, string(suffix[8:])}
 		} else {
 			c.links[[2]dfs.InodeID{d.Inode, parent}]++
 			c.files[d.Inode] = struct{}{}
@@ -67,7 +73,7 @@ func (c *recount) checkFiles() {
 		}
 		return true
 	})
-	_ = c.v.scan([]byte{schema.KindFurther, '/'}, nil, func(suffix []byte, value any) bool {
+	_ = c.v.Scan([]byte{schema.KindFurther, '/'}, nil, func(suffix []byte, value any) bool {
 		file, dir := binary.BigEndian.Uint64(suffix), binary.BigEndian.Uint64(suffix[8:])
 		c.links[[2]dfs.InodeID{dfs.InodeID(file), dfs.InodeID(dir)}] -= value.(*dfsv1.FurtherNames).GetCount()
 		return true
@@ -91,7 +97,7 @@ func (c *recount) checkDirectories() {
 		return true
 	})
 	for _, prefix := range [][]byte{{schema.KindSums, '/'}, {schema.KindDirName, '/'}, schema.KeyQuotas} {
-		_ = c.v.scanIDs(prefix, 0, func(id uint64, _ any) bool {
+		_ = c.v.ScanIDs(prefix, 0, func(id uint64, _ any) bool {
 			if _, ok := c.kept[dfs.InodeID(id)]; !ok {
 				c.found("%s has a record for inode %d, which is not a directory", prefix, id)
 			}
@@ -110,20 +116,20 @@ func (c *recount) checkTree(dir dfs.InodeID, below map[dfs.InodeID][]dfs.InodeID
 			height = max(height, s.Height+1)
 		}
 	}
-	s := c.v.sums(dir)
+	s := schema.Record[schema.DirSums](c.v.Load, schema.AppendSumsKey(nil, dir))
 	if s.Sums != want || s.Height < height {
 		c.found("directory %d has %+v and height %d, want %+v and %d", dir, s.Sums, s.Height, want, height)
 	}
-	stored, _ := c.v.load(schema.AppendDirNameKey(nil, dir))
+	stored, _ := c.v.Load(schema.AppendDirNameKey(nil, dir))
 	name, _ := stored.(*dfsv1.DirectoryName)
-	got := dirName{dir, s.Parent, string(name.GetName())}
+	got := dirName{s.Parent, string(name.GetName())}
 	if s.Link == dfsv1.DirectorySums_REMOVED {
 		got.parent = 0
 	}
 	if want := c.names[dir]; got.parent != want.parent || got.name != want.name {
 		c.found("directory %d is %q in %d, want %q in %d", dir, got.name, got.parent, want.name, want.parent)
 	}
-	if mark, _ := c.v.load(schema.AppendQuotaKey(nil, dir)); (mark != nil) != (s.Limits != nil) {
+	if mark, _ := c.v.Load(schema.AppendQuotaKey(nil, dir)); (mark != nil) != (s.Limits != nil) {
 		c.found("directory %d has the limits {%v} and the mark {%v}", dir, s.Limits, mark)
 	}
 	return s

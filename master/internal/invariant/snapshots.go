@@ -1,4 +1,4 @@
-package fsm
+package invariant
 
 import (
 	"cmp"
@@ -12,19 +12,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// snapshotCheck is one call of CheckSnapshots.
+// snapshotCheck is one call of Snapshots.
 type snapshotCheck struct {
-	*View
+	schema.Records
 	difference error
 }
 
-// CheckSnapshots checks the invariants of the records about snapshots (docs/format/metadata.md),
+// Snapshots checks the invariants of the records about snapshots (docs/format/metadata.md),
 // and returns ErrCorrupt for the first that does not hold. It needs memory for every old value, so
 // it is meant for tests.
-func (v *View) CheckSnapshots() error {
-	c := snapshotCheck{View: v}
+func Snapshots(v schema.Records) error {
+	c := snapshotCheck{Records: v}
 	c.checkPins(c.checkOldValues(c.checkRecords()))
-	return cmp.Or(v.err, c.difference)
+	return cmp.Or(v.Err(), c.difference)
 }
 
 func (c *snapshotCheck) found(format string, a ...any) {
@@ -36,37 +36,38 @@ func (c *snapshotCheck) found(format string, a ...any) {
 func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 	retained, own, below := map[dfs.Index]int64{}, map[dfs.InodeID][]uint64{}, map[dfs.InodeID]int64{}
 	var snapshots, deleting, schedules int64
-	_ = c.scanSnapshots(schema.KindSnapshot, 0, func(s Snapshot) bool {
+	_ = c.ScanSnapshots(schema.KindSnapshot, 0, func(s schema.Snapshot) bool {
 		snapshots++
 		retained[s.Index], own[s.Dir()] = s.GetRetainedBytes(), append(own[s.Dir()], uint64(s.Index))
 		return true
 	})
-	_ = c.scanSnapshots(schema.KindDeleted, 0, func(s Snapshot) bool {
+	_ = c.ScanSnapshots(schema.KindDeleted, 0, func(s schema.Snapshot) bool {
 		deleting++
 		retained[s.Index] = s.GetRetainedBytes()
 		return true
 	})
 	compare := func(dir dfs.InodeID) {
-		if d := c.dirSnapshots(dir); !slices.Equal(d.GetSnapshots(), own[dir]) || d.GetBelow() != below[dir] {
+		d := schema.Record[*dfsv1.DirectorySnapshots](c.Load, schema.AppendDirSnapsKey(nil, dir))
+		if !slices.Equal(d.GetSnapshots(), own[dir]) || d.GetBelow() != below[dir] {
 			c.found("directory %d has {%v}, want the snapshots %v and %d below", dir, d, own[dir], below[dir])
 		}
 	}
 	for dir := range own {
-		if !c.isWithin(dir, dfs.RootInode) {
+		if !c.IsWithin(dir, dfs.RootInode) {
 			c.found("directory %d has snapshots and was removed", dir)
 		}
-		for at := range c.ancestors(dir) {
+		for at := range c.Ancestors(dir) {
 			if at != dir {
 				below[at]++
 			}
 		}
 	}
 	for dir := range own {
-		for at := range c.ancestors(dir) {
+		for at := range c.Ancestors(dir) {
 			compare(at)
 		}
 	}
-	_ = c.scanIDs([]byte{schema.KindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
+	_ = c.ScanIDs([]byte{schema.KindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
 		if n, _, _ := c.Inode(dfs.InodeID(dir)); !n.IsDir() {
 			c.found("inode %d has a record and is not a directory", dir)
 		}
@@ -74,7 +75,7 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 		schedules += int64(len(value.(*dfsv1.DirectorySnapshots).GetSchedules()))
 		return true
 	})
-	t := c.snapshotTotals()
+	t := schema.Record[*dfsv1.SnapshotTotals](c.Load, schema.KeySnapshots)
 	if t.GetSnapshots() != snapshots || t.GetDirectories() != int64(len(own)) || t.GetDeleting() != deleting || t.GetSchedules() != schedules {
 		c.found("the totals are {%v}, want %d snapshots of %d directories, %d deleted, %d schedules", t, snapshots, len(own), deleting, schedules)
 	}
@@ -85,9 +86,9 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 // need.
 func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.ChunkID][]dfs.Index {
 	references := map[string]uint32{}
-	_ = c.scan([]byte{schema.KindReference, '/'}, nil, func(suffix []byte, _ any) bool {
+	_ = c.Scan([]byte{schema.KindReference, '/'}, nil, func(suffix []byte, _ any) bool {
 		index, oldKey := dfs.Index(binary.BigEndian.Uint64(suffix)), suffix[8:]
-		old := schema.Record[*dfsv1.OldValue](c.load, oldKey)
+		old := schema.Record[*dfsv1.OldValue](c.Load, oldKey)
 		if _, known := retained[index]; !known || old == nil {
 			c.found("snapshot %d refers to %q, and one of them does not exist", index, oldKey)
 		}
@@ -102,7 +103,7 @@ func (c *snapshotCheck) checkOldValues(retained map[dfs.Index]int64) map[dfs.Chu
 	}
 	pins := map[dfs.ChunkID][]dfs.Index{}
 	prefix := []byte{schema.KindOld, '/'}
-	_ = c.scan(prefix, nil, func(suffix []byte, value any) bool {
+	_ = c.Scan(prefix, nil, func(suffix []byte, value any) bool {
 		old, oldKey := value.(*dfsv1.OldValue), slices.Concat(prefix, suffix)
 		if n := references[string(oldKey)]; n == 0 || n != old.GetReferences() {
 			c.found("%q has %d references and counts %d", oldKey, n, old.GetReferences())
@@ -130,7 +131,7 @@ func (c *snapshotCheck) checkPins(pins map[dfs.ChunkID][]dfs.Index) {
 		delete(pins, id)
 		return true
 	})
-	_ = c.scanIDs([]byte{schema.KindGivenUp, '/'}, 0, func(id uint64, value any) bool {
+	_ = c.ScanIDs([]byte{schema.KindGivenUp, '/'}, 0, func(id uint64, value any) bool {
 		if n, want := value.(*dfsv1.GivenUpChunk).GetPins(), len(pins[dfs.ChunkID(id)]); n == 0 || int(n) != want {
 			c.found("chunk %s was given up and counts %d pins, want %d", dfs.ChunkID(id), n, want)
 		}

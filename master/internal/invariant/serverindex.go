@@ -1,4 +1,7 @@
-package fsm
+// Package invariant checks that the records which the state machine derives agree with those from
+// which it derives them: the server index, the directories' sums, and the bookkeeping of snapshots.
+// Each check reads the whole state and changes nothing. Tests and benchmarks run them.
+package invariant
 
 import (
 	"encoding/binary"
@@ -9,11 +12,12 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// CheckServerIndex compares the index with the chunk records, and returns ErrCorrupt for the first
+// ServerIndex compares the index with the chunk records, and returns ErrCorrupt for the first
 // difference. It reads all of both.
-func (v *View) CheckServerIndex() error {
+func ServerIndex(v schema.Records) error {
 	// Two scans that sum up the keys are much cheaper than a lookup for each key.
 	var sum uint64
 	var key []byte
@@ -28,25 +32,28 @@ func (v *View) CheckServerIndex() error {
 	if err != nil {
 		return err
 	}
-	err = v.kv.Iterate([]byte{schema.KindReplica, '/'}, nil, func(key, _ []byte) bool {
+	prefix := []byte{schema.KindReplica, '/'}
+	err = v.Scan(prefix, nil, func(suffix []byte, _ any) bool {
+		key = append(append(key[:0], prefix...), suffix...)
 		sum -= maphash.Bytes(seed, key)
 		return true
 	})
 	if err != nil || sum == 0 {
 		return err
 	}
-	return v.findIndexDifference()
+	return findIndexDifference(v)
 }
 
 // findIndexDifference looks up each key and each replica. It accepts the keys that an incomplete
 // index does not have yet.
-func (v *View) findIndexDifference() error {
-	progress, err := v.serverIndex()
+func findIndexDifference(v schema.Records) error {
+	progress := schema.Record[*dfsv1.ServerIndexRecord](v.Load, schema.KeyServerIndex)
+	err := v.Err()
 	if err != nil {
 		return err
 	}
 	var problem error
-	err = v.scan([]byte{schema.KindReplica, '/'}, nil, func(suffix []byte, _ any) bool {
+	err = v.Scan([]byte{schema.KindReplica, '/'}, nil, func(suffix []byte, _ any) bool {
 		var id uint64
 		var r chunks.Record
 		if id, problem = schema.IDAt(suffix, 8); problem == nil {
@@ -72,7 +79,7 @@ func (v *View) findIndexDifference() error {
 		}
 		for _, s := range r.Replicas {
 			var entry any
-			if entry, problem = v.load(schema.AppendReplicaKey(nil, s, id)); entry == nil && problem == nil {
+			if entry, problem = v.Load(schema.AppendReplicaKey(nil, s, id)); entry == nil && problem == nil {
 				problem = dfserr.Errorf(dfserr.ErrCorrupt, "the server index lacks chunk %s on server %s", id, s)
 			}
 			if problem != nil {
