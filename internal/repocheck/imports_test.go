@@ -53,6 +53,7 @@ func mayImport() map[string][]string {
 		"master/chunks":             {"internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/locks":              {"internal/dfs", "internal/dfserr"},
 		"master/internal/schema":    {"master/chunks", "master/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted"},
 		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/trash", "internal/wording"},
@@ -84,7 +85,7 @@ func mayImport() map[string][]string {
 		},
 		"master/internal/configs":  replicaPart("master/repair"),
 		"master/internal/garbage":  replicaPart("master/repair"),
-		"master/internal/repairer": replicaPart("master/internal/garbage", "master/placement", "master/repair", "master/settings"),
+		"master/internal/repairer": replicaPart("master/internal/snapdiff", "master/internal/garbage", "master/placement", "master/repair", "master/settings"),
 		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage"),
 		"master/replicas": replicaPart(
 			"master/internal/reports", "master/internal/repairer", "master/internal/garbage", "master/internal/configs", "master/settings",
@@ -107,11 +108,11 @@ func mayImport() map[string][]string {
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
 			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
-			"proto/…", "internal/…",
+			"proto/…", "master/internal/snapdiff", "internal/…",
 		},
 		"master/admin": {
 			"master/snapdir", "master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
-			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "internal/…",
+			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "master/internal/rebuild", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},

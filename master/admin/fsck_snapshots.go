@@ -14,6 +14,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/repairer"
+	"dfs/master/internal/snapdiff"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -308,7 +309,7 @@ func (p *fsckPage) pathsIn(snapshot dfs.Index, files ...dfs.InodeID) (map[dfs.In
 	if list == nil {
 		return nil, nil
 	}
-	paths, err := p.view.FilePaths(p.caller, s.Dir(), files, snapshot)
+	paths, err := snapdiff.FilePaths(p.view.Records(), p.caller, s.Dir(), files, snapshot)
 	for file, below := range paths {
 		paths[file] = slices.Concat(list, s.GetName(), []byte("/"), below)
 	}

@@ -7,12 +7,12 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
-	"strings"
 	"testing"
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
+	"dfs/master/internal/snapdiff"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -92,7 +92,7 @@ func TestDiffMemory(t *testing.T) {
 		m.restart() // with empty caches, so that what the diff adds to them counts
 		m.inView(func(v *View) {
 			probe, before, count := &heapProbe{Context: t.Context(), every: n/2 - 1}, liveHeap(), 0
-			diff, err := v.Diff(probe, DiffQuery{Caller: namespace.Root(), Dir: dfs.InodeID(top), From: c.from, To: c.to})
+			diff, err := snapdiff.Diff(probe, v.Records(), snapdiff.Query{Caller: namespace.Root(), Dir: dfs.InodeID(top), From: c.from, To: c.to})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -114,28 +114,9 @@ func TestDiffMemory(t *testing.T) {
 
 // diffOf returns the changes of a diff without a limit.
 func diffOf(ctx context.Context, v *View, c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]*dfsv1.SnapshotChange, error) {
-	changes, err := v.Diff(ctx, DiffQuery{Caller: c, Dir: dir, From: from, To: to})
+	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{Caller: c, Dir: dir, From: from, To: to})
 	if err != nil {
 		return nil, err
 	}
 	return slices.Collect(changes), nil
-}
-
-func TestSorter(t *testing.T) {
-	for _, n := range []int{0, 10, 10 * minRunBytes / 100} {
-		var s sorter
-		var got, want []string
-		random := rand.New(rand.NewPCG(1, 2))
-		for range n {
-			record := strings.Repeat(fmt.Sprint(random.IntN(1000)), random.IntN(70)) // some are empty, and some repeat
-			s.add([]byte(record))
-			want = append(want, record)
-		}
-		for record := range s.drain() {
-			got = append(got, string(record))
-		}
-		if slices.Sort(want); !slices.Equal(got, want) {
-			t.Errorf("%d records came back as %d, or in another order", n, len(got))
-		}
-	}
 }

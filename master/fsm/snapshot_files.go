@@ -6,43 +6,11 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file finds the files of snapshots for reports and messages, which begin with a chunk and not
-// with a path.
-
-// FilePath returns one path of a file relative to a directory, in a snapshot or, with index 0, in
-// the live tree. ok is false if the file is not below the directory there. It considers only the
-// names that the caller could find by listing directories.
-func (v *View) FilePath(c namespace.Caller, dir, file dfs.InodeID, index dfs.Index) (path []byte, ok bool, err error) {
-	paths, err := v.FilePaths(c, dir, []dfs.InodeID{file}, index)
-	path, ok = paths[file]
-	return path, ok, err
-}
-
-// FilePaths is FilePath for several files, for which it lists each directory only once.
-func (v *View) FilePaths(c namespace.Caller, dir dfs.InodeID, files []dfs.InodeID, index dfs.Index) (map[dfs.InodeID][]byte, error) {
-	side, err := v.diffSide(c, dir, index)
-	if err != nil {
-		return nil, err
-	}
-	search := nameSearch{side: side, live: &v.reader}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(files))) {
-		if n := side.peek(id); n != nil {
-			search.add(id, n)
-		}
-	}
-	paths := map[dfs.InodeID][]byte{}
-	search.run(func() bool { return len(paths) < len(search.files) }, func(l link) {
-		if in := side.place(l.dir); in != nil && in.listable && paths[l.Inode] == nil {
-			paths[l.Inode] = []byte(side.path(in, &l))
-		}
-	})
-	return paths, side.err
-}
+// This file lists the chunks that only snapshots have, for fsck.
 
 // KeptChunk is a chunk of a file in a snapshot that the live file has lost or overwritten since.
 type KeptChunk struct {

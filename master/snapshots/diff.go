@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/internal/snapdiff"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -85,7 +86,7 @@ func (s *Service) diff(ctx context.Context, r *dfsv1.DiffSnapshotsRequest, maxBy
 		}
 		ids[i] = found.Index
 	}
-	changes, err := v.Diff(ctx, fsm.DiffQuery{Caller: fsm.CallerOf(r.GetCaller()), Dir: dir, From: ids[0], To: ids[1], MaxBytes: maxBytes})
+	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{Caller: fsm.CallerOf(r.GetCaller()), Dir: dir, From: ids[0], To: ids[1], MaxBytes: maxBytes})
 	return &Diff{s, ids[0], ids[1], changes}, err
 }
 

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
 	"dfs/master/internal/configs"
+	"dfs/master/internal/snapdiff"
 	"dfs/master/snapdir"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -214,7 +215,7 @@ func (s *Service) nameFile(ctx context.Context, h *dfsv1.MutationHeader, dir dfs
 	}
 	file, who := fmt.Sprintf("inode %d", failed.Inode), privileged(ctx, h.GetCaller()) // a schedule is an administrator
 	if v, err := s.View(); err == nil {
-		if path, ok, _ := v.FilePath(who, dir, failed.Inode, 0); ok {
+		if path, ok, _ := snapdiff.FilePath(v.Records(), who, dir, failed.Inode, 0); ok {
 			file = fmt.Sprintf("%q", path)
 		}
 		v.Close()

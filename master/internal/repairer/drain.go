@@ -16,6 +16,7 @@ import (
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 	"dfs/master/internal/replicaenv"
+	"dfs/master/internal/snapdiff"
 	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -171,7 +172,7 @@ func (mv *Mover) fileOf(id dfs.ChunkID) string {
 	}
 	defer v.Close()
 	r, _, _ := v.Chunk(id) // after an error, the id has to do
-	if path, ok, _ := v.FilePath(namespace.Root(), dfs.RootInode, r.Inode, 0); ok {
+	if path, ok, _ := snapdiff.FilePath(v.Records(), namespace.Root(), dfs.RootInode, r.Inode, 0); ok {
 		return fmt.Sprintf("%q", "/"+string(path))
 	}
 	return fmt.Sprintf("chunk %s of a removed file", id)

@@ -1,4 +1,4 @@
-package fsm
+package snapdiff
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 
 // diffSide is one of the two trees that a diff compares. It finds the paths of inodes in that tree.
 type diffSide struct {
-	*reader
+	schema.Records
 	index  dfs.Index // the snapshot's; above all of them for the live tree
 	caller namespace.Caller
 	top    dfs.InodeID
@@ -42,10 +42,10 @@ type dirPlace struct {
 	listable   bool      // it may also read the directory
 }
 
-// diffSide returns the tree below a directory in a snapshot, or in the live tree if index is 0.
-func (v *View) diffSide(c namespace.Caller, dir dfs.InodeID, index dfs.Index) (*diffSide, error) {
+// newSide returns the tree below a directory in a snapshot, or in the live tree if index is 0.
+func newSide(v schema.Records, c namespace.Caller, dir dfs.InodeID, index dfs.Index) (*diffSide, error) {
 	side := &diffSide{
-		reader: &v.reader, index: v.at + 1, caller: c, top: dir,
+		Records: v, index: v.Index() + 1, caller: c, top: dir,
 		places: map[dfs.InodeID]*dirPlace{}, subdirs: map[dfs.InodeID]map[dfs.InodeID]string{},
 	}
 	root := dfs.RootInode
@@ -54,17 +54,17 @@ func (v *View) diffSide(c namespace.Caller, dir dfs.InodeID, index dfs.Index) (*
 		if err != nil {
 			return nil, err
 		}
-		side.reader, side.index, root = new(v.pastReader(s)), index, s.Dir()
+		side.Records, side.index, root = v.Past(index), index, s.Dir()
 	}
-	if !side.isWithin(dir, root) {
-		return nil, cmp.Or(side.err, dfserr.Errorf(dfserr.ErrNotExist, "directory %d is not in both snapshots", dir))
+	if !side.IsWithin(dir, root) {
+		return nil, cmp.Or(side.Err(), dfserr.Errorf(dfserr.ErrNotExist, "directory %d is not in both snapshots", dir))
 	}
 	return side, nil
 }
 
 // peek returns an inode that has a name, or nil. It need not be in the tree.
 func (s *diffSide) peek(id dfs.InodeID) *namespace.Inode {
-	if n, _ := s.inode(id); n != nil && n.Nlink > 0 {
+	if n, _ := s.SharedInode(id); n != nil && n.Nlink > 0 {
 		return n
 	}
 	return nil
@@ -125,7 +125,7 @@ func (s *diffSide) path(dir *dirPlace, l *link) string {
 // nameOfDir returns a directory's name in its parent. It lists the parent only if the directory has
 // another name now.
 func (s *diffSide) nameOfDir(parent, dir dfs.InodeID) string {
-	now := schema.Record[*dfsv1.DirectoryName](s.load, schema.AppendDirNameKey(nil, dir)).GetName()
+	now := schema.Record[*dfsv1.DirectoryName](s.Load, schema.AppendDirNameKey(nil, dir)).GetName()
 	if d, _, _ := s.Dentry(parent, now); d.Inode == dir {
 		return string(now)
 	}
@@ -147,7 +147,7 @@ func (s *diffSide) nameOfDir(parent, dir dfs.InodeID) string {
 // whole tree only if some names are elsewhere.
 type nameSearch struct {
 	side          *diffSide
-	live          *reader
+	live          schema.Records
 	files, likely idSet
 	missing       int64 // how many names have not been found yet
 }
@@ -163,8 +163,8 @@ func (s *nameSearch) add(id dfs.InodeID, n *namespace.Inode) {
 	if n.Nlink == 1 {
 		return
 	}
-	if now := schema.Record[*namespace.Inode](s.live.load, schema.AppendInodeKey(nil, id)); now != nil {
-		dirs, _ := s.live.dirsWithNames(id, now, dfs.LinkMax)
+	if now := schema.Record[*namespace.Inode](s.live.Load, schema.AppendInodeKey(nil, id)); now != nil {
+		dirs, _ := s.live.DirsWithNames(id, now, dfs.LinkMax)
 		for _, dir := range dirs {
 			s.likely.add(dir)
 		}

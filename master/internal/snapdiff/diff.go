@@ -1,4 +1,7 @@
-package fsm
+// Package snapdiff compares the tree below a directory in two snapshots, or in a snapshot and now,
+// and finds the paths that files have in such a tree. It only reads, on the caller's goroutine, and
+// shows a caller only the names that it could find by listing directories.
+package snapdiff
 
 import (
 	"bytes"
@@ -17,9 +20,9 @@ import (
 // The w/ keys between two snapshots name every inode of the older one that has changed. A diff
 // compares those inodes, and the entries of those directories (docs/design/snapshots.md).
 
-// DiffQuery says what Diff compares: the tree below a directory in two snapshots that contain it,
+// Query says what Diff compares: the tree below a directory in two snapshots that contain it,
 // in either order of age. Index 0 stands for the live tree.
-type DiffQuery struct {
+type Query struct {
 	Caller   namespace.Caller
 	Dir      dfs.InodeID
 	From, To dfs.Index
@@ -29,18 +32,17 @@ type DiffQuery struct {
 // Diff returns the changes, sorted by their new paths, or by their old ones if they have none. The
 // sequence can be read once, also after the view is closed. Errors: those of Snapshot; ErrNotExist
 // if a snapshot does not contain the directory; ErrPermission if the caller may not list a
-// directory in which something differs; ErrNamesHeld as for CheckDelegationsFor; ErrTooBig beyond
+// directory in which something differs; ErrNamesHeld as for View.CheckDelegationsFor; ErrTooBig beyond
 // MaxBytes; that of ctx, which ends the work.
-func (v *View) Diff(ctx context.Context, q DiffQuery) (iter.Seq[*dfsv1.SnapshotChange], error) {
+func Diff(ctx context.Context, v schema.Records, q Query) (iter.Seq[*dfsv1.SnapshotChange], error) {
 	// A diff reads most values once. They would only displace those that other calls need.
-	defer func(c *cache) { v.cache = c }(v.cache)
-	v.cache = nil
+	v.BypassCache()
 	d := differ{ctx: ctx, maxBytes: q.MaxBytes, changes: &sorter{}}
 	var err error
-	if d.from, err = v.diffSide(q.Caller, q.Dir, q.From); err != nil {
+	if d.from, err = newSide(v, q.Caller, q.Dir, q.From); err != nil {
 		return nil, err
 	}
-	if d.to, err = v.diffSide(q.Caller, q.Dir, q.To); err != nil {
+	if d.to, err = newSide(v, q.Caller, q.Dir, q.To); err != nil {
 		return nil, err
 	}
 	if q.From != q.To {
@@ -51,7 +53,7 @@ func (v *View) Diff(ctx context.Context, q DiffQuery) (iter.Seq[*dfsv1.SnapshotC
 	if !d.goesOn() {
 		return nil, d.stopped
 	}
-	if err := v.checkDelegations(cmp.Or(v.err, d.from.err, d.to.err, d.denied)); err != nil {
+	if err := v.CheckDelegations(cmp.Or(v.Err(), d.from.Err(), d.to.Err(), d.denied)); err != nil {
 		return nil, err
 	}
 	return changesIn(d.changes), nil
@@ -101,12 +103,13 @@ func (d *differ) goesOn() bool {
 }
 
 // readLists fills touched and replaced.
-func (d *differ) readLists(v *View, older, newer dfs.Index) {
-	for _, list := range v.listsFrom(v.snapshot(older)) {
+func (d *differ) readLists(v schema.Records, older, newer dfs.Index) {
+	s, _ := v.Snapshot(older) // newSide has found it
+	for _, list := range v.ListsFrom(s) {
 		if list >= newer {
 			continue
 		}
-		v.references(list, nil, func(oldKey []byte, first dfs.Index) bool {
+		v.References(list, nil, func(oldKey []byte, first dfs.Index) bool {
 			if key, until := schema.SplitOldKey(oldKey); first <= older && until <= newer {
 				if d.touched.add(schema.InodeOfKey(key)); key[0] == schema.KindFile || key[0] == schema.KindXattr {
 					d.replaced.add(schema.InodeOfKey(key))
@@ -121,8 +124,8 @@ func (d *differ) readLists(v *View, older, newer dfs.Index) {
 
 // compare finds the modified inodes, and the names that only one side has. It reports the modified
 // files under the names that both sides have.
-func (d *differ) compare(v *View) {
-	files := nameSearch{side: d.to, live: &v.reader}
+func (d *differ) compare(v schema.Records) {
+	files := nameSearch{side: d.to, live: v}
 	for _, id := range d.touched {
 		if !d.goesOn() {
 			return

@@ -1,0 +1,39 @@
+package snapdiff
+
+import (
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
+)
+
+// FilePath returns one path of a file relative to a directory, in a snapshot or, with index 0, in
+// the live tree. ok is false if the file is not below the directory there. It considers only the
+// names that the caller could find by listing directories.
+func FilePath(v schema.Records, c namespace.Caller, dir, file dfs.InodeID, index dfs.Index) (path []byte, ok bool, err error) {
+	paths, err := FilePaths(v, c, dir, []dfs.InodeID{file}, index)
+	path, ok = paths[file]
+	return path, ok, err
+}
+
+// FilePaths is FilePath for several files, for which it lists each directory only once.
+func FilePaths(v schema.Records, c namespace.Caller, dir dfs.InodeID, files []dfs.InodeID, index dfs.Index) (map[dfs.InodeID][]byte, error) {
+	side, err := newSide(v, c, dir, index)
+	if err != nil {
+		return nil, err
+	}
+	search := nameSearch{side: side, live: v}
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(files))) {
+		if n := side.peek(id); n != nil {
+			search.add(id, n)
+		}
+	}
+	paths := map[dfs.InodeID][]byte{}
+	search.run(func() bool { return len(paths) < len(search.files) }, func(l link) {
+		if in := side.place(l.dir); in != nil && in.listable && paths[l.Inode] == nil {
+			paths[l.Inode] = []byte(side.path(in, &l))
+		}
+	})
+	return paths, side.Err()
+}
