@@ -53,6 +53,7 @@ func mayImport() map[string][]string {
 		"master/chunks":             {"internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/locks":              {"internal/dfs", "internal/dfserr"},
 		"master/internal/schema":    {"master/chunks", "master/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/retained":  {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted"},
@@ -108,11 +109,11 @@ func mayImport() map[string][]string {
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
 			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
-			"proto/…", "master/internal/snapdiff", "internal/…",
+			"proto/…", "master/internal/snapdiff", "master/internal/retained", "internal/…",
 		},
 		"master/admin": {
 			"master/snapdir", "master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
-			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "internal/…",
+			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "master/internal/rebuild", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},

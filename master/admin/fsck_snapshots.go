@@ -14,6 +14,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/repairer"
+	"dfs/master/internal/retained"
 	"dfs/master/internal/snapdiff"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -49,7 +50,7 @@ func (p *fsckPage) checkSnapshots(ctx context.Context, r *dfsv1.FsckRequest) err
 	if start != dfs.InodeID(p.at.GetStart()) {
 		return errOtherCursor()
 	}
-	lists, err := p.view.SnapshotLists(dfs.Index(p.at.GetSnapshot()))
+	lists, err := retained.Lists(p.view.Records(), dfs.Index(p.at.GetSnapshot()))
 	if err != nil {
 		return err
 	}
@@ -63,7 +64,7 @@ func (p *fsckPage) checkSnapshots(ctx context.Context, r *dfsv1.FsckRequest) err
 		if uint64(s.Index) == p.at.GetSnapshot() {
 			cursor = p.at.GetPath()
 		}
-		kept, err := p.view.KeptChunks(s, cursor, left)
+		kept, err := retained.KeptChunks(p.view.Records(), s, cursor, left)
 		if err == nil {
 			err = page.checkKept(ctx, kept, lists[i+1:])
 		}
@@ -93,8 +94,8 @@ func (p *snapshotPage) covers(dir dfs.InodeID) bool {
 }
 
 // checkKept checks some chunks of one list. later are the lists after it.
-func (p *snapshotPage) checkKept(ctx context.Context, kept []fsm.KeptChunk, later []fsm.Snapshot) error {
-	kept = slices.DeleteFunc(slices.Clone(kept), func(k fsm.KeptChunk) bool { return k.Last == 0 })
+func (p *snapshotPage) checkKept(ctx context.Context, kept []retained.KeptChunk, later []fsm.Snapshot) error {
+	kept = slices.DeleteFunc(slices.Clone(kept), func(k retained.KeptChunk) bool { return k.Last == 0 })
 	records, err := p.recordsOf(ctx, kept)
 	if err != nil {
 		return err
@@ -139,7 +140,7 @@ func (p *snapshotPage) checkKept(ctx context.Context, kept []fsm.KeptChunk, late
 // recordsOf returns the records of kept chunks, with nil for those that were given up. It adds the
 // losses that only the replicas know of. The last state of a chunk without an owner cannot have
 // been merged away.
-func (p *fsckPage) recordsOf(ctx context.Context, kept []fsm.KeptChunk) ([]*chunks.Record, error) {
+func (p *fsckPage) recordsOf(ctx context.Context, kept []retained.KeptChunk) ([]*chunks.Record, error) {
 	records := make([]*chunks.Record, len(kept))
 	var g errgroup.Group
 	g.SetLimit(keptParallel)
@@ -169,7 +170,7 @@ func (p *fsckPage) recordsOf(ctx context.Context, kept []fsm.KeptChunk) ([]*chun
 
 // examine reports the lost states of a kept chunk, and counts its replicas. It returns nil if the
 // walk or a later list checks those.
-func (p *snapshotPage) examine(k *fsm.KeptChunk, rec *chunks.Record, later []fsm.Snapshot) (*checkedChunk, error) {
+func (p *snapshotPage) examine(k *retained.KeptChunk, rec *chunks.Record, later []fsm.Snapshot) (*checkedChunk, error) {
 	s, err := p.view.Snapshot(k.Last)
 	if err != nil {
 		return nil, err
@@ -189,7 +190,7 @@ func (p *snapshotPage) examine(k *fsm.KeptChunk, rec *chunks.Record, later []fsm
 		elsewhere, err = p.view.IsBelow(rec.Inode, p.start)
 	}
 	if err == nil && !elsewhere {
-		elsewhere, err = p.view.KeptLater(k, rec.Pins, later, p.covers)
+		elsewhere, err = retained.KeptLater(p.view.Records(), k, rec.Pins, later, p.covers)
 	}
 	if err != nil || elsewhere {
 		return nil, err
@@ -204,7 +205,7 @@ func (p *snapshotPage) examine(k *fsm.KeptChunk, rec *chunks.Record, later []fsm
 // otherPath returns a path for a kept chunk whose file was not found in its newest snapshot. A list
 // may name a file that only older snapshots have, or none. Root must learn of the chunk anyway, and
 // gets the snapshot's own path as the last resort. Other callers get nil.
-func (p *fsckPage) otherPath(k *fsm.KeptChunk) ([]byte, error) {
+func (p *fsckPage) otherPath(k *retained.KeptChunk) ([]byte, error) {
 	s, err := p.view.Snapshot(k.Last)
 	if err != nil || !p.caller.IsRoot() {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/internal/invariant"
 	"dfs/master/internal/rebuild"
+	"dfs/master/internal/retained"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -552,7 +553,7 @@ func TestGiveUp(t *testing.T) {
 	wantRetained := func(want int) {
 		t.Helper()
 		m.inView(func(v *View) {
-			if got, _, err := v.RetainedBy(dfs.InodeID(dir), nil, 100); err != nil || len(got) != want {
+			if got, _, err := retained.By(v.Records(), dfs.InodeID(dir), nil, 100); err != nil || len(got) != want {
 				t.Errorf("the snapshots retain %+v, %v; want %d chunks", got, err, want)
 			}
 		})

@@ -10,7 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/fsm"
+	"dfs/master/internal/retained"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -59,7 +59,7 @@ func (s *Service) MeasureSnapshots(ctx context.Context, r *dfsv1.MeasureSnapshot
 }
 
 // toMeasure authorizes a request, and returns the data of its page.
-func (s *Service) toMeasure(ctx context.Context, r *dfsv1.MeasureSnapshotsRequest) (list []fsm.Retained, next []byte, err error) {
+func (s *Service) toMeasure(ctx context.Context, r *dfsv1.MeasureSnapshotsRequest) (list []retained.Data, next []byte, err error) {
 	v, err := s.Read(ctx, 0)
 	if err != nil {
 		return nil, nil, err
@@ -72,13 +72,13 @@ func (s *Service) toMeasure(ctx context.Context, r *dfsv1.MeasureSnapshotsReques
 	if !isAdmin(ctx, r.GetCaller()) && !owns(r.GetCaller(), &n) {
 		return nil, nil, dfserr.Errorf(dfserr.ErrNotPermitted, "only the directory's owner or an administrator can measure its snapshots")
 	}
-	return v.RetainedBy(dir, r.GetAfter(), measureValues)
+	return retained.By(v.Records(), dir, r.GetAfter(), measureValues)
 }
 
 // addMeasured adds inline data or one chunk to a reply. answer is nil if no replica has measured
 // it.
-func addMeasured(reply *dfsv1.MeasureSnapshotsReply, kept *fsm.Retained, answer *dfsv1.MeasureReplicaReply) {
-	needed := slices.DeleteFunc(slices.Clone(kept.Values), func(v fsm.RetainedValue) bool { return v.Released })
+func addMeasured(reply *dfsv1.MeasureSnapshotsReply, kept *retained.Data, answer *dfsv1.MeasureReplicaReply) {
+	needed := slices.DeleteFunc(slices.Clone(kept.Values), func(v retained.Value) bool { return v.Released })
 	if len(needed) == 0 {
 		return
 	}

@@ -1,8 +1,9 @@
-package fsm
+// Package retained lists the file data that snapshots retain and the live tree has lost, for a
+// leader that measures it and for fsck. It only reads, in pages, on the caller's goroutine.
+package retained
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -14,28 +15,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file lists the file data that a directory's snapshots retain, for a leader that measures it.
-
-// Retained is the old values of one key that name the same chunk, or that have inline data.
-type Retained struct {
+// Data is the old values of one key that name the same chunk, or that have inline data.
+type Data struct {
 	Key    []byte      // several in a row may have the same
 	Chunk  dfs.ChunkID // 0 for inline data
 	Record chunks.Record
-	Values []RetainedValue
+	Values []Value
 }
 
-// RetainedValue is one old value.
-type RetainedValue struct {
+// Value is one old value.
+type Value struct {
 	Bytes    int64     // exact for inline data, and an upper bound for a chunk
 	Pin      dfs.Index // for a chunk
 	Only     dfs.Index // the only snapshot in the cluster that needs it, or 0
 	Released bool      // the directory's snapshots that needed it are deleted, but not purged yet
 }
 
-// RetainedBy returns the data that a directory's own snapshots retain, in the order of the keys
+// By returns the data that a directory's own snapshots retain, in the order of the keys
 // that follow after. It ends with the key at which it has looked at limit values, and returns that
 // key as next. next is nil at the end.
-func (v *View) RetainedBy(dir dfs.InodeID, after []byte, limit int) (list []Retained, next []byte, err error) {
+func By(v schema.Records, dir dfs.InodeID, after []byte, limit int) (list []Data, next []byte, err error) {
 	all, err := v.SnapshotsOf(dir)
 	if len(all) == 0 || err != nil {
 		return nil, nil, err
@@ -48,30 +47,30 @@ func (v *View) RetainedBy(dir dfs.InodeID, after []byte, limit int) (list []Reta
 			from = schema.AppendOldKey(nil, after, 1<<64-1)
 		}
 		merged := referenceMerge{v: v, kind: kind}
-		for _, index := range v.listsFrom(all[0]) {
+		for _, index := range v.ListsFrom(all[0]) {
 			merged.advance(&referenceList{index: index, after: from})
 		}
-		for len(merged.lists) > 0 && v.err == nil {
+		for len(merged.lists) > 0 && v.Err() == nil {
 			key, refs := merged.takeKey()
-			list = append(list, v.retainedUnder(dir, key, refs)...)
+			list = append(list, retainedUnder(v, dir, key, refs)...)
 			if limit -= len(refs); limit <= 0 {
-				return list, key, v.err
+				return list, key, v.Err()
 			}
 		}
 	}
-	return list, nil, v.err
+	return list, nil, v.Err()
 }
 
 // retainedUnder describes the old values of one key.
-func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (list []Retained) {
+func retainedUnder(v schema.Records, dir dfs.InodeID, key []byte, refs []reference) (list []Data) {
 	for _, ref := range refs {
-		old := schema.Record[*dfsv1.OldValue](v.load, ref.oldKey)
+		old := schema.Record[*dfsv1.OldValue](v.Load, ref.oldKey)
 		if old == nil {
-			_ = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot %d needs the old value %q, which does not exist", ref.list, ref.oldKey))
+			_ = v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "snapshot %d needs the old value %q, which does not exist", ref.list, ref.oldKey))
 			return nil
 		}
-		holders := v.snapshotsIn(namespace.SnapshotRange{Dir: dir, First: ref.first, Last: ref.list})
-		value := RetainedValue{Bytes: old.GetBytes(), Pin: dfs.Index(old.GetPin()), Released: len(holders) == 0}
+		holders := v.SnapshotsIn(namespace.SnapshotRange{Dir: dir, First: ref.first, Last: ref.list})
+		value := Value{Bytes: old.GetBytes(), Pin: dfs.Index(old.GetPin()), Released: len(holders) == 0}
 		if len(holders) == 1 && old.GetReferences() == 1 {
 			value.Only = dfs.Index(holders[0])
 		}
@@ -79,20 +78,20 @@ func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (lis
 		if key[0] == schema.KindFile {
 			var err error
 			if id, err = schema.PinnedChunk(key, old); err != nil {
-				_ = v.fail(err)
+				_ = v.Fail(err)
 			}
 			if givenUp, _ := v.GivenUp(id); givenUp { // it holds nothing
 				continue
 			}
 			if !value.Released {
-				value.Bytes = max(value.Bytes, v.openBytes(key, dfs.Index(holders[len(holders)-1])))
+				value.Bytes = max(value.Bytes, openBytes(v, key, dfs.Index(holders[len(holders)-1])))
 			}
 		} else if value.Bytes == 0 {
 			continue
 		}
-		at := slices.IndexFunc(list, func(r Retained) bool { return r.Chunk == id })
+		at := slices.IndexFunc(list, func(r Data) bool { return r.Chunk == id })
 		if at < 0 {
-			at, list = len(list), append(list, Retained{Key: key, Chunk: id})
+			at, list = len(list), append(list, Data{Key: key, Chunk: id})
 			if id != 0 {
 				list[at].Record, _, _ = v.Chunk(id)
 			}
@@ -104,10 +103,10 @@ func (v *View) retainedUnder(dir dfs.InodeID, key []byte, refs []reference) (lis
 
 // openBytes returns the size of the chunk under a c/ key if it could reach beyond its file's
 // recorded length in a snapshot, and otherwise 0.
-func (v *View) openBytes(key []byte, snapshot dfs.Index) int64 {
-	past := v.pastReader(Snapshot{Index: snapshot})
-	n := schema.Record[*namespace.Inode](past.load, schema.AppendInodeKey(nil, schema.InodeOfKey(key)))
-	v.err = cmp.Or(v.err, past.err)
+func openBytes(v schema.Records, key []byte, snapshot dfs.Index) int64 {
+	past := v.Past(snapshot)
+	n := schema.Record[*namespace.Inode](past.Load, schema.AppendInodeKey(nil, schema.InodeOfKey(key)))
+	_ = v.Fail(past.Err())
 	if n == nil || !n.TailOpen || int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:])) < n.Length>>n.ChunkSizeLog2 {
 		return 0
 	}
@@ -133,7 +132,7 @@ const referencesAhead = 32
 
 // referenceMerge yields the w/ keys of several snapshots that concern one kind of key, in order.
 type referenceMerge struct {
-	v     *View
+	v     schema.Records
 	kind  byte
 	lists []*referenceList // those with keys ahead, by the first of these
 }
@@ -141,7 +140,7 @@ type referenceMerge struct {
 // advance puts a list into its place, unless it has no keys left.
 func (m *referenceMerge) advance(l *referenceList) {
 	if len(l.ahead) == 0 && !l.ended {
-		m.v.references(l.index, l.after, func(oldKey []byte, first dfs.Index) bool {
+		m.v.References(l.index, l.after, func(oldKey []byte, first dfs.Index) bool {
 			if oldKey[schema.PrefixLen] != m.kind {
 				return false
 			}

@@ -1,4 +1,4 @@
-package fsm
+package retained
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 
 // KeptChunk is a chunk of a file in a snapshot that the live file has lost or overwritten since.
 type KeptChunk struct {
-	FileIndex
+	schema.FileIndex
 	Chunk dfs.ChunkID
 	// The directory's snapshots from First to Last have the same chunk. Last is the newest of them
 	// that exists, or 0 if all are deleted.
@@ -22,42 +22,42 @@ type KeptChunk struct {
 	Cursor      []byte // where KeptChunks continues after this one
 }
 
-// SnapshotLists returns the snapshots from an index on that have a list of old values, ascending.
+// Lists returns the snapshots from an index on that have a list of old values, ascending.
 // These include deleted ones, whose values the older snapshots have not inherited yet.
-func (v *View) SnapshotLists(from dfs.Index) (all []Snapshot, err error) {
+func Lists(v schema.Records, from dfs.Index) (all []schema.Snapshot, err error) {
 	for _, kind := range []byte{schema.KindSnapshot, schema.KindDeleted} {
-		_ = v.scanSnapshots(kind, max(from, 1)-1, func(s Snapshot) bool { all = append(all, s); return true })
+		_ = v.ScanSnapshots(kind, max(from, 1)-1, func(s schema.Snapshot) bool { all = append(all, s); return true })
 	}
-	slices.SortFunc(all, func(a, b Snapshot) int { return cmp.Compare(a.Index, b.Index) })
-	return all, v.err
+	slices.SortFunc(all, func(a, b schema.Snapshot) int { return cmp.Compare(a.Index, b.Index) })
+	return all, v.Err()
 }
 
 // KeptChunks returns at most limit of the chunks in a snapshot's list. It begins after a cursor, or
 // at the first if that is empty.
-func (v *View) KeptChunks(s Snapshot, cursor []byte, limit int) (list []KeptChunk, err error) {
+func KeptChunks(v schema.Records, s schema.Snapshot, cursor []byte, limit int) (list []KeptChunk, err error) {
 	files := []byte{schema.KindOld, '/', schema.KindFile, '/'}
 	if len(cursor) == 0 {
 		cursor = files
 	}
-	v.references(s.Index, cursor, func(oldKey []byte, first dfs.Index) bool {
+	v.References(s.Index, cursor, func(oldKey []byte, first dfs.Index) bool {
 		key, _ := schema.SplitOldKey(oldKey)
 		if key[0] != schema.KindFile {
 			return false
 		}
-		k := KeptChunk{First: first, Last: v.previous(s.Dir(), first, s.Index+1), Cursor: slices.Clone(oldKey)}
+		k := KeptChunk{First: first, Last: v.Previous(s.Dir(), first, s.Index+1), Cursor: slices.Clone(oldKey)}
 		k.Inode, k.Index = schema.InodeOfKey(key), int64(binary.BigEndian.Uint64(key[schema.PrefixLen+8:]))
-		k.Chunk, err = schema.PinnedChunk(key, schema.Record[*dfsv1.OldValue](v.load, oldKey))
+		k.Chunk, err = schema.PinnedChunk(key, schema.Record[*dfsv1.OldValue](v.Load, oldKey))
 		list = append(list, k)
 		return err == nil && len(list) < limit
 	})
-	return list, cmp.Or(err, v.err)
+	return list, cmp.Or(err, v.Err())
 }
 
 // KeptLater reports whether one of some later lists has a chunk too, for a snapshot that exists.
 // later is ascending, pins are the chunk's, and only the directories that covers accepts count. The
 // answer is wrongly false only if another file has adopted the chunk, and the newest snapshot that
 // had it in that file has been deleted.
-func (v *View) KeptLater(k *KeptChunk, pins []dfs.Index, later []Snapshot, covers func(dir dfs.InodeID) bool) (bool, error) {
+func KeptLater(v schema.Records, k *KeptChunk, pins []dfs.Index, later []schema.Snapshot, covers func(dir dfs.InodeID) bool) (bool, error) {
 	if len(later) == 0 || len(pins) == 0 || pins[len(pins)-1] < later[0].Index {
 		return false, nil
 	}
@@ -65,24 +65,24 @@ func (v *View) KeptLater(k *KeptChunk, pins []dfs.Index, later []Snapshot, cover
 		if pin < later[0].Index {
 			break
 		}
-		if s := v.snapshot(pin); s.SnapshotRecord != nil && covers(s.Dir()) {
-			return true, v.err
+		if s, _ := v.Snapshot(pin); s.SnapshotRecord != nil && covers(s.Dir()) {
+			return true, v.Err()
 		}
 	}
 	found, prefix := false, k.Cursor[:len(k.Cursor)-8]
 	key, _ := schema.SplitOldKey(k.Cursor)
-	_ = v.scan(prefix, nil, func(until []byte, value any) bool {
+	_ = v.Scan(prefix, nil, func(until []byte, value any) bool {
 		old := value.(*dfsv1.OldValue)
 		if id, _ := schema.PinnedChunk(key, old); id != k.Chunk {
 			return true
 		}
-		i, _ := slices.BinarySearchFunc(later, dfs.Index(old.GetSince()), func(s Snapshot, at dfs.Index) int { return cmp.Compare(s.Index, at) })
+		i, _ := slices.BinarySearchFunc(later, dfs.Index(old.GetSince()), func(s schema.Snapshot, at dfs.Index) int { return cmp.Compare(s.Index, at) })
 		for ; !found && i < len(later) && uint64(later[i].Index) <= old.GetPin(); i++ {
 			s := later[i]
-			ref := schema.Record[*dfsv1.OldValueReference](v.load, schema.AppendReferenceKey(nil, s.Index, slices.Concat(prefix, until)))
-			found = ref != nil && v.previous(s.Dir(), dfs.Index(ref.GetFirst()), s.Index+1) != 0 && covers(s.Dir())
+			ref := schema.Record[*dfsv1.OldValueReference](v.Load, schema.AppendReferenceKey(nil, s.Index, slices.Concat(prefix, until)))
+			found = ref != nil && v.Previous(s.Dir(), dfs.Index(ref.GetFirst()), s.Index+1) != 0 && covers(s.Dir())
 		}
 		return !found
 	})
-	return found, v.err
+	return found, v.Err()
 }
