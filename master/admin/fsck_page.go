@@ -12,6 +12,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/internal/listing"
 	"dfs/master/internal/repairer"
 	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -36,7 +37,7 @@ type fsckPage struct {
 
 	listGivenUp bool
 
-	entries []fsm.WalkEntry
+	entries []listing.WalkEntry
 	files   []checkedFile  // in the order of the walk
 	chunks  []checkedChunk // in the order of the walk
 
@@ -48,7 +49,7 @@ type fsckPage struct {
 
 // checkedFile is one name of a regular file.
 type checkedFile struct {
-	*fsm.WalkEntry
+	*listing.WalkEntry
 	length, chunkSize, chunks int64
 	few                       [fewChunks]dfs.ChunkID // if it has no more than these; 0 is a hole
 	path                      []byte                 // absolute; set instead of the entry's if no walk has found the file
@@ -85,7 +86,7 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 		p.writers = nil
 	}
 	// One more entry shows where the next page begins.
-	start, entries, err := p.view.Walk(caller, ref, p.at.GetPath(), p.size+1)
+	start, entries, err := listing.Walk(p.view.Records(), fsm.CallerOf(caller), fsm.RefOf(ref), p.at.GetPath(), p.size+1)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
+	"dfs/master/internal/listing"
 	"dfs/master/internal/repairer"
 	"dfs/master/internal/retained"
 	"dfs/master/internal/snapdiff"
@@ -283,7 +284,7 @@ func (p *fsckPage) chunkIn(s fsm.Snapshot, id dfs.ChunkID, rec *chunks.Record, a
 		return nil, err
 	}
 	n, _, err := past.Inode(at.Inode) // a list may name a file that is not in the snapshot
-	file := &checkedFile{WalkEntry: &fsm.WalkEntry{Inode: at.Inode}, length: n.Length, chunkSize: n.ChunkSize()}
+	file := &checkedFile{WalkEntry: &listing.WalkEntry{Inode: at.Inode}, length: n.Length, chunkSize: n.ChunkSize()}
 	return &checkedChunk{file: file, id: id, index: at.Index, snapshot: s.Index, ownerless: rec.Inode == 0, want: repairer.Wanted(rec, p.states)}, err
 }
 

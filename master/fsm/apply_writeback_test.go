@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
+	"dfs/master/internal/listing"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -258,7 +259,10 @@ func TestViewsMeetDelegatedDirectory(t *testing.T) {
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: byPath("d/f"), Name: []byte("user.x")}}})
 	root := &dfsv1.Caller{}
 	list := func(path string, namesOnly bool) func(v *View) error {
-		return func(v *View) error { _, err := v.ReadDir(root, byPath(path), nil, 0, namesOnly); return err }
+		return func(v *View) error {
+			_, err := listing.ReadDir(v.Records(), CallerOf(root), RefOf(byPath(path)), nil, 0, namesOnly)
+			return err
+		}
 	}
 	looks := []struct {
 		what string

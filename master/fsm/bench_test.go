@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfs"
+	"dfs/master/internal/listing"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -56,7 +57,7 @@ func BenchmarkReadDir(b *testing.B) {
 		var after []byte
 		n := 0
 		for {
-			p, err := v.ReadDir(&dfsv1.Caller{}, &dfsv1.Ref{Path: []byte("d")}, after, 4096, false)
+			p, err := listing.ReadDir(v.Records(), CallerOf(&dfsv1.Caller{}), RefOf(&dfsv1.Ref{Path: []byte("d")}), after, 4096, false)
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/listing"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -57,7 +58,7 @@ func BenchmarkWalkAndGather(b *testing.B) {
 			reportCPU(b, func() {
 				for i := 0; b.Loop(); i++ {
 					from := fmt.Appendf(nil, "file-%08d", i%(files/page)*page)
-					_, entries, err := v.Walk(&dfsv1.Caller{}, &dfsv1.Ref{Path: []byte("/")}, from, page)
+					_, entries, err := listing.Walk(v.Records(), CallerOf(&dfsv1.Caller{}), RefOf(&dfsv1.Ref{Path: []byte("/")}), from, page)
 					inodes, at, ids, records := make([]dfs.InodeID, page), make([]FileIndex, page), make([]dfs.ChunkID, page), 0
 					for i, e := range entries {
 						inodes[i] = e.Inode

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/internal/invariant"
+	"dfs/master/internal/listing"
 	"dfs/master/internal/rebuild"
 	"dfs/master/internal/retained"
 	"dfs/master/internal/schema"
@@ -520,7 +521,7 @@ func BenchmarkListSnapshot(b *testing.B) {
 					v, _ = v.AsOf(s)
 				}
 				for b.Loop() {
-					if page, err := v.ReadDir(&dfsv1.Caller{}, &dfsv1.Ref{Inode: c.dir}, nil, 0, false); err != nil || len(page.Entries.GetInode()) != 1000 {
+					if page, err := listing.ReadDir(v.Records(), CallerOf(&dfsv1.Caller{}), RefOf(&dfsv1.Ref{Inode: c.dir}), nil, 0, false); err != nil || len(page.Entries.GetInode()) != 1000 {
 						b.Fatal(err)
 					}
 				}

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"bytes"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -57,7 +59,7 @@ func (v *View) Track() { v.track = true }
 func (v *View) Seen() []dfs.InodeID { return v.seen }
 
 // CheckDelegationsFor turns on delegation checks. From now on the methods that resolve references
-// or list directories, except Walk, fail with ErrNamesHeld if they read a directory that is
+// or list directories, except listing.Walk, fail with ErrNamesHeld if they read a directory that is
 // delegated to a session other than asker (0: unknown).
 func (v *View) CheckDelegationsFor(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
@@ -349,4 +351,46 @@ func (v *View) Settings() (map[string]*dfsv1.SettingRecord, error) {
 		return true
 	})
 	return records, err
+}
+
+// PathOf returns the absolute path of a directory by following its parents. Each level costs a scan
+// of the parent's entries. It returns ErrNotDir for other inodes, which may have many names or
+// none, and ErrNotExist for a removed directory.
+func (v *View) PathOf(id dfs.InodeID) ([]byte, error) {
+	var names [][]byte
+	for at := id; at != dfs.RootInode; {
+		n, err := v.GetInode(at)
+		if err != nil {
+			return nil, err
+		}
+		if !n.IsDir() {
+			return nil, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", at)
+		}
+		if n.Nlink == 0 {
+			return nil, dfserr.Errorf(dfserr.ErrNotExist, "directory %d has been removed", at)
+		}
+		var name []byte
+		err = v.Dentries(n.Parent, nil, func(candidate []byte, d namespace.Dentry) bool {
+			if d.Inode == at {
+				name = bytes.Clone(candidate)
+			}
+			return name == nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		if name == nil {
+			return nil, v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has no name in its parent %d", at, n.Parent))
+		}
+		names = append(names, name)
+		at = n.Parent
+	}
+	if len(names) == 0 {
+		return []byte("/"), nil
+	}
+	var path []byte
+	for i := len(names) - 1; i >= 0; i-- {
+		path = append(append(path, '/'), names[i]...)
+	}
+	return path, nil
 }

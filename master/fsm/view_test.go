@@ -11,12 +11,13 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/listing"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // names returns the names of a page.
-func names(p Page) []string {
+func names(p listing.Page) []string {
 	var out []string
 	rest := string(p.Entries.GetNames())
 	for _, n := range p.Entries.GetNameBytes() {
@@ -37,7 +38,7 @@ func TestReadDirPages(t *testing.T) {
 	var all []string
 	var after []byte
 	for pages := 1; ; pages++ {
-		p, err := v.ReadDir(&dfsv1.Caller{}, &dfsv1.Ref{Path: []byte("d")}, after, 10, false)
+		p, err := listing.ReadDir(v.Records(), CallerOf(&dfsv1.Caller{}), RefOf(&dfsv1.Ref{Path: []byte("d")}), after, 10, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,10 +71,10 @@ func TestReadDirPermissions(t *testing.T) {
 	chmod := func(mode uint32) {
 		m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Path: []byte("d")}, Mode: &mode}}})
 	}
-	read := func(c *dfsv1.Caller, path string, namesOnly bool) (Page, error) {
+	read := func(c *dfsv1.Caller, path string, namesOnly bool) (listing.Page, error) {
 		v := m.view()
 		defer v.Close()
-		return v.ReadDir(c, &dfsv1.Ref{Path: []byte(path)}, nil, 0, namesOnly)
+		return listing.ReadDir(v.Records(), CallerOf(c), RefOf(&dfsv1.Ref{Path: []byte(path)}), nil, 0, namesOnly)
 	}
 	chmod(0o744)
 	// Names need read permission; attributes search permission as well.
@@ -176,14 +177,14 @@ func TestWalkAndPathOf(t *testing.T) {
 	c := m.mkdir("/a/b", "c")
 	m.mkfile("/a/b", "f")
 	m.mkfile("/a", "z")
-	for i := range walkPageSize + 5 {
+	for i := range listing.WalkPageSize + 5 {
 		m.mkfile("/a/b/c", fmt.Sprintf("%04d", i))
 	}
 	mode := uint32(0o700)
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: c}, Mode: &mode}}})
 	m.inView(func(v *View) {
 		walk := func(uid uint32, start, from string, limit int) (paths []string) {
-			_, entries, err := v.Walk(&dfsv1.Caller{Uid: uid}, &dfsv1.Ref{Path: []byte(start)}, []byte(from), limit)
+			_, entries, err := listing.Walk(v.Records(), CallerOf(&dfsv1.Caller{Uid: uid}), RefOf(&dfsv1.Ref{Path: []byte(start)}), []byte(from), limit)
 			if err != nil {
 				t.Error(err)
 			}
@@ -197,7 +198,7 @@ func TestWalkAndPathOf(t *testing.T) {
 			}
 			return paths
 		}
-		if got := walk(0, "/", "", 2*walkPageSize); len(got) != 6+walkPageSize+5 ||
+		if got := walk(0, "/", "", 2*listing.WalkPageSize); len(got) != 6+listing.WalkPageSize+5 ||
 			!slices.Equal(got[:6], []string{"", "a", "a/b", "a/b/c", "a/b/c/0000", "a/b/c/0001"}) || got[len(got)-1] != "a/z" {
 			t.Error(len(got), got[:6])
 		}
@@ -267,7 +268,7 @@ func TestViewAt(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer v.Close()
-	p, err := v.ReadDir(&dfsv1.Caller{}, nil, nil, 0, false)
+	p, err := listing.ReadDir(v.Records(), CallerOf(&dfsv1.Caller{}), RefOf(nil), nil, 0, false)
 	if err != nil || len(names(p)) != 1 || names(p)[0] != "f" || p.Entries.GetNlink()[0] != 1 || v.Index() != at {
 		t.Error(p, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
+	"dfs/master/internal/listing"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -121,10 +122,10 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 		return nil, err
 	}
 	limit := int(min(r.GetLimit(), 4096))
-	page, err := v.ReadDir(r.GetCaller(), r.GetRef(), r.GetAfter(), limit, r.GetNamesOnly())
+	page, err := listing.ReadDir(v.Records(), fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()), r.GetAfter(), limit, r.GetNamesOnly())
 	var values [][]byte
 	if err == nil && len(r.GetXattr()) > 0 {
-		values, err = v.PageXattrs(r.GetCaller(), &page, r.GetXattr())
+		values, err = listing.PageXattrs(v.Records(), fsm.CallerOf(r.GetCaller()), &page, r.GetXattr())
 	}
 	index := v.Index()
 	v.Close()
@@ -142,7 +143,7 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 }
 
 // grantEntries grants leases on a page of a directory and what it lists.
-func (s *Service) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv1.ReadDirReply, index dfs.Index) {
+func (s *Service) grantEntries(session dfs.SessionID, page *listing.Page, reply *dfsv1.ReadDirReply, index dfs.Index) {
 	if reply.DirLeased = s.Lease(session, dfs.InodeID(reply.GetDir().GetInode()), index); !reply.GetDirLeased() {
 		return
 	}
@@ -157,7 +158,7 @@ func (s *Service) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfs
 			continue
 		}
 		if s.Lease(session, dfs.InodeID(inode), index) && !s.sessions.OthersWrite(session, dfs.InodeID(inode)) {
-			fsm.SetLeased(entries, i)
+			listing.SetLeased(entries, i)
 		}
 	}
 }
@@ -180,7 +181,7 @@ func (s *Service) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.At
 }
 
 // completeEntries fills in the exact lengths of files with open tails, within ExactLengthTimeout.
-func (s *Service) completeEntries(ctx context.Context, page *fsm.Page) error {
+func (s *Service) completeEntries(ctx context.Context, page *listing.Page) error {
 	if len(page.Open) == 0 {
 		return nil
 	}
@@ -207,7 +208,7 @@ func (s *Service) completeEntries(ctx context.Context, page *fsm.Page) error {
 		return err
 	}
 	for _, e := range page.Open {
-		fsm.SetEntry(page.Entries, e.At, e.Attr)
+		listing.SetEntry(page.Entries, e.At, e.Attr)
 	}
 	return nil
 }

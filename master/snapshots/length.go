@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/master/fsm"
+	"dfs/master/internal/listing"
 	"dfs/master/meta"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -84,7 +84,7 @@ func (s *Service) completeOrBound(ctx context.Context, a *dfsv1.Attr) error {
 }
 
 // completeEntries calls completeOrBound for the entries of a page, within one timeout.
-func (s *Service) completeEntries(ctx context.Context, snapshot dfs.Index, page *fsm.Page) error {
+func (s *Service) completeEntries(ctx context.Context, snapshot dfs.Index, page *listing.Page) error {
 	if len(page.Open) == 0 {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (s *Service) completeEntries(ctx context.Context, snapshot dfs.Index, page 
 	}
 	err := g.Wait()
 	for _, e := range page.Open {
-		fsm.SetEntry(page.Entries, e.At, e.Attr)
+		listing.SetEntry(page.Entries, e.At, e.Attr)
 	}
 	return err
 }

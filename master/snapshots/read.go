@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
+	"dfs/master/internal/listing"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -100,14 +101,14 @@ func (s *Service) GetAttr(ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.
 
 // ReadDir returns a page of a directory.
 func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.ReadDirReply, error) {
-	var page fsm.Page
+	var page listing.Page
 	reply, err := read(ctx, s, r, reading[*dfsv1.ReadDirReply]{
 		hidden: !r.GetSnapshots(), minIndex: r.GetMinIndex(), live: with(ctx, r, &r.Ref, s.meta.ReadDir),
 		past: func(dir *snapdir.Found) (_ *dfsv1.ReadDirReply, err error) {
 			limit := int(min(r.GetLimit(), maxPage))
 			if dir.IsList() {
 				page, err = listPage(dir, r, limit)
-			} else if page, err = dir.View.ReadDir(snapdir.Inside(r.GetCaller()), refTo(dir), r.GetAfter(), limit, r.GetNamesOnly()); err == nil {
+			} else if page, err = listing.ReadDir(dir.View.Records(), fsm.CallerOf(snapdir.Inside(r.GetCaller())), fsm.RefOf(refTo(dir)), r.GetAfter(), limit, r.GetNamesOnly()); err == nil {
 				page.Entries.Snapshot = slices.Repeat([]uint64{uint64(dir.Snapshot)}, len(page.Entries.GetInode()))
 			}
 			var values [][]byte
@@ -116,7 +117,7 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 			case dir.IsList(): // its entries are in different snapshots
 				values = make([][]byte, 1+len(page.Entries.GetInode()))
 			default:
-				values, err = dir.View.PageXattrs(snapdir.Inside(r.GetCaller()), &page, r.GetXattr())
+				values, err = listing.PageXattrs(dir.View.Records(), fsm.CallerOf(snapdir.Inside(r.GetCaller())), &page, r.GetXattr())
 			}
 			return &dfsv1.ReadDirReply{
 				XattrValues: values, Entries: page.Entries, End: page.End, Index: uint64(dir.View.Index()), Dir: dir.Attr(),
@@ -137,15 +138,15 @@ const maxPage = 4096
 func refTo(found *snapdir.Found) *dfsv1.Ref { return &dfsv1.Ref{Inode: uint64(found.Inode)} }
 
 // listPage returns a page of a .snapshot.
-func listPage(list *snapdir.Found, r *dfsv1.ReadDirRequest, limit int) (fsm.Page, error) {
+func listPage(list *snapdir.Found, r *dfsv1.ReadDirRequest, limit int) (listing.Page, error) {
 	caller := fsm.CallerOf(r.GetCaller())
 	if err := namespace.Check(caller, list.Inode, &list.Node, namespace.Read); err != nil {
-		return fsm.Page{}, err
+		return listing.Page{}, err
 	}
 	namesOnly := r.GetNamesOnly() || namespace.Check(caller, list.Inode, &list.Node, namespace.Exec) != nil
 	all, err := snapdir.Entries(list.View, caller, list.Inode)
 	if err != nil {
-		return fsm.Page{}, err
+		return listing.Page{}, err
 	}
 	all = slices.DeleteFunc(all, func(e snapdir.Entry) bool { return bytes.Compare(e.Name, r.GetAfter()) <= 0 })
 	slices.SortFunc(all, func(a, b snapdir.Entry) int { return bytes.Compare(a.Name, b.Name) })
@@ -161,12 +162,12 @@ func listPage(list *snapdir.Found, r *dfsv1.ReadDirRequest, limit int) (fsm.Page
 		attr := &dfsv1.Attr{Inode: uint64(list.Inode), Mode: namespace.TypeDir}
 		if !namesOnly {
 			if attr, err = attrIn(list.View, e.Index, list.Inode); err != nil {
-				return fsm.Page{}, err
+				return listing.Page{}, err
 			}
 		}
-		fsm.SetEntry(out, i, attr)
+		listing.SetEntry(out, i, attr)
 	}
-	return fsm.Page{Entries: out, End: n == len(all)}, nil
+	return listing.Page{Entries: out, End: n == len(all)}, nil
 }
 
 // GetXattr returns an extended attribute.

@@ -1,4 +1,6 @@
-package fsm
+// Package listing reads a directory, or a whole tree, page by page with a caller's permissions. It
+// only reads, on the caller's goroutine, and keeps nothing between two pages.
+package listing
 
 import (
 	"errors"
@@ -77,7 +79,7 @@ func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool 
 	setEntry(e, i, p.size, &p.attr)
 	if n.TailOpen {
 		setColumn(&e.TailOpen, i, p.size, true)
-		p.Open = append(p.Open, OpenEntry{i, AttrOf(d.Inode, n)})
+		p.Open = append(p.Open, OpenEntry{i, schema.AttrOf(d.Inode, n)})
 	}
 	return true
 }
@@ -161,9 +163,8 @@ func cutColumns[T any](n int, lists ...*[]T) {
 // at most limit of them (0: 1000; at most 4096). If namesOnly is set or the caller may not search
 // the directory, the entries have only the inode number and type. Errors: those of Resolve;
 // ErrNotDir; ErrPermission.
-func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
-	caller := CallerOf(c)
-	id, dir, err := v.Resolve(caller, RefOf(ref))
+func ReadDir(v schema.Records, caller namespace.Caller, ref namespace.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
+	id, dir, err := v.Resolve(caller, ref)
 	if err != nil {
 		return Page{}, err
 	}
@@ -178,27 +179,27 @@ func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int,
 	if err != nil {
 		return Page{}, err
 	}
-	page, err := v.readDir(&within, id, &dir, after, limit, namesOnly)
-	return page, v.checkDelegations(err)
+	page, err := readDir(v, &within, id, &dir, after, limit, namesOnly)
+	return page, v.CheckDelegations(err)
 }
 
-func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.Inode, after []byte, limit int, namesOnly bool) (Page, error) {
+func readDir(v schema.Records, within *namespace.Limit, id dfs.InodeID, dir *namespace.Inode, after []byte, limit int, namesOnly bool) (Page, error) {
 	if limit <= 0 {
 		limit = defaultPage
 	}
 	limit = min(limit, maxPage)
-	p := newDirPage(AttrOf(id, dir), int(min(int64(limit), dir.Entries)))
+	p := newDirPage(schema.AttrOf(id, dir), int(min(int64(limit), dir.Entries)))
 	var inner error
 	err := within.Dentries(v, id, after, func(name []byte, d namespace.Dentry) bool {
 		if p.count == p.size && p.size < limit {
-			inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has more entries than its count of %d", id, dir.Entries))
+			inner = v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has more entries than its count of %d", id, dir.Entries))
 			return false
 		}
 		var n *namespace.Inode
 		if !namesOnly && p.count < p.size {
-			n, inner = v.inode(d.Inode)
+			n, inner = v.SharedInode(d.Inode)
 			if inner == nil && n == nil {
-				inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d points to inode %d, which does not exist",
+				inner = v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d points to inode %d, which does not exist",
 					name, id, d.Inode))
 			}
 			if inner != nil {
@@ -214,15 +215,15 @@ func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.I
 	p.Parent, p.Partial = dir.Parent, within.Above(id)
 	// A scan of a damaged table ends early without an error, and a mirror would delete the rest.
 	if err == nil && len(after) == 0 && p.End && !p.Partial && int64(p.count) < dir.Entries {
-		err = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has %d of its %d entries", id, p.count, dir.Entries))
+		err = v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has %d of its %d entries", id, p.count, dir.Entries))
 	}
 	return p.page(), err
 }
 
-// PageXattrs returns the values of one extended attribute for a page of this view: first that of
+// PageXattrs returns the values of one extended attribute for a page of the same view: first that of
 // the directory, and then those of the entries. A value is nil if the inode lacks it or the caller
 // may not read it. The list ends early when the page and the values reach the limit of a page.
-func (v *View) PageXattrs(c *dfsv1.Caller, page *Page, name []byte) ([][]byte, error) {
+func PageXattrs(v schema.Records, c namespace.Caller, page *Page, name []byte) ([][]byte, error) {
 	inodes := append([]uint64{page.Dir.GetInode()}, page.Entries.GetInode()...)
 	counts := append([]uint32{page.Dir.GetXattrs()}, page.Entries.GetXattrs()...) // The column is omitted if it has only zeros.
 	values, bytes := make([][]byte, len(inodes)), proto.Size(page.Entries)
@@ -233,7 +234,8 @@ func (v *View) PageXattrs(c *dfsv1.Caller, page *Page, name []byte) ([][]byte, e
 		if count == 0 {
 			continue
 		}
-		value, err := v.GetXattr(c, &dfsv1.Ref{Inode: inodes[i], NoFollow: true}, name)
+		value, err := namespace.GetXattr(v, c, namespace.Ref{Inode: dfs.InodeID(inodes[i]), NoFollow: true}, name)
+		err = v.CheckDelegations(err)
 		if err != nil && !errors.Is(err, dfserr.ErrNoAttr) && !errors.Is(err, dfserr.ErrPermission) {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package fsm
+package listing
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	dfsv1 "dfs/proto/dfs/v1"
+	"dfs/master/internal/schema"
 )
 
 // WalkEntry is a name that a walk has visited.
@@ -33,9 +33,9 @@ func (e *WalkEntry) Path() []byte {
 // entries, beginning at the relative path from, or after the place where that would be. It lists a
 // hard-linked file once per name, and lists but does not enter directories that the caller may not
 // read and search. It reads the inodes of directories only. Errors are those of namespace.Resolve.
-func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, from []byte, limit int) (start dfs.InodeID, entries []WalkEntry, err error) {
-	w := walker{v: v, caller: CallerOf(c)}
-	start, n, err := namespace.Resolve(v, w.caller, RefOf(ref))
+func Walk(v schema.Records, c namespace.Caller, ref namespace.Ref, from []byte, limit int) (start dfs.InodeID, entries []WalkEntry, err error) {
+	w := walker{v: v, caller: c}
+	start, n, err := namespace.Resolve(v, w.caller, ref)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -66,7 +66,7 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, from []byte, limit int) (st
 
 // walker is one call of Walk.
 type walker struct {
-	v      *View
+	v      schema.Records
 	caller namespace.Caller
 	within namespace.Limit
 	stack  []walkFrame
@@ -81,7 +81,8 @@ type walkFrame struct {
 	end   bool // no name follows the page
 }
 
-const walkPageSize = 1024
+// WalkPageSize is how many names of a directory a walk reads at a time.
+const WalkPageSize = 1024
 
 // seek builds the stack with which the walk continues at a relative path. The path comes from the
 // client, so seek checks permissions on the way down as the walk itself does.
@@ -120,12 +121,12 @@ func (w *walker) enter(e WalkEntry) (entered bool, err error) {
 	if e.Type != namespace.TypeDir {
 		return false, nil
 	}
-	n, err := w.v.inode(e.Inode)
+	n, err := w.v.SharedInode(e.Inode)
 	if err != nil {
 		return false, err
 	}
 	if n == nil {
-		return false, w.v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", e.name, e.Inode))
+		return false, w.v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", e.name, e.Inode))
 	}
 	if n.Entries == 0 || namespace.Check(w.caller, e.Inode, n, namespace.Read|namespace.Exec) != nil {
 		return false, nil
@@ -139,7 +140,7 @@ func (w *walker) enter(e WalkEntry) (entered bool, err error) {
 func (w *walker) readPage(f *walkFrame) error {
 	f.end = true
 	return w.within.Dentries(w.v, f.dir.Inode, f.after, func(name []byte, d namespace.Dentry) bool {
-		if len(f.page) == walkPageSize {
+		if len(f.page) == WalkPageSize {
 			f.end = false
 			return false
 		}
@@ -147,46 +148,4 @@ func (w *walker) readPage(f *walkFrame) error {
 		f.page = append(f.page, WalkEntry{Inode: d.Inode, Type: d.Type, name: f.after, parent: f.dir})
 		return true
 	})
-}
-
-// PathOf returns the absolute path of a directory by following its parents. Each level costs a scan
-// of the parent's entries. It returns ErrNotDir for other inodes, which may have many names or
-// none, and ErrNotExist for a removed directory.
-func (v *View) PathOf(id dfs.InodeID) ([]byte, error) {
-	var names [][]byte
-	for at := id; at != dfs.RootInode; {
-		n, err := v.GetInode(at)
-		if err != nil {
-			return nil, err
-		}
-		if !n.IsDir() {
-			return nil, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", at)
-		}
-		if n.Nlink == 0 {
-			return nil, dfserr.Errorf(dfserr.ErrNotExist, "directory %d has been removed", at)
-		}
-		var name []byte
-		err = v.Dentries(n.Parent, nil, func(candidate []byte, d namespace.Dentry) bool {
-			if d.Inode == at {
-				name = bytes.Clone(candidate)
-			}
-			return name == nil
-		})
-		if err != nil {
-			return nil, err
-		}
-		if name == nil {
-			return nil, v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has no name in its parent %d", at, n.Parent))
-		}
-		names = append(names, name)
-		at = n.Parent
-	}
-	if len(names) == 0 {
-		return []byte("/"), nil
-	}
-	var path []byte
-	for i := len(names) - 1; i >= 0; i-- {
-		path = append(append(path, '/'), names[i]...)
-	}
-	return path, nil
 }

@@ -1,4 +1,4 @@
-package fsm
+package listing
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -42,7 +43,7 @@ func TestPageHasEveryAttribute(t *testing.T) {
 		if !p.add([]byte("name"), namespace.Dentry{Inode: id}, inode) {
 			t.Fatal("full")
 		}
-		want = append(want, AttrOf(id, inode))
+		want = append(want, schema.AttrOf(id, inode))
 	}
 	page := p.page()
 	e := page.Entries
