@@ -21,16 +21,16 @@ type syncJob struct {
 	syncOptions
 
 	// These describe a source that is a snapshot. They do not change during the walk.
-	goal     record  // of a complete copy; zero for any other source
-	recorded record  // what the destination has
-	mirrors  bool    // an incremental run has found that the destination is a copy of the same directory
-	trusted  bool    // by the record, files with equal size and time are the same
-	expiry   string  // the directory of a rule that deletes files in the destination of an incremental run
-	changes  *change // of the root; nil unless the run follows a diff
-	renames  []*move
-	root     destEntry
-	lot      destDir          // holds the parked entries; nil if there are none
-	hidden   map[entryID]bool // the names that listings of the destination omit
+	targetRecord record  // of a complete copy; zero for any other source
+	recorded     record  // what the destination has
+	mirrors      bool    // an incremental run has found that the destination is a copy of the same directory
+	skipEqual    bool    // by the record, files with equal size and time are the same
+	expiry       string  // the directory of a rule that deletes files in the destination of an incremental run
+	changes      *change // of the root; nil unless the run follows a diff
+	renames      []*move
+	root         destEntry
+	stagingDir   destDir          // holds the parked entries; nil if there are none
+	hidden       map[entryID]bool // the names that listings of the destination omit
 
 	from, to  guard.Place // the roots. A mount can lead the walk of one side into the other's lineage.
 	rootMount guard.MountID

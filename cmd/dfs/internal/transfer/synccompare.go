@@ -42,7 +42,7 @@ func (s *syncJob) sameContents(ctx context.Context, dir *syncedDir, src source, 
 	case s.byChecksum:
 	case !s.sameTime(from.mtime, dst):
 		return false, nil
-	case (from.beingWritten || to.beingWritten) && !s.trusted:
+	case (from.beingWritten || to.beingWritten) && !s.skipEqual:
 	case !s.suspect(dir, src):
 		s.totals.assumed.Store(true)
 		return true, nil

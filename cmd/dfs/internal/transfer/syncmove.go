@@ -74,7 +74,7 @@ func (s *syncJob) parkOne(ctx context.Context, root destEntry, m *move) (parked 
 		s.hidden[entryID{dir.self().id(), e.Base()}] = true
 		return true, nil
 	}
-	if s.lot == nil {
+	if s.stagingDir == nil {
 		if err := s.createLot(ctx, root); err != nil {
 			return false, err
 		}
@@ -82,7 +82,7 @@ func (s *syncJob) parkOne(ctx context.Context, root destEntry, m *move) (parked 
 	// The walk visits both directories, and restores their modes.
 	makeWritable(ctx, dir.self())
 	makeWritable(ctx, e)
-	err = e.moveTo(ctx, s.lot.within(m.parked))
+	err = e.moveTo(ctx, s.stagingDir.within(m.parked))
 	return err == nil, err
 }
 
@@ -134,9 +134,9 @@ func (s *syncJob) createLot(ctx context.Context, root destEntry) error {
 	}
 	defer dir.close()
 	makeWritable(ctx, dir.self())
-	lot, err := e.makeDir(ctx, ownerAccess)
+	staging, err := e.makeDir(ctx, ownerAccess)
 	if err == nil {
-		s.lot, s.hidden[entryID{root.id(), e.Base()}] = lot, true
+		s.stagingDir, s.hidden[entryID{root.id(), e.Base()}] = staging, true
 	}
 	return err
 }
@@ -144,14 +144,14 @@ func (s *syncJob) createLot(ctx context.Context, root destEntry) error {
 // removeLot removes the temporary directory. After a failure it may have entries; it then stays,
 // and the next run deletes it.
 func (s *syncJob) removeLot(ctx context.Context, src source, root destEntry) error {
-	if s.lot == nil {
+	if s.stagingDir == nil {
 		return nil
 	}
-	defer s.lot.close()
+	defer s.stagingDir.close()
 	if ctx.Err() != nil || s.totals.failed.Load() > 0 {
 		return nil
 	}
-	dir, e, err := reach(ctx, root, path.Base(s.lot.self().Shown()))
+	dir, e, err := reach(ctx, root, path.Base(s.stagingDir.self().Shown()))
 	if err != nil {
 		return cli.WithPath(root.Shown(), err)
 	}
@@ -173,7 +173,7 @@ func (s *syncJob) arrive(ctx context.Context, dir *syncedDir, m *move, dst destE
 		err = s.deleteOne(ctx, dir, dst)
 	}
 	if dst = dst.removed(); err == nil {
-		err = s.change(ctx, dir, action{Action: "rename", Path: dst.Shown(), From: m.shown}, func() error { return s.lot.within(m.parked).moveTo(ctx, dst) })
+		err = s.change(ctx, dir, action{Action: "rename", Path: dst.Shown(), From: m.shown}, func() error { return s.stagingDir.within(m.parked).moveTo(ctx, dst) })
 	}
 	if err != nil {
 		return nil, nil, err

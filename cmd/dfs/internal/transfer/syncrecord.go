@@ -39,10 +39,10 @@ func (r record) withoutSnapshot() record {
 	return record{Source: r.Source, Excluded: r.Excluded, Last: r.Last}
 }
 
-// mirrors reports whether everything in the destination that the run for goal does not exclude has
+// mirrors reports whether everything in the destination that the run for target does not exclude has
 // come from that run's source. Other patterns may have protected files of the destination's own.
-func (r record) mirrors(goal record) bool {
-	return r.Source == goal.Source && (r.Excluded == "" || r.Excluded == goal.Excluded)
+func (r record) mirrors(target record) bool {
+	return r.Source == target.Source && (r.Excluded == "" || r.Excluded == target.Excluded)
 }
 
 // recordFor returns the record of a complete copy of a snapshot. It includes times, because another
@@ -144,15 +144,15 @@ func (s *syncJob) openRecord(ctx context.Context, dst destEntry) error {
 	switch {
 	case s.plan:
 		return nil
-	case s.recorded.mirrors(s.goal):
-		return s.writeRecord(ctx, dst, s.goal.withoutSnapshot())
+	case s.recorded.mirrors(s.targetRecord):
+		return s.writeRecord(ctx, dst, s.targetRecord.withoutSnapshot())
 	}
 	return s.writeRecord(ctx, dst, record{})
 }
 
 // closeRecord records what a run without failures has achieved and flushed.
 func (s *syncJob) closeRecord(ctx context.Context, dst destEntry) error {
-	reached := s.goal
+	reached := s.targetRecord
 	switch {
 	case s.plan || reached == record{}:
 		return nil
@@ -160,7 +160,7 @@ func (s *syncJob) closeRecord(ctx context.Context, dst destEntry) error {
 		return cli.Failuref(dst.Shown(), "has files that the snapshot lacks, and is not known as a copy of its directory; run the command once with --delete to remove them")
 	case s.totals.extra.Load():
 		return s.writeRecord(ctx, dst, record{})
-	case s.totals.assumed.Load() && !s.trusted, s.expiry != "": // the rule may be gone by the next run
+	case s.totals.assumed.Load() && !s.skipEqual, s.expiry != "": // the rule may be gone by the next run
 		reached = reached.withoutSnapshot()
 	}
 	if err := s.writeRecord(ctx, dst, reached); err != nil && s.incremental {

@@ -71,14 +71,14 @@ func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err e
 		}
 		at = -1 // a live directory gets no record
 	case at >= 0:
-		s.goal = s.recordFor(snapshots[at])
+		s.targetRecord = s.recordFor(snapshots[at])
 	case s.incremental:
 		return cli.Failuref(src.Shown(), "is not a snapshot; an incremental copy needs a source of the form DIR/%s/NAME", client.SnapshotDirName)
 	}
 	if s.recorded, err = readRecord(ctx, dst); err != nil && s.incremental {
 		return err
 	}
-	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.goal.Source && !s.forced {
+	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.targetRecord.Source && !s.forced {
 		exists := slices.ContainsFunc(snapshots, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Last })
 		history := guard.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
 		if err := s.guard.CheckHistory(dst.Shown(), history); err != nil {
@@ -90,9 +90,9 @@ func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err e
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
-	s.trusted = at >= 0 && s.recorded == s.goal && s.expiry == ""
+	s.skipEqual = at >= 0 && s.recorded == s.targetRecord && s.expiry == ""
 	if s.incremental {
-		s.mirrors = s.recorded.mirrors(s.goal)
+		s.mirrors = s.recorded.mirrors(s.targetRecord)
 		s.deletes = s.deletes || s.mirrors
 		if err := s.loadChanges(ctx, dir, snapshots, snapshots[at], dst); err != nil {
 			return err
@@ -126,11 +126,11 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 		return nil
 	case s.expiry != "":
 		why = "may have lost files to the expiry rule of " + s.expiry
-	case s.recorded.Source != s.goal.Source:
+	case s.recorded.Source != s.targetRecord.Source:
 		why = "has no record of an earlier copy of this directory"
 	case s.recorded.Snapshot == "":
 		why = "is not known to equal any snapshot"
-	case s.recorded.Options != s.goal.Options:
+	case s.recorded.Options != s.targetRecord.Options:
 		why = "was copied with other options"
 	case base < 0:
 		why = "is a copy of a snapshot that has been deleted"
@@ -154,7 +154,7 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 }
 
 func (s *syncJob) noteChanges(all []client.SnapshotChange) {
-	s.changes, s.trusted = &change{}, true
+	s.changes, s.skipEqual = &change{}, true
 	for _, one := range all {
 		switch one.Kind {
 		case client.DiffDeleted: // its directory is modified
