@@ -37,11 +37,11 @@ func TestEncodeJSONPrintsEmptyLists(t *testing.T) {
 // TestOnlyOneJSONEncoder checks that every command, including new ones, prints through EncodeJSON.
 func TestOnlyOneJSONEncoder(t *testing.T) {
 	allowed := map[string]int{
-		"internal/cli/json.go":            1,
-		"internal/local/local.go":         1, // cluster.json
-		"internal/mount/mount.go":         1, // a message to the parent process
-		"internal/local/s3.go":            1, // the stored key
-		"internal/transfer/syncrecord.go": 1, // an extended attribute
+		"internal/cli/json.go":       1,
+		"internal/local/local.go":    1, // cluster.json
+		"internal/mount/mount.go":    1, // a message to the parent process
+		"internal/local/s3.go":       1, // the stored key
+		"internal/synccmd/record.go": 1, // an extended attribute
 	}
 	files, err := filepath.Glob("internal/*/*.go")
 	top, topErr := filepath.Glob("*.go")

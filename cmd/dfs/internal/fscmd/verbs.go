@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/synccmd"
 	"dfs/cmd/dfs/internal/transfer"
 )
 
@@ -12,7 +13,7 @@ import (
 
 // Verbs returns the verbs that work on files, in the order of the help.
 func Verbs() []*shell.Verb {
-	return slices.Concat(lsVerbs(), treeVerbs(), transfer.Verbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), xattrVerbs(), findVerbs())
+	return slices.Concat(lsVerbs(), treeVerbs(), transfer.Verbs(), []*shell.Verb{synccmd.Verb()}, contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), xattrVerbs(), findVerbs())
 }
 
 func treeVerbs() []*shell.Verb {

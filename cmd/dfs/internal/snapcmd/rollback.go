@@ -10,7 +10,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/cmd/dfs/internal/transfer"
+	"dfs/cmd/dfs/internal/synccmd"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
 )
@@ -40,7 +40,7 @@ func runRollback(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkFits(ctx, sh, src, live); err != nil {
 		return cli.WithPath(dir.Shown, err)
 	}
-	deleted, err := transfer.DeleteNewer(ctx, sh, src, live)
+	deleted, err := synccmd.DeleteNewer(ctx, sh, src, live)
 	if err != nil || sh.Opts.On("plan") {
 		return err
 	}

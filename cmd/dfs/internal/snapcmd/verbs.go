@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/cmd/dfs/internal/transfer"
+	"dfs/cmd/dfs/internal/synccmd"
 )
 
 const createHelp = `The snapshot is a read-only image of the whole tree, and appears as <dir>/.snapshot/<name>. It is a state that a power failure could have left, and contains everything that was synced or closed before the command began. Taking it copies no data. The default name is the time in UTC.
@@ -90,7 +90,7 @@ func Verbs() []*shell.Verb {
 		},
 		{
 			Name: "rollback", Usage: "[--plan] [--max-delete <n>] <dir> <name>", Short: "Return a directory to its state in a snapshot", Long: rollbackHelp,
-			Flags: []shell.Flag{{Name: "plan", Help: "print the files that would be deleted or restored, and change nothing"}, transfer.MaxDeleteFlag()},
+			Flags: []shell.Flag{{Name: "plan", Help: "print the files that would be deleted or restored, and change nothing"}, synccmd.MaxDeleteFlag()},
 			Min:   2, Max: 2, PrintsJSON: true, Report: true, Run: runRollback,
 		},
 		{

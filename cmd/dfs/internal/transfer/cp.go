@@ -12,14 +12,14 @@ import (
 )
 
 func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
-	keep := preserved{}
+	keep := Preserved{}
 	if letters, ok := sh.Opts["p"]; ok {
-		keep = preserved{
-			times:  letters == "" || strings.Contains(letters, "t"),
-			owner:  letters == "" || strings.Contains(letters, "o"),
-			mode:   letters == "" || strings.ContainsAny(letters, "pa"),
-			acl:    strings.Contains(letters, "a"),
-			xattrs: strings.Contains(letters, "x"),
+		keep = Preserved{
+			Times:  letters == "" || strings.Contains(letters, "t"),
+			Owner:  letters == "" || strings.Contains(letters, "o"),
+			Mode:   letters == "" || strings.ContainsAny(letters, "pa"),
+			ACL:    strings.Contains(letters, "a"),
+			Xattrs: strings.Contains(letters, "x"),
 		}
 	}
 	last := len(args) - 1
@@ -28,7 +28,7 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	c, work, err := startCopying(ctx, sh, keep, true)
+	c, work, err := Start(ctx, sh, keep, true)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 			return &cli.OperandError{Path: src.Shown, To: target.Shown, Text: "are identical", Err: dfserr.ErrInvalid}
 		case strings.HasPrefix(target.Path, strings.TrimRight(src.Path, "/")+"/"):
 			return IntoItselfError(src.Shown, target.Shown)
-		case target.Exists() && !src.IsDir() && !c.force:
+		case target.Exists() && !src.IsDir() && !c.Force:
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
 		if src.IsDir() {
@@ -51,7 +51,7 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 				return cmp.Or(err, IntoItselfError(src.Shown, target.Shown))
 			}
 		}
-		return c.upload(work, remoteSource{sh: sh, o: src}, target, false)
+		return c.upload(work, RemoteSource{Shell: sh, Operand: src}, target, false)
 	})
-	return cmp.Or(c.wait(ctx), err)
+	return cmp.Or(c.Wait(ctx), err)
 }

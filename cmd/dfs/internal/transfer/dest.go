@@ -81,7 +81,7 @@ func Ancestors(ctx context.Context, sh *shell.Shell, p string) (map[uint64]bool,
 }
 
 // isInside reports whether target is, or will be, at or below the directory with this inode.
-func (c *copyJob) isInside(ctx context.Context, inode uint64, target shell.Operand) (bool, error) {
+func (c *Job) isInside(ctx context.Context, inode uint64, target shell.Operand) (bool, error) {
 	at := target.Path
 	if !target.Exists() {
 		at = shell.ParentOf(at) // many targets share a parent, so the cached result applies

@@ -16,9 +16,9 @@ import (
 // This file puts a local destination on stable storage. The kernel does not pass syncfs(2) on to a
 // mount of a cluster, so such a mount is asked directly.
 
-// flushTree syncs the whole file system that contains path. For thousands of files this is much
+// FlushTree syncs the whole file system that contains path. For thousands of files this is much
 // faster than one fsync per file.
-func flushTree(path string) error {
+func FlushTree(path string) error {
 	return cli.WithPath(path, flush(path, func(dir *os.File) error { return unix.Syncfs(int(dir.Fd())) }))
 }
 

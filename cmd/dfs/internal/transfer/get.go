@@ -36,19 +36,19 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	var inside *localDir
 	if into {
-		if inside, err = entryForPath(dst).openDir(); err != nil {
+		if inside, err = EntryForPath(dst).openDir(); err != nil {
 			return cli.WithPath(dst, err)
 		}
 		defer inside.done() // without an end function, done cannot fail
 	}
 	keep := sh.Opts.On("p")
-	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, false)
+	c, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, false)
 	if err != nil {
 		return err
 	}
 	defer c.showProgress(work, c.remoteSources(sources))()
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
-		to, base := entryForPath(dst), src.Base()
+		to, base := EntryForPath(dst), src.Base()
 		switch {
 		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
@@ -56,16 +56,16 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		default:
 			to = inside.within(base)
 		}
-		if src.IsDir() && c.guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
+		if src.IsDir() && c.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
 			return IntoItselfError(src.Shown, to.shown)
 		}
-		return c.download(work, remoteSource{sh: sh, o: src}, to)
+		return c.download(work, RemoteSource{Shell: sh, Operand: src}, to)
 	})
-	err = cmp.Or(c.wait(ctx), err)
+	err = cmp.Or(c.Wait(ctx), err)
 	switch {
 	case c.tree:
-		return cmp.Or(err, flushTree(dst))
-	case c.progress.Files.Load() > 0:
+		return cmp.Or(err, FlushTree(dst))
+	case c.Progress.Files.Load() > 0:
 		return cmp.Or(err, flushNames(dst))
 	}
 	return err
@@ -99,47 +99,47 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 }
 
 // download copies src recursively to a local entry.
-func (c *copyJob) download(ctx context.Context, src source, to localEntry) error {
+func (c *Job) download(ctx context.Context, src Source, to localEntry) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	info := src.Info()
 	switch {
-	case info.mode.IsDir():
+	case info.Mode.IsDir():
 		return c.downloadDir(ctx, src, to)
-	case info.mode&fs.ModeSymlink != 0:
+	case info.Mode&fs.ModeSymlink != 0:
 		c.spawnInto(to.dir, func() error { return c.downloadLink(ctx, src, to) })
-	case info.mode.IsRegular():
-		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.force, syncsLater: c.tree}
+	case info.Mode.IsRegular():
+		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.Force, syncsLater: c.tree}
 		c.spawnInto(to.dir, func() error { return c.downloadFile(ctx, src, to, t) })
 	default:
-		return kindError(src)
+		return KindError(src)
 	}
 	return nil
 }
 
 // spawnInto is like spawn, and keeps dir open until the copy into it has finished.
-func (c *copyJob) spawnInto(dir *localDir, one func() error) {
+func (c *Job) spawnInto(dir *localDir, one func() error) {
 	dir.use()
-	c.spawn(func() error {
+	c.Spawn(func() error {
 		err := one()
 		c.sh.Fail(dir.done())
 		return err
 	})
 }
 
-func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) error {
+func (c *Job) downloadDir(ctx context.Context, src Source, to localEntry) error {
 	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
 	c.tree = true
-	dir, err := to.makeDir(0o777&^c.sh.Env.Umask|0o700, c.force)
+	dir, err := to.makeDir(0o777&^c.sh.Env.Umask|0o700, c.Force)
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
 	defer func() { c.sh.Fail(dir.done()) }()
 	if info, err := dir.file.Stat(); err == nil {
-		c.recordTargetDir(c.guard.LocalID(info).Inode())
+		c.recordTargetDir(c.Guard.LocalID(info).Inode())
 	}
 	items, err := src.List(ctx, c.sh.Fail)
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *copyJob) downloadDir(ctx context.Context, src source, to localEntry) er
 	return nil
 }
 
-func (c *copyJob) downloadLink(ctx context.Context, src source, to localEntry) error {
+func (c *Job) downloadLink(ctx context.Context, src Source, to localEntry) error {
 	target, err := src.Target()
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
@@ -172,15 +172,15 @@ func (c *copyJob) downloadLink(ctx context.Context, src source, to localEntry) e
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
-	c.progress.finished()
+	c.Progress.finished()
 	return cli.WithPath(to.shown, c.preserveLocal(ctx, src, to, nil))
 }
 
 // replaceByLink creates a symbolic link under a temporary name and renames it over to.
-func (c *copyJob) replaceByLink(target string, to localEntry) error {
+func (c *Job) replaceByLink(target string, to localEntry) error {
 	info, err := to.lstat()
 	if err == nil {
-		err = to.mayReplace(info.Mode(), c.force)
+		err = to.mayReplace(info.Mode(), c.Force)
 	}
 	if err != nil {
 		return err
@@ -195,8 +195,8 @@ func (c *copyJob) replaceByLink(target string, to localEntry) error {
 	return nil
 }
 
-func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t localTarget) error {
-	if c.keep != (preserved{}) {
+func (c *Job) downloadFile(ctx context.Context, src Source, to localEntry, t localTarget) error {
+	if c.Keep != (Preserved{}) {
 		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(ctx, src, temp, f.Chmod) }
 	}
 	err := storeLocal(ctx, c.sh, to, t, func(w io.Writer) error {
@@ -205,11 +205,11 @@ func (c *copyJob) downloadFile(ctx context.Context, src source, to localEntry, t
 			return err
 		}
 		defer f.Close()
-		_, err = transfer(ctx, progressWriter{ctx, w, &c.progress}, f, src.Shown())
+		_, err = transfer(ctx, progressWriter{ctx, w, &c.Progress}, f, src.Shown())
 		return err
 	})
 	if err == nil {
-		c.progress.finished()
+		c.Progress.finished()
 	}
 	return cli.WithPath(to.shown, err)
 }
@@ -229,31 +229,31 @@ func (n *namedReader) Read(p []byte) (int, error) {
 
 // preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
 // the entry's mode; it is nil for a symbolic link, which has none.
-func (c *copyJob) preserveLocal(ctx context.Context, src source, at localEntry, chmod func(fs.FileMode) error) error {
+func (c *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmod func(fs.FileMode) error) error {
 	info := src.Info()
-	if c.keep.owner {
+	if c.Keep.Owner {
 		now, err := at.lstat()
 		if err != nil {
 			return err
 		}
-		if was := (localSource{info: now}).Info(); was.uid != info.uid || was.gid != info.gid {
-			if err := at.chown(info.uid, info.gid); err != nil {
-				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.uid, info.gid, err)
+		if was := (LocalSource{Stat: now}).Info(); was.UID != info.UID || was.GID != info.GID {
+			if err := at.chown(info.UID, info.GID); err != nil {
+				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.UID, info.GID, err)
 			}
 		}
-		if c.keep.xattrs { // after the owner, because a change of owner drops file capabilities
-			if err := c.copyXattrs(ctx, src, localDest{at, now, c}); err != nil {
+		if c.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
+			if err := c.copyXattrs(ctx, src, LocalDest{at, now, c}); err != nil {
 				return err
 			}
 		}
 	}
-	if c.keep.times {
-		if err := at.setTimes(info.atime, info.mtime); err != nil {
+	if c.Keep.Times {
+		if err := at.setTimes(info.atime, info.Mtime); err != nil {
 			return err
 		}
 	}
-	if c.keep.mode && chmod != nil { // last, because the mode may lock this user out of a directory
-		return chmod(c.keep.modeOf(info))
+	if c.Keep.Mode && chmod != nil { // last, because the mode may lock this user out of a directory
+		return chmod(c.Keep.ModeOf(info))
 	}
 	return nil
 }

@@ -15,8 +15,8 @@ import (
 
 // writeWithAttributes creates or replaces a small file together with its attributes. If it returns
 // false and no error, it has changed nothing, and the caller must use separate requests.
-func (c *copyJob) writeWithAttributes(ctx context.Context, src source, data []byte, target shell.Operand) (done bool, err error) {
-	if layout, err := c.sh.Properties.Layout(); err != nil || !c.keep.basic || layout != (client.CreateOptions{}) {
+func (c *Job) writeWithAttributes(ctx context.Context, src Source, data []byte, target shell.Operand) (done bool, err error) {
+	if layout, err := c.sh.Properties.Layout(); err != nil || !c.Keep.Basic || layout != (client.CreateOptions{}) {
 		return false, err // a batch can create only files with the default layout
 	}
 	var dir dfs.InodeID
@@ -35,8 +35,8 @@ func (c *copyJob) writeWithAttributes(ctx context.Context, src source, data []by
 }
 
 // commitAttributes sets the basic attributes of path in one request, if the copy keeps only those.
-func (c *copyJob) commitAttributes(ctx context.Context, info sourceInfo, path string) (done bool, err error) {
-	if !c.keep.basic || info.mode&fs.ModeSymlink != 0 {
+func (c *Job) commitAttributes(ctx context.Context, info SourceInfo, path string) (done bool, err error) {
+	if !c.Keep.Basic || info.Mode&fs.ModeSymlink != 0 {
 		return false, nil
 	}
 	var b client.Batch
@@ -44,9 +44,9 @@ func (c *copyJob) commitAttributes(ctx context.Context, info sourceInfo, path st
 	return doneOrFatal(c.sh.FS.Commit(ctx, &b))
 }
 
-func (c *copyJob) addAttributes(b *client.Batch, info sourceInfo, path string) {
-	b.Chmod(path, c.keep.modeOf(info))
-	b.Chtimes(path, info.atime, info.mtime)
+func (c *Job) addAttributes(b *client.Batch, info SourceInfo, path string) {
+	b.Chmod(path, c.Keep.ModeOf(info))
+	b.Chtimes(path, info.atime, info.Mtime)
 }
 
 // doneOrFatal passes on only the fatal errors of a commit, and those of quotas. After any other it
@@ -61,10 +61,10 @@ func doneOrFatal(err error) (bool, error) {
 
 // closesWithAttributes reports whether the new file of w has all its attributes once it is closed,
 // and arranges that if it can.
-func (c *copyJob) closesWithAttributes(w *shell.Writer, src source, target shell.Operand) bool {
-	if !c.keep.basic || target.In == nil || target.In.Info.DefaultACL != "" { // a default ACL alters the mode
+func (c *Job) closesWithAttributes(w *shell.Writer, src Source, target shell.Operand) bool {
+	if !c.Keep.Basic || target.In == nil || target.In.Info.DefaultACL != "" { // a default ACL alters the mode
 		return false
 	}
 	info := src.Info()
-	return info.mode&(fs.ModeSticky|c.sh.At.Umask) == 0 && w.SetCloseTime(info.mtime) == nil
+	return info.Mode&(fs.ModeSticky|c.sh.At.Umask) == 0 && w.SetCloseTime(info.Mtime) == nil
 }

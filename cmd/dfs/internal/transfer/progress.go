@@ -34,10 +34,10 @@ type Progress struct {
 // showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
 // above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
 // total is known, so that it never moves backwards.
-func (c *copyJob) showProgress(ctx context.Context, sources []source) (stop func()) {
-	return c.progress.show(ctx, c.sh, func(ctx context.Context) (total int64) {
+func (c *Job) showProgress(ctx context.Context, sources []Source) (stop func()) {
+	return c.Progress.Show(ctx, c.sh, func(ctx context.Context) (total int64) {
 		for _, src := range sources {
-			total += sizeOf(ctx, src, nil, &exclude.List{})
+			total += SizeOf(ctx, src, nil, &exclude.List{})
 		}
 		return total
 	})
@@ -52,11 +52,11 @@ func ShowProgress(ctx context.Context, sh *shell.Shell, size func(context.Contex
 		p.moved(bytes - shown)
 		shown = bytes
 	}
-	return update, p.show(ctx, sh, size)
+	return update, p.Show(ctx, sh, size)
 }
 
-// show is showProgress for sources whose total size the caller computes.
-func (p *Progress) show(ctx context.Context, sh *shell.Shell, size func(context.Context) int64) (stop func()) {
+// Show is showProgress for sources whose total size the caller computes.
+func (p *Progress) Show(ctx context.Context, sh *shell.Shell, size func(context.Context) int64) (stop func()) {
 	if !sh.Env.ErrIsTerminal {
 		return func() {}
 	}
@@ -116,16 +116,16 @@ func (p *Progress) Stored() string {
 const stallTimeout = 3 * time.Second
 
 // reportStalls prints why an upload is stalled, until ctx ends.
-func (c *copyJob) reportStalls(ctx context.Context) {
+func (c *Job) reportStalls(ctx context.Context) {
 	specified := ""
 	for pause := stallTimeout; ; {
-		before := c.progress.steps.Load()
+		before := c.Progress.steps.Load()
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
-		if c.progress.steps.Load() != before {
+		if c.Progress.steps.Load() != before {
 			pause = stallTimeout
 			continue
 		}
@@ -155,30 +155,30 @@ func StallReason(ctx context.Context, sh *shell.Shell) string {
 	return health.RefusesData(r)
 }
 
-// sizeOf sums the sizes of the files at and below src that are not excluded. path leads to src from
-// the root of the copy. sizeOf ignores errors, which the copy itself reports.
-func sizeOf(ctx context.Context, src source, path []string, excluded *exclude.List) (total int64) {
+// SizeOf sums the sizes of the files at and below src that are not excluded. path leads to src from
+// the root of the copy. SizeOf ignores errors, which the copy itself reports.
+func SizeOf(ctx context.Context, src Source, path []string, excluded *exclude.List) (total int64) {
 	switch info := src.Info(); {
-	case info.mode.IsRegular():
-		return info.size
-	case !info.mode.IsDir() || ctx.Err() != nil:
+	case info.Mode.IsRegular():
+		return info.Size
+	case !info.Mode.IsDir() || ctx.Err() != nil:
 		return 0
 	}
-	items, _ := listSource(ctx, src, excludedIn(excluded, path), func(error) {})
+	items, _ := ListSource(ctx, src, ExcludedIn(excluded, path), func(error) {})
 	for _, item := range items {
-		if !excluded.Match(path, item.Base(), item.Info().mode.IsDir()) {
-			total += sizeOf(ctx, item, append(path, item.Base()), excluded)
+		if !excluded.Match(path, item.Base(), item.Info().Mode.IsDir()) {
+			total += SizeOf(ctx, item, append(path, item.Base()), excluded)
 		}
 	}
 	return total
 }
 
 // remoteSources returns a source for each operand that exists.
-func (c *copyJob) remoteSources(items []shell.Operand) []source {
-	var sources []source
+func (c *Job) remoteSources(items []shell.Operand) []Source {
+	var sources []Source
 	for _, o := range items {
 		if o.Exists() {
-			sources = append(sources, remoteSource{sh: c.sh, o: o})
+			sources = append(sources, RemoteSource{Shell: c.sh, Operand: o})
 		}
 	}
 	return sources
@@ -192,8 +192,8 @@ func (p *Progress) moved(n int64) {
 	}
 }
 
-// skipped takes a file of n bytes that needs no copy out of the total.
-func (p *Progress) skipped(n int64) {
+// Skipped takes a file of n bytes that needs no copy out of the total.
+func (p *Progress) Skipped(n int64) {
 	p.steps.Add(1)
 	p.total.Add(-n)
 	p.showTotal()

@@ -18,7 +18,7 @@ func runPut(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // put copies local arguments into the cluster. With moves it returns the stored sources, for the
 // caller to remove.
-func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]localSource, error) {
+func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]LocalSource, error) {
 	last := len(args) - 1
 	dstArg := "."
 	locals := args
@@ -45,15 +45,15 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 		return nil, err
 	}
 	keep := sh.Opts.On("p")
-	c, work, err := startCopying(ctx, sh, preserved{times: keep, owner: keep, mode: keep}, true)
+	c, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, true)
 	if err != nil {
 		return nil, err
 	}
 	c.moves = moves
-	var sources []source
+	var sources []Source
 	for _, path := range paths {
-		src, err := openLocal(path, !sh.Opts.On("P"))
-		src.keepLinks = sh.Opts.On("P")
+		src, err := OpenLocal(path, !sh.Opts.On("P"))
+		src.KeepLinks = sh.Opts.On("P")
 		if err != nil {
 			sh.Fail(err)
 			continue
@@ -70,24 +70,24 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 		}
 		sh.Fail(err)
 	}
-	err = cmp.Or(c.wait(ctx), walkErr)
+	err = cmp.Or(c.Wait(ctx), walkErr)
 	return c.stored, err
 }
 
-func (c *copyJob) putOne(ctx context.Context, src source, dst shell.Operand) error {
+func (c *Job) putOne(ctx context.Context, src Source, dst shell.Operand) error {
 	target, err := TargetIn(ctx, c.sh, dst, src.Base())
 	if err != nil {
 		return err
 	}
-	mode := src.Info().mode
+	mode := src.Info().Mode
 	if mode&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0 {
-		c.spawn(func() error { return c.uploadFile(ctx, src, target, false) })
+		c.Spawn(func() error { return c.uploadFile(ctx, src, target, false) })
 		return nil
 	}
-	if target.Exists() && !mode.IsDir() && !c.force {
+	if target.Exists() && !mode.IsDir() && !c.Force {
 		return cli.Failure(target.Shown, fs.ErrExist)
 	}
-	if inode := c.inodeOf(src); inode != 0 && mode.IsDir() { // on a mount
+	if inode := c.InodeOf(src); inode != 0 && mode.IsDir() { // on a mount
 		if nested, err := c.isInside(ctx, inode, target); err != nil || nested {
 			return cmp.Or(err, IntoItselfError(src.Shown(), target.Shown))
 		}
@@ -104,10 +104,10 @@ func putStream(ctx context.Context, sh *shell.Shell, dstArg string) error {
 	if dst.IsDir() {
 		return cli.Failure(dst.Shown, dfserr.ErrIsDir)
 	}
-	c, work, err := startCopying(ctx, sh, preserved{}, true)
+	c, work, err := Start(ctx, sh, Preserved{}, true)
 	if err != nil {
 		return err
 	}
-	c.spawn(func() error { return c.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
-	return c.wait(ctx)
+	c.Spawn(func() error { return c.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
+	return c.Wait(ctx)
 }

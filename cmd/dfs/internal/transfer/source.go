@@ -19,32 +19,32 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// source is something to copy from: a local file, standard input or a file in the cluster.
-type source interface {
+// Source is something to copy from: a local file, standard input or a file in the cluster.
+type Source interface {
 	// Shown returns the source's name for messages.
 	Shown() string
 	// Base returns the last component of its path.
 	Base() string
-	Info() sourceInfo
+	Info() SourceInfo
 	// Open opens a regular file.
 	Open(ctx context.Context) (sourceFile, error)
 	// List returns the entries of a directory. It passes an error that concerns only one entry to
 	// failed, and omits that entry.
-	List(ctx context.Context, failed func(error)) ([]source, error)
+	List(ctx context.Context, failed func(error)) ([]Source, error)
 	// Target returns the target of a symbolic link.
 	Target() (string, error)
 }
 
-// sourceInfo holds the attributes of a source that a copy uses.
-type sourceInfo struct {
-	mode         fs.FileMode
-	size         int64
-	sizeIsBound  bool // size is only a lower bound
-	beingWritten bool // mtime may not reflect the latest writes
-	linked       bool // it has several names
+// SourceInfo holds the attributes of a source that a copy uses.
+type SourceInfo struct {
+	Mode         fs.FileMode
+	Size         int64
+	SizeIsBound  bool // size is only a lower bound
+	BeingWritten bool // mtime may not reflect the latest writes
+	Linked       bool // it has several names
 	sparse       bool // it is known to have holes
-	atime, mtime time.Time
-	uid, gid     int
+	atime, Mtime time.Time
+	UID, GID     int
 }
 
 // sourceFile is an open source. One with holes may also implement sparseFile. Unchanged fails if
@@ -55,30 +55,30 @@ type sourceFile interface {
 	Close() error
 }
 
-// localSource is a file of this machine.
-type localSource struct {
+// LocalSource is a file of this machine.
+type LocalSource struct {
 	path string
-	info fs.FileInfo
+	Stat fs.FileInfo
 	link bool // path is a symbolic link, and info describes its target
-	// keepLinks means that symbolic links below the source are copied as links, not followed.
-	keepLinks bool
+	// KeepLinks means that symbolic links below the source are copied as links, not followed.
+	KeepLinks bool
 	// within is the parent directory, or nil for a path from the command line.
-	within *localSource
+	within *LocalSource
 }
 
-// openLocal looks up a local path. With follow it follows a final symbolic link.
-func openLocal(path string, follow bool) (localSource, error) {
+// OpenLocal looks up a local path. With follow it follows a final symbolic link.
+func OpenLocal(path string, follow bool) (LocalSource, error) {
 	info, err := os.Lstat(path)
 	link := follow && err == nil && info.Mode()&fs.ModeSymlink != 0
 	if link {
 		info, err = os.Stat(path)
 	}
-	return localSource{path: path, info: info, link: link}, cli.WithPath(path, err)
+	return LocalSource{path: path, Stat: info, link: link}, cli.WithPath(path, err)
 }
 
-func (s localSource) Shown() string { return s.path }
+func (s LocalSource) Shown() string { return s.path }
 
-func (s localSource) Base() string {
+func (s LocalSource) Base() string {
 	base := filepath.Base(s.path)
 	if base == "." || base == ".." {
 		if abs, err := filepath.Abs(s.path); err == nil {
@@ -91,19 +91,19 @@ func (s localSource) Base() string {
 	return base
 }
 
-func (s localSource) Info() sourceInfo {
-	i := sourceInfo{mode: s.info.Mode(), size: s.info.Size(), mtime: s.info.ModTime(), atime: s.info.ModTime(), uid: -1, gid: -1}
-	if st, ok := s.info.Sys().(*syscall.Stat_t); ok {
+func (s LocalSource) Info() SourceInfo {
+	i := SourceInfo{Mode: s.Stat.Mode(), Size: s.Stat.Size(), Mtime: s.Stat.ModTime(), atime: s.Stat.ModTime(), UID: -1, GID: -1}
+	if st, ok := s.Stat.Sys().(*syscall.Stat_t); ok {
 		i.atime = time.Unix(st.Atim.Unix())
-		i.uid, i.gid = int(st.Uid), int(st.Gid)
-		i.sparse, i.linked = st.Blocks*512 < st.Size, st.Nlink > 1
+		i.UID, i.GID = int(st.Uid), int(st.Gid)
+		i.sparse, i.Linked = st.Blocks*512 < st.Size, st.Nlink > 1
 	}
 	return i
 }
 
-func (s localSource) Open(ctx context.Context) (sourceFile, error) {
+func (s LocalSource) Open(ctx context.Context) (sourceFile, error) {
 	flags := os.O_RDONLY
-	if s.keepLinks {
+	if s.KeepLinks {
 		flags |= unix.O_NOFOLLOW // it was not a link at the time of the Lstat
 	}
 	f, err := os.OpenFile(s.path, flags, 0)
@@ -136,7 +136,8 @@ func hidesLength(f *os.File, info fs.FileInfo) bool {
 // skipFunc selects the entries of a directory that a listing must not examine.
 type skipFunc func(name string, isDir bool) bool
 
-func excludedIn(l *exclude.List, dir []string) skipFunc {
+// ExcludedIn selects the entries of a directory that a list excludes.
+func ExcludedIn(l *exclude.List, dir []string) skipFunc {
 	return func(name string, isDir bool) bool { return l.Match(dir, name, isDir) }
 }
 
@@ -149,32 +150,32 @@ func (unexamined) Size() int64         { return 0 }
 func (unexamined) ModTime() time.Time  { return time.Time{} }
 func (unexamined) Sys() any            { return nil }
 
-// listSource is like src.List, but may return the entries that skip selects unexamined.
-func listSource(ctx context.Context, src source, skip skipFunc, failed func(error)) ([]source, error) {
-	if local, ok := src.(localSource); ok {
+// ListSource is like src.List, but may return the entries that skip selects unexamined.
+func ListSource(ctx context.Context, src Source, skip skipFunc, failed func(error)) ([]Source, error) {
+	if local, ok := src.(LocalSource); ok {
 		return local.list(ctx, skip, failed)
 	}
 	return src.List(ctx, failed)
 }
 
-func (s localSource) List(ctx context.Context, failed func(error)) ([]source, error) {
+func (s LocalSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
 	return s.list(ctx, func(string, bool) bool { return false }, failed)
 }
 
-func (s localSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]source, error) {
+func (s LocalSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]Source, error) {
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
 		return nil, cli.WithPath(s.path, err)
 	}
-	var items []source
+	var items []Source
 	for _, e := range entries {
 		if skip(e.Name(), e.IsDir()) {
-			items = append(items, localSource{path: filepath.Join(s.path, e.Name()), info: unexamined{e}})
+			items = append(items, LocalSource{path: filepath.Join(s.path, e.Name()), Stat: unexamined{e}})
 			continue
 		}
-		item, err := openLocal(filepath.Join(s.path, e.Name()), !s.keepLinks)
-		item.keepLinks, item.within = s.keepLinks, &s
-		if err == nil && item.info.IsDir() {
+		item, err := OpenLocal(filepath.Join(s.path, e.Name()), !s.KeepLinks)
+		item.KeepLinks, item.within = s.KeepLinks, &s
+		if err == nil && item.Stat.IsDir() {
 			err = item.checkCycle()
 		}
 		if err != nil {
@@ -188,10 +189,10 @@ func (s localSource) list(ctx context.Context, skip skipFunc, failed func(error)
 
 // checkCycle returns an error for a directory that the walk has already passed through, or for a
 // symbolic link to one of the link's own ancestors.
-func (s localSource) checkCycle() error {
+func (s LocalSource) checkCycle() error {
 	back := false
 	for up := s.within; up != nil && !back; up = up.within {
-		back = os.SameFile(up.info, s.info)
+		back = os.SameFile(up.Stat, s.Stat)
 	}
 	if s.link {
 		at, below := s.within.path, fs.FileInfo(nil)
@@ -200,7 +201,7 @@ func (s localSource) checkCycle() error {
 			if err != nil || below != nil && os.SameFile(info, below) { // the root is its own parent
 				break
 			}
-			back = os.SameFile(info, s.info)
+			back = os.SameFile(info, s.Stat)
 			at, below = at+"/..", info
 		}
 	}
@@ -210,11 +211,11 @@ func (s localSource) checkCycle() error {
 	return nil
 }
 
-func (s localSource) Target() (string, error) { return os.Readlink(s.path) }
+func (s LocalSource) Target() (string, error) { return os.Readlink(s.path) }
 
 // throughLink reports whether the walk reached s through a symbolic link, so that s may lie outside
 // the path from the command line.
-func (s localSource) throughLink() bool {
+func (s LocalSource) throughLink() bool {
 	for up := s.within; up != nil; up = up.within {
 		if up.link {
 			return true
@@ -225,7 +226,7 @@ func (s localSource) throughLink() bool {
 
 // remove deletes the source if its path still refers to the same, unmodified file. It removes a
 // directory only if it is empty.
-func (s localSource) remove() error {
+func (s LocalSource) remove() error {
 	look := os.Lstat
 	if s.link {
 		look = os.Stat
@@ -234,8 +235,8 @@ func (s localSource) remove() error {
 	if err != nil {
 		return err
 	}
-	written := now.Size() != s.info.Size() || !now.ModTime().Equal(s.info.ModTime())
-	if !os.SameFile(now, s.info) || written && now.Mode().IsRegular() {
+	written := now.Size() != s.Stat.Size() || !now.ModTime().Equal(s.Stat.ModTime())
+	if !os.SameFile(now, s.Stat) || written && now.Mode().IsRegular() {
 		return cli.Failuref(s.path, "not removed, because it has changed since it was stored")
 	}
 	return os.Remove(s.path)
@@ -339,15 +340,15 @@ type streamSource struct{ r io.Reader }
 
 func (s streamSource) Shown() string { return "-" }
 func (s streamSource) Base() string  { return "" }
-func (s streamSource) Info() sourceInfo {
-	return sourceInfo{uid: -1, gid: -1}
+func (s streamSource) Info() SourceInfo {
+	return SourceInfo{UID: -1, GID: -1}
 }
 
 func (s streamSource) Open(ctx context.Context) (sourceFile, error) {
 	return streamFile{cli.InterruptibleReader{Ctx: ctx, R: s.r}, io.NopCloser(s.r)}, nil
 }
 
-func (s streamSource) List(context.Context, func(error)) ([]source, error) {
+func (s streamSource) List(context.Context, func(error)) ([]Source, error) {
 	return nil, dfserr.ErrNotDir
 }
 func (s streamSource) Target() (string, error) { return "", dfserr.ErrInvalid }
@@ -360,51 +361,51 @@ type streamFile struct {
 
 func (streamFile) Unchanged(int64) error { return nil }
 
-// remoteSource is a file of the cluster.
-type remoteSource struct {
-	sh *shell.Shell
-	o  shell.Operand
+// RemoteSource is a file of the cluster.
+type RemoteSource struct {
+	Shell   *shell.Shell
+	Operand shell.Operand
 }
 
-func (s remoteSource) Shown() string { return s.o.Shown }
-func (s remoteSource) Base() string  { return s.o.Base() }
+func (s RemoteSource) Shown() string { return s.Operand.Shown }
+func (s RemoteSource) Base() string  { return s.Operand.Base() }
 
-func (s remoteSource) Info() sourceInfo {
-	i := s.o.Info
-	return sourceInfo{
-		mode: i.Mode, size: i.Size, sizeIsBound: i.SizeIsBound, sparse: i.Holes > 0, beingWritten: i.BeingWritten, linked: i.Nlink > 1,
-		atime: i.Atime, mtime: i.Mtime, uid: int(i.UID), gid: int(i.GID),
+func (s RemoteSource) Info() SourceInfo {
+	i := s.Operand.Info
+	return SourceInfo{
+		Mode: i.Mode, Size: i.Size, SizeIsBound: i.SizeIsBound, sparse: i.Holes > 0, BeingWritten: i.BeingWritten, Linked: i.Nlink > 1,
+		atime: i.Atime, Mtime: i.Mtime, UID: int(i.UID), GID: int(i.GID),
 	}
 }
 
-func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
-	r, err := s.sh.FS.Open(s.sh.PinnedContext(ctx, s.o), s.o.Path)
+func (s RemoteSource) Open(ctx context.Context) (sourceFile, error) {
+	r, err := s.Shell.FS.Open(s.Shell.PinnedContext(ctx, s.Operand), s.Operand.Path)
 	if err != nil {
-		return nil, cli.WithPath(s.o.Shown, err)
+		return nil, cli.WithPath(s.Operand.Shown, err)
 	}
-	if s.o.Info.Holes > 0 {
+	if s.Operand.Info.Holes > 0 {
 		return sparseRemote{r}, nil
 	}
 	return remoteFile{r}, nil
 }
 
-func (s remoteSource) List(ctx context.Context, failed func(error)) ([]source, error) {
-	items, err := s.sh.List(ctx, s.o)
+func (s RemoteSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
+	items, err := s.Shell.List(ctx, s.Operand)
 	if err != nil {
 		return nil, err
 	}
-	sources := make([]source, 0, len(items))
+	sources := make([]Source, 0, len(items))
 	for _, item := range items {
 		if err := dfs.CheckName([]byte(item.Info.Name)); err != nil {
 			failed(cli.WithPath(item.Shown, err))
 			continue
 		}
-		sources = append(sources, remoteSource{sh: s.sh, o: item})
+		sources = append(sources, RemoteSource{Shell: s.Shell, Operand: item})
 	}
 	return sources, nil
 }
 
-func (s remoteSource) Target() (string, error) { return s.o.Info.Target, nil }
+func (s RemoteSource) Target() (string, error) { return s.Operand.Info.Target, nil }
 
 type remoteFile struct{ shell.Reader }
 
@@ -419,10 +420,10 @@ func (sparseRemote) Unchanged(int64) error { return nil }
 // Length implements sparseFile.
 func (f sparseRemote) Length(ctx context.Context) (int64, error) { return f.Size(ctx) }
 
-// kindError returns the error for a source of a file type that cannot be copied.
-func kindError(s source) error {
+// KindError returns the error for a source of a file type that cannot be copied.
+func KindError(s Source) error {
 	return &cli.OperandError{
 		Path: s.Shown(), Err: dfserr.ErrUnsupported,
-		Text: fmt.Sprintf("is a %s: only files, directories and symbolic links are copied", cli.TypeText(s.Info().mode)),
+		Text: fmt.Sprintf("is a %s: only files, directories and symbolic links are copied", cli.TypeText(s.Info().Mode)),
 	}
 }

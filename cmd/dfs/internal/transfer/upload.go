@@ -37,19 +37,19 @@ const (
 // cleanupTimeout bounds the removal of a temporary file after an interrupt.
 const cleanupTimeout = 5 * time.Second
 
-// copyJob is one put, get, cp or sync. The goroutines of group copy the files, and the goroutine
+// Job is one put, get, cp or sync. The goroutines of group copy the files, and the goroutine
 // that walks the source creates the directories.
-type copyJob struct {
+type Job struct {
 	sh            *shell.Shell
 	group         *errgroup.Group
-	progress      Progress
+	Progress      Progress
 	stallReporter sync.WaitGroup // the goroutine of reportStalls
-	force         bool
-	keep          preserved
+	Force         bool
+	Keep          Preserved
 	tree          bool          // a directory is being downloaded
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
-	guard         *guard.Guard
+	Guard         *guard.Guard
 	lastAncestors struct { // caches the last lookup of isInside
 		path   string
 		inodes map[uint64]bool
@@ -57,36 +57,36 @@ type copyJob struct {
 	// targetDirs holds the inodes of destination directories, other than the subdirectories that an
 	// upload creates. The walk may meet them as sources.
 	targetDirs map[uint64]bool
-	durable    bool       // an upload is on stable storage before it gets its name
+	Durable    bool       // an upload is on stable storage before it gets its name
 	moves      bool       // the local sources are removed after they are stored
 	mu         sync.Mutex // guards finalizers, targetDirs and stored
 	finalizers []func(context.Context) error
-	stored     []localSource // if moves
+	stored     []LocalSource // if moves
 }
 
-// preserved selects the source attributes that a copy preserves.
-type preserved struct {
-	times, owner, mode bool
-	xattrs             bool // extended attributes other than ACLs
-	acl                bool // it requires mode
-	// basic narrows times and mode to what sync keeps without -p. The access time does not matter,
+// Preserved selects the source attributes that a copy preserves.
+type Preserved struct {
+	Times, Owner, Mode bool
+	Xattrs             bool // extended attributes other than ACLs
+	ACL                bool // it requires mode
+	// Basic narrows times and mode to what sync keeps without -p. The access time does not matter,
 	// and a file loses its setuid and setgid bits, because its owner changes.
-	basic bool
+	Basic bool
 }
 
-// modeOf returns the permission, setuid, setgid and sticky bits that a copy of a source gets.
-func (k preserved) modeOf(info sourceInfo) fs.FileMode {
-	mode := cli.BitsMode(cli.ModeBits(info.mode))
-	if k.basic && !info.mode.IsDir() {
+// ModeOf returns the permission, setuid, setgid and sticky bits that a copy of a source gets.
+func (k Preserved) ModeOf(info SourceInfo) fs.FileMode {
+	mode := cli.BitsMode(cli.ModeBits(info.Mode))
+	if k.Basic && !info.Mode.IsDir() {
 		mode &^= fs.ModeSetuid | fs.ModeSetgid
 	}
 	return mode
 }
 
-// startCopying prepares a copy with the verb's options. The copy must run under the returned
+// Start prepares a copy with the verb's options. The copy must run under the returned
 // context, which ends on a fatal error or in wait. upload means that the destination is the
 // cluster.
-func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload bool) (*copyJob, context.Context, error) {
+func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*Job, context.Context, error) {
 	workers := FilesInFlight
 	if text, ok := sh.Opts["t"]; ok {
 		n, err := strconv.Atoi(text)
@@ -103,20 +103,20 @@ func startCopying(ctx context.Context, sh *shell.Shell, keep preserved, upload b
 	if upload {
 		g.SetLimit(smallFactor * workers)
 	}
-	c := &copyJob{
-		sh: sh, group: g, force: sh.Opts.On("f"), keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
-		targetDirs: map[uint64]bool{}, guard: guard.New(sh),
+	c := &Job{
+		sh: sh, group: g, Force: sh.Opts.On("f"), Keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
+		targetDirs: map[uint64]bool{}, Guard: guard.New(sh),
 	}
-	sh.Stored = c.progress.Stored
+	sh.Stored = c.Progress.Stored
 	if upload {
 		c.stallReporter.Go(func() { c.reportStalls(work) })
 	}
 	return c, work, nil
 }
 
-// spawn copies one file in the group. It reports a failure of that file and lets the others
+// Spawn copies one file in the group. It reports a failure of that file and lets the others
 // continue. A fatal error ends the whole copy.
-func (c *copyJob) spawn(one func() error) {
+func (c *Job) Spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
 		if err != nil && Fatal(err) {
@@ -126,6 +126,9 @@ func (c *copyJob) spawn(one func() error) {
 		return nil
 	})
 }
+
+// Threads returns how many large files the job copies at a time.
+func (c *Job) Threads() int { return cap(c.large) }
 
 // Fatal reports whether err makes it pointless to continue with other files. A full quota does not,
 // because the other files may be smaller, or below another one.
@@ -151,9 +154,9 @@ func namesSnapshots(err error) bool {
 	return ok && path.Base(e.Path) == client.SnapshotDirName
 }
 
-// wait joins the file copies, and then runs the finalizers, which set the attributes of
+// Wait joins the file copies, and then runs the finalizers, which set the attributes of
 // directories, in reverse order.
-func (c *copyJob) wait(ctx context.Context) error {
+func (c *Job) Wait(ctx context.Context) error {
 	err := c.group.Wait() // this also cancels the copy's context
 	c.stallReporter.Wait()
 	if err != nil {
@@ -169,25 +172,25 @@ func (c *copyJob) wait(ctx context.Context) error {
 }
 
 // addFinalizer registers a function that wait runs after all files are copied.
-func (c *copyJob) addFinalizer(f func(context.Context) error) {
+func (c *Job) addFinalizer(f func(context.Context) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finalizers = append(c.finalizers, f)
 }
 
-// inodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
-func (c *copyJob) inodeOf(src source) uint64 {
+// InodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
+func (c *Job) InodeOf(src Source) uint64 {
 	switch s := src.(type) {
-	case remoteSource:
-		return uint64(s.o.Info.Inode)
-	case localSource:
-		return c.guard.LocalID(s.info).Inode()
+	case RemoteSource:
+		return uint64(s.Operand.Info.Inode)
+	case LocalSource:
+		return c.Guard.LocalID(s.Stat).Inode()
 	}
 	return 0
 }
 
 // recordTargetDir records a destination directory. Inode 0 means that it is not in the cluster.
-func (c *copyJob) recordTargetDir(inode uint64) {
+func (c *Job) recordTargetDir(inode uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if inode != 0 {
@@ -197,8 +200,8 @@ func (c *copyJob) recordTargetDir(inode uint64) {
 
 // checkNotTargetDir returns an error for a source directory that is also a destination, because
 // copying it would never end.
-func (c *copyJob) checkNotTargetDir(src source) error {
-	inode := c.inodeOf(src)
+func (c *Job) checkNotTargetDir(src Source) error {
+	inode := c.InodeOf(src)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.targetDirs[inode] {
@@ -208,8 +211,8 @@ func (c *copyJob) checkNotTargetDir(src source) error {
 }
 
 // recordStored records a local source that is now in the cluster, so that a move can remove it.
-func (c *copyJob) recordStored(src source) {
-	s, ok := src.(localSource)
+func (c *Job) recordStored(src Source) {
+	s, ok := src.(LocalSource)
 	if !ok || !c.moves || s.throughLink() {
 		return
 	}
@@ -234,26 +237,26 @@ func TemporaryName(base string) string {
 
 // upload copies src recursively to target in the cluster. fresh means that this copy created the
 // parent directory, so target cannot exist yet.
-func (c *copyJob) upload(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+func (c *Job) upload(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	info := src.Info()
 	switch {
-	case info.mode.IsDir():
+	case info.Mode.IsDir():
 		return c.uploadDir(ctx, src, target, fresh)
-	case info.mode&fs.ModeSymlink != 0:
-		c.spawn(func() error { return c.uploadLink(ctx, src, target) })
-	case info.mode.IsRegular():
-		c.spawn(func() error { return c.uploadFile(ctx, src, target, fresh) })
+	case info.Mode&fs.ModeSymlink != 0:
+		c.Spawn(func() error { return c.uploadLink(ctx, src, target) })
+	case info.Mode.IsRegular():
+		c.Spawn(func() error { return c.uploadFile(ctx, src, target, fresh) })
 	default:
-		return kindError(src)
+		return KindError(src)
 	}
 	return nil
 }
 
 // uploadDir copies a directory.
-func (c *copyJob) uploadDir(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+func (c *Job) uploadDir(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
 	d := c.makeDir(ctx, target, fresh)
 	if d.err != nil {
 		return d.err
@@ -271,7 +274,7 @@ type madeDir struct {
 
 // makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
 // that name.
-func (c *copyJob) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
+func (c *Job) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
 	ctx = c.sh.PinnedContext(ctx, target)
 	// The owner must be able to write into the directory until the copy is complete, whatever its
 	// final mode.
@@ -286,7 +289,7 @@ func (c *copyJob) makeDir(ctx context.Context, target shell.Operand, fresh bool)
 			c.recordTargetDir(uint64(info.Inode))
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
-		case !c.force:
+		case !c.Force:
 			err = linkInTheWay(target.Shown)
 		default:
 			if err = c.sh.FS.Remove(ctx, target.Path); err == nil {
@@ -306,12 +309,12 @@ func linkInTheWay(shown string) error {
 }
 
 // makeDirs concurrently creates a directory in target for each directory among items.
-func (c *copyJob) makeDirs(ctx context.Context, items []source, target shell.Operand, fresh bool) []madeDir {
+func (c *Job) makeDirs(ctx context.Context, items []Source, target shell.Operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
 	g.SetLimit(cap(c.large))
 	for i, item := range items {
-		if item.Info().mode.IsDir() {
+		if item.Info().Mode.IsDir() {
 			if out[i].err = c.checkNotTargetDir(item); out[i].err != nil {
 				continue
 			}
@@ -326,7 +329,7 @@ func (c *copyJob) makeDirs(ctx context.Context, items []source, target shell.Ope
 }
 
 // fillDir copies the entries of a directory into target.
-func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error {
+func (c *Job) fillDir(ctx context.Context, src Source, target madeDir) error {
 	if err := c.checkNotTargetDir(src); err != nil {
 		return err
 	}
@@ -338,7 +341,7 @@ func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error
 	for i, item := range items {
 		var err error
 		switch {
-		case !item.Info().mode.IsDir():
+		case !item.Info().Mode.IsDir():
 			err = c.upload(ctx, item, target.Within(item.Base()), target.made)
 		case ctx.Err() != nil:
 			err = ctx.Err()
@@ -353,20 +356,20 @@ func (c *copyJob) fillDir(ctx context.Context, src source, target madeDir) error
 		c.sh.Fail(err)
 	}
 	c.recordStored(src)
-	if c.keep != (preserved{}) {
+	if c.Keep != (Preserved{}) {
 		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.Operand, target.Path) })
 	}
 	return nil
 }
 
-func (c *copyJob) uploadLink(ctx context.Context, src source, target shell.Operand) error {
+func (c *Job) uploadLink(ctx context.Context, src Source, target shell.Operand) error {
 	to, err := src.Target()
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
 	into := c.sh.PinnedContext(ctx, target)
 	err = c.sh.FS.Symlink(into, to, target.Path)
-	if errors.Is(err, fs.ErrExist) && c.force {
+	if errors.Is(err, fs.ErrExist) && c.Force {
 		// Create the link under a temporary name and rename it, so that the name always exists.
 		temp := tempSibling(target)
 		if err = c.sh.FS.Symlink(into, to, temp); err == nil {
@@ -378,7 +381,7 @@ func (c *copyJob) uploadLink(ctx context.Context, src source, target shell.Opera
 	if err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	c.progress.finished()
+	c.Progress.finished()
 	c.recordStored(src)
 	return c.preserveAttributes(ctx, src, target, target.Path)
 }
@@ -386,7 +389,7 @@ func (c *copyJob) uploadLink(ctx context.Context, src source, target shell.Opera
 // uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
 // any other is written under a temporary name and renamed when it is complete and the source is
 // known not to have changed.
-func (c *copyJob) uploadFile(ctx context.Context, src source, target shell.Operand, fresh bool) error {
+func (c *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
@@ -394,7 +397,7 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target shell.Opera
 	defer f.Close()
 	var begin []byte
 	ended := false
-	if src.Info().size <= dfs.InlineMax {
+	if src.Info().Size <= dfs.InlineMax {
 		// A file that was small may have grown, and a stream's size is unknown until its end.
 		begin = make([]byte, dfs.InlineMax+1)
 		n, err := io.ReadFull(f, begin)
@@ -406,30 +409,30 @@ func (c *copyJob) uploadFile(ctx context.Context, src source, target shell.Opera
 	if ended {
 		err = c.uploadSmall(ctx, src, f, begin, target)
 	}
-	if !ended || c.force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
+	if !ended || c.Force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
 		err = c.uploadLarge(ctx, src, f, begin, target, fresh)
 	}
 	if err != nil {
 		return err
 	}
-	c.progress.finished()
+	c.Progress.finished()
 	if opened, ok := f.(*localFile); ok {
-		s := src.(localSource)
-		s.info = opened.was
+		s := src.(LocalSource)
+		s.Stat = opened.was
 		c.recordStored(s)
 	}
 	return nil
 }
 
 // filePerm returns the mode for a new file.
-func (c *copyJob) filePerm(src source) fs.FileMode {
-	if c.keep.mode {
-		return src.Info().mode.Perm()
+func (c *Job) filePerm(src Source) fs.FileMode {
+	if c.Keep.Mode {
+		return src.Info().Mode.Perm()
 	}
 	return c.sh.NewPerm(0o666)
 }
 
-func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target shell.Operand) error {
+func (c *Job) uploadSmall(ctx context.Context, src Source, f sourceFile, data []byte, target shell.Operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
 	}
@@ -442,11 +445,11 @@ func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, dat
 	}
 	if err != nil {
 		if ctx.Err() != nil {
-			c.progress.Uncertain.Add(1) // the master may have received the request
+			c.Progress.Uncertain.Add(1) // the master may have received the request
 		}
 		return cli.WithPath(target.Shown, err)
 	}
-	c.progress.moved(int64(len(data)))
+	c.Progress.moved(int64(len(data)))
 	if complete {
 		return nil
 	}
@@ -455,7 +458,7 @@ func (c *copyJob) uploadSmall(ctx context.Context, src source, f sourceFile, dat
 
 // uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
 // caller has already read from f.
-func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, begin []byte, target shell.Operand, fresh bool) (err error) {
+func (c *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin []byte, target shell.Operand, fresh bool) (err error) {
 	select {
 	case c.large <- struct{}{}:
 		defer func() { <-c.large }()
@@ -468,17 +471,17 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		if err := c.sh.Fill(ctx, &now, false); err != nil {
 			return err
 		}
-		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
+		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.Force {
 			return cli.Failuref(target.Shown, "is a fifo, socket or device, and cannot be overwritten")
 		}
-		if now.IsDir() && c.force {
+		if now.IsDir() && c.Force {
 			return cli.Failure(target.Shown, dfserr.ErrIsDir)
 		}
-		if now.Exists() && !c.force {
+		if now.Exists() && !c.Force {
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
 	}
-	if err := c.checkQuota(into, src.Info().size, target); err != nil {
+	if err := c.checkQuota(into, src.Info().Size, target); err != nil {
 		return err
 	}
 	temp := tempSibling(target)
@@ -494,11 +497,11 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		if err != nil {
 			w.Abandon()
 			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
-				c.progress.finished() // the rename succeeded, and only its reply was missed
+				c.Progress.finished() // the rename succeeded, and only its reply was missed
 			}
 		}
 	}()
-	out := progressWriter{ctx, w, &c.progress}
+	out := progressWriter{ctx, w, &c.Progress}
 	var total int64
 	if len(begin) > 0 {
 		total, err = CopyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
@@ -511,14 +514,14 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
-	if c.moves || c.durable { // the source is about to be removed, or the command promises durability
+	if c.moves || c.Durable { // the source is about to be removed, or the command promises durability
 		if err := w.Sync(); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
 	}
-	if c.keep == (preserved{}) || c.closesWithAttributes(w, src, target) {
+	if c.Keep == (Preserved{}) || c.closesWithAttributes(w, src, target) {
 		renaming = true
-		return cli.WithPath(target.Shown, w.CloseAs(target.Path, c.force))
+		return cli.WithPath(target.Shown, w.CloseAs(target.Path, c.Force))
 	}
 	if err := w.Close(); err != nil {
 		return cli.WithPath(target.Shown, err)
@@ -527,12 +530,12 @@ func (c *copyJob) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		return err
 	}
 	renaming = true
-	return cli.WithPath(target.Shown, c.sh.FS.Rename(into, temp, target.Path, c.force))
+	return cli.WithPath(target.Shown, c.sh.FS.Rename(into, temp, target.Path, c.Force))
 }
 
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
 // already gone.
-func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
+func (c *Job) discard(ctx context.Context, temp string) (there bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := c.sh.FS.Remove(ctx, temp)
@@ -544,42 +547,42 @@ func (c *copyJob) discard(ctx context.Context, temp string) (there bool) {
 
 // preserveAttributes copies the attributes that the options select from src to the path at, which
 // is target or will be renamed to it.
-func (c *copyJob) preserveAttributes(ctx context.Context, src source, target shell.Operand, at string) error {
+func (c *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
 	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
 	if done, err := c.commitAttributes(ctx, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	if c.keep.owner || c.keep.xattrs || c.keep.acl {
+	if c.Keep.Owner || c.Keep.Xattrs || c.Keep.ACL {
 		now, err := c.sh.FS.Lstat(ctx, at)
 		if err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
-		if c.keep.owner && info.uid >= 0 && (int(now.UID) != info.uid || int(now.GID) != info.gid) {
-			if err := c.sh.FS.Chown(ctx, at, info.uid, info.gid); err != nil {
-				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.uid, info.gid, cli.Describe(err)), Err: err}
+		if c.Keep.Owner && info.UID >= 0 && (int(now.UID) != info.UID || int(now.GID) != info.GID) {
+			if err := c.sh.FS.Chown(ctx, at, info.UID, info.GID); err != nil {
+				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.UID, info.GID, cli.Describe(err)), Err: err}
 			}
 		}
-		if c.keep.xattrs || c.keep.acl { // after the owner, because a change of owner drops file capabilities
+		if c.Keep.Xattrs || c.Keep.ACL { // after the owner, because a change of owner drops file capabilities
 			target.Path, target.Info = at, &now
-			if err := c.copyXattrs(ctx, src, remoteDest{remoteSource{c.sh, target}, c}); err != nil {
+			if err := c.copyXattrs(ctx, src, RemoteDest{RemoteSource{c.sh, target}, c}); err != nil {
 				return err
 			}
 		}
 	}
-	if info.mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
-		if c.keep.times {
-			return cli.WithPath(target.Shown, c.sh.FS.Lchtimes(ctx, at, info.atime, info.mtime))
+	if info.Mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
+		if c.Keep.Times {
+			return cli.WithPath(target.Shown, c.sh.FS.Lchtimes(ctx, at, info.atime, info.Mtime))
 		}
 		return nil
 	}
-	mayDiffer := info.mode.IsDir() || c.keep.basic || c.keep.xattrs || c.keep.acl // sync also updates existing files
-	if c.keep.mode && (mayDiffer || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
-		if err := c.sh.FS.Chmod(ctx, at, c.keep.modeOf(info)); err != nil {
+	mayDiffer := info.Mode.IsDir() || c.Keep.Basic || c.Keep.Xattrs || c.Keep.ACL // sync also updates existing files
+	if c.Keep.Mode && (mayDiffer || info.Mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
+		if err := c.sh.FS.Chmod(ctx, at, c.Keep.ModeOf(info)); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
 	}
-	if c.keep.times {
-		return cli.WithPath(target.Shown, c.sh.FS.Chtimes(ctx, at, info.atime, info.mtime))
+	if c.Keep.Times {
+		return cli.WithPath(target.Shown, c.sh.FS.Chtimes(ctx, at, info.atime, info.Mtime))
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"dfs/cmd/dfs/internal/shell"
 )
 
-// Verbs returns put, moveFromLocal, moveToLocal, get, cp and sync.
+// Verbs returns put, moveFromLocal, moveToLocal, get and cp.
 func Verbs() []*shell.Verb {
 	force := shell.Flag{Name: "f", Long: "force", Help: "overwrite existing files, and replace symbolic links that are in the way of directories"}
 	keep := shell.Flag{Name: "p", Long: "preserve", Help: "preserve times, owner, group and permissions"}
@@ -18,8 +18,7 @@ func Verbs() []*shell.Verb {
 	lazy := shell.Flag{Name: "l", Help: "ignored: a file always gets its full replication"}
 	direct := shell.Flag{Name: "d", Help: "ignored: a file always appears only when it is complete"}
 	queue := shell.Flag{Name: "q", Value: "n", Help: "ignored: there is no queue of files to size"}
-	uploads := threads
-	uploads.Help = "number of files to copy in parallel; four times as many for files of up to 4 KiB (default 16)"
+	uploads := UploadThreadsFlag()
 	return []*shell.Verb{
 		{
 			Name: "put", Aliases: []string{"copyFromLocal"}, Usage: "[-f] [-p] [-P] [-r] [-t <thread count>] <localsrc> ... <dst>",
@@ -56,41 +55,13 @@ func Verbs() []*shell.Verb {
 				recursive, recursiveToo, threads, direct, queue,
 			}, Min: 2, Run: runCp,
 		},
-		syncVerb(uploads),
 	}
 }
 
-const syncHelp = `Write a local path as file://<path>; any other path is in the cluster. <dst> becomes a copy of <src>, with or without a trailing slash, as in rsync -rlpt <src>/ <dst>.
-A file is copied if its size or modification time differs. Modification times, permissions and symbolic links are kept. A file appears under its name only when it is complete, and a run that follows an interrupted one skips the finished files.
-The exit status is 0 only if the copy is complete and on stable storage. Nothing is deleted without --delete.
-With --since or --incremental, <src> is a snapshot, and <dst> a copy of an earlier one. The command then reads only what has changed, repeats renames, and deletes what was deleted. If <dst> is not a complete copy of that earlier snapshot, it compares all files by checksum.
-
-Examples:
-  dfs sync file:///home/ann/photos /backup/photos
-  dfs sync --plan --delete --exclude '*.tmp' /projects/site file://site
-  dfs sync --since monday /projects/.snapshot/tuesday file:///mnt/offsite/projects`
-
-func syncVerb(threads shell.Flag) *shell.Verb {
-	return &shell.Verb{
-		Name: "sync", Usage: "[--plan] [--delete] [--max-delete <n>] [--trash] [--checksum] [--since <snapshot> | --incremental] [--exclude <pattern>] ... [--exclude-from <file>] ... [-f] [-p] [-v] <src> <dst>",
-		Short: "Copy only what differs between two trees", Long: syncHelp,
-		Flags: []shell.Flag{
-			{Name: "plan", Help: "print the actions and their bytes, and change nothing"},
-			{Name: "n", Long: "dry-run", Help: "the same as --plan"},
-			{Name: "delete", Help: "delete what the source does not have, except excluded files"},
-			MaxDeleteFlag(),
-			{Name: "trash", Help: "move deleted files of the cluster into your trash"},
-			{Name: "f", Long: "force", Help: "accept a source that is empty, is the list of snapshots or is older than the copy, and delete in a trash too"},
-			{Name: "c", Long: "checksum", Help: "compare files of equal size by SHA-256 instead of by modification time"},
-			{Name: "since", Value: "snapshot", Help: "apply only the changes since this snapshot, of which <dst> is a copy"},
-			{Name: "incremental", Help: "like --since, with the snapshot that the last run has copied to <dst>"},
-			{Name: "exclude", Value: "pattern", Repeats: true, Help: "neither copy nor delete what matches, such as '*.o', 'cache/' or '/build'; may be repeated"},
-			{Name: "exclude-from", Value: "file", Repeats: true, Help: "read patterns from a local file with one on each line, or from standard input for -"},
-			{Name: "modify-window", Value: "seconds", Help: "treat modification times as equal if they differ by at most this much; use 2 for FAT"},
-			{Name: "p", Long: "preserve", Help: "also keep owners, groups, setuid and setgid bits, ACLs and extended attributes"},
-			{Name: "v", Long: "verbose", Help: "print each action"},
-			threads,
-		},
-		Min: 2, Max: 2, PrintsJSON: true, Report: true, Run: runSync,
+// UploadThreadsFlag returns the option -t of the verbs that upload.
+func UploadThreadsFlag() shell.Flag {
+	return shell.Flag{
+		Name: "t", Long: "threads", Value: "n",
+		Help: "number of files to copy in parallel; four times as many for files of up to 4 KiB (default 16)",
 	}
 }

@@ -21,77 +21,81 @@ import (
 // Linux and the cluster both present an ACL as an extended attribute of the same format, so this
 // file copies ACLs too.
 
+// RecordXattr is the attribute in which sync records of which snapshot a tree is a copy.
+const RecordXattr = "user.dfs.sync"
+
 // keepsXattr reports whether a copy keeps an attribute. Only root can set those of the namespaces
 // trusted and security. An SELinux label belongs to the machine's policy.
-func (c *copyJob) keepsXattr(name string) bool {
+func (c *Job) keepsXattr(name string) bool {
 	if namespace.IsACLName(name) {
-		return c.keep.acl
+		return c.Keep.ACL
 	}
-	if name == recordXattr { // it describes only the tree that has it
+	if name == RecordXattr { // it describes only the tree that has it
 		return false
 	}
 	space, _, _ := strings.Cut(name, ".")
 	privileged := space == "trusted" || space == "security" && name != "security.selinux"
-	return c.keep.xattrs && (space == "user" || privileged && c.sh.FS.IDs.UID == 0)
+	return c.Keep.Xattrs && (space == "user" || privileged && c.sh.FS.IDs.UID == 0)
 }
 
-// xattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.
-func (c *copyJob) xattrsOf(ctx context.Context, of inspected) (map[string]string, error) {
-	if of.Info().mode&fs.ModeSymlink != 0 {
+// XattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.
+func (c *Job) XattrsOf(ctx context.Context, of Inspected) (map[string]string, error) {
+	if of.Info().Mode&fs.ModeSymlink != 0 {
 		return nil, nil
 	}
-	all, err := of.xattrs(ctx, c.keepsXattr)
+	all, err := of.Xattrs(ctx, c.keepsXattr)
 	return all, cli.WithPath(of.Shown(), err)
 }
 
 // copyXattrs makes the attributes of dst equal to those of src. The caller must set the mode of dst
 // afterwards.
-func (c *copyJob) copyXattrs(ctx context.Context, src source, dst destEntry) error {
-	want, srcErr := c.xattrsOf(ctx, src.(inspected))
-	have, dstErr := c.xattrsOf(ctx, dst)
+func (c *Job) copyXattrs(ctx context.Context, src Source, dst DestEntry) error {
+	want, srcErr := c.XattrsOf(ctx, src.(Inspected))
+	have, dstErr := c.XattrsOf(ctx, dst)
 	if err := cmp.Or(srcErr, dstErr); err != nil || maps.Equal(want, have) {
 		return err
 	}
-	if mode := dst.Info().mode; mode&0o200 == 0 { // user attributes need write permission
-		if err := dst.chmod(ctx, mode.Perm()|0o200); err != nil {
+	if mode := dst.Info().Mode; mode&0o200 == 0 { // user attributes need write permission
+		if err := dst.Chmod(ctx, mode.Perm()|0o200); err != nil {
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
 	for name := range have {
 		if _, wanted := want[name]; !wanted {
-			if err := dst.removeXattr(ctx, name); err != nil {
-				return xattrError(dst, "remove", name, err)
+			if err := dst.RemoveXattr(ctx, name); err != nil {
+				return XattrError(dst, "remove", name, err)
 			}
 		}
 	}
 	// In this order user attributes come before the ACL, which may take the write permission away.
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(want))) {
 		if value, there := have[name]; !there || value != want[name] {
-			if err := dst.setXattr(ctx, name, []byte(want[name])); err != nil {
-				return xattrError(dst, "preserve", name, err)
+			if err := dst.SetXattr(ctx, name, []byte(want[name])); err != nil {
+				return XattrError(dst, "preserve", name, err)
 			}
 		}
 	}
 	return nil
 }
 
-func xattrError(dst destEntry, verb, name string, err error) error {
+// XattrError says that verb has failed for an attribute of dst.
+func XattrError(dst DestEntry, verb, name string, err error) error {
 	return &cli.OperandError{Path: dst.Shown(), Text: fmt.Sprintf("cannot %s the attribute %q: %s", verb, name, cli.Describe(err)), Err: err}
 }
 
-func (s remoteSource) xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {
-	if s.o.Info.Xattrs == 0 && !s.o.Info.HasACL() {
+func (s RemoteSource) Xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {
+	if s.Operand.Info.Xattrs == 0 && !s.Operand.Info.HasACL() {
 		return nil, nil
 	}
-	ctx = s.sh.PinnedContext(ctx, s.o)
-	names, err := s.sh.FS.Listxattr(ctx, s.o.Path)
+	ctx = s.Shell.PinnedContext(ctx, s.Operand)
+	names, err := s.Shell.FS.Listxattr(ctx, s.Operand.Path)
 	if err != nil {
 		return nil, err
 	}
-	return readXattrs(names, keeps, func(name string) ([]byte, error) { return s.sh.FS.Getxattr(ctx, s.o.Path, name) })
+	return readXattrs(names, keeps, func(name string) ([]byte, error) { return s.Shell.FS.Getxattr(ctx, s.Operand.Path, name) })
 }
 
-func (s localSource) xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
+func (s LocalSource) Xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
 	if !s.link {
 		return localXattrs(s.path, keeps)
 	}

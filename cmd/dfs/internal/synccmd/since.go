@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // An incremental sync is the ordinary walk, guided by the diff of two snapshots. It enters only the
@@ -54,11 +55,11 @@ func (c *change) entry(name string) *change {
 }
 
 // prepare reads the record of dst, and decides how much of the trees the run must compare.
-func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err error) {
+func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (err error) {
 	// After an attack or a fault, a file may have the size and time of its earlier version.
-	rollsBack := dst.exists() && dst.id() == guard.ClusterInode(s.sh.FS.Inodes().LiveInode(client.InodeID(s.inodeOf(src))))
+	rollsBack := dst.Exists() && dst.ID() == guard.ClusterInode(s.sh.FS.Inodes().LiveInode(client.InodeID(s.InodeOf(src))))
 	s.byChecksum = s.byChecksum || rollsBack
-	if !src.Info().mode.IsDir() && !s.incremental {
+	if !src.Info().Mode.IsDir() && !s.incremental {
 		return nil
 	}
 	dir, snapshots, at, err := s.findSnapshot(ctx, src)
@@ -81,7 +82,7 @@ func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err e
 	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.targetRecord.Source && !s.forced {
 		exists := slices.ContainsFunc(snapshots, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Last })
 		history := guard.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
-		if err := s.guard.CheckHistory(dst.Shown(), history); err != nil {
+		if err := s.Guard.CheckHistory(dst.Shown(), history); err != nil {
 			return err
 		}
 	}
@@ -103,26 +104,26 @@ func (s *syncJob) prepare(ctx context.Context, src source, dst destEntry) (err e
 
 // findSnapshot returns the directory of which src is a snapshot, its snapshots, and the position of
 // src among them. The position is -1 if src is anything else.
-func (s *syncJob) findSnapshot(ctx context.Context, src source) (dir string, all []client.Snapshot, at int, err error) {
-	remote, ok := src.(remoteSource)
-	if !ok || !client.InSnapshot(remote.o.Info.Inode) {
+func (s *syncJob) findSnapshot(ctx context.Context, src transfer.Source) (dir string, all []client.Snapshot, at int, err error) {
+	remote, ok := src.(transfer.RemoteSource)
+	if !ok || !client.InSnapshot(remote.Operand.Info.Inode) {
 		return "", nil, -1, nil
 	}
-	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.o.Path)
+	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.Operand.Path)
 	if !ok || in.Rest != "" {
 		return "", nil, -1, err
 	}
 	all, _, err = s.sh.FS.Snapshots(ctx, in.Dir)
-	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.o.Info.Inode }), err
+	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.Operand.Info.Inode }), err
 }
 
 // loadChanges fetches the diff from the snapshot that dst equals. If there is no such snapshot, it
 // makes the run compare all files by checksum.
-func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snapshot, to client.Snapshot, dst destEntry) error {
+func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snapshot, to client.Snapshot, dst transfer.DestEntry) error {
 	base := slices.IndexFunc(all, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Snapshot })
 	var why string
 	switch since := s.since; {
-	case s.byChecksum || !dst.exists():
+	case s.byChecksum || !dst.Exists():
 		return nil
 	case s.expiry != "":
 		why = "may have lost files to the expiry rule of " + s.expiry

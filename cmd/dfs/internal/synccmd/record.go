@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"cmp"
@@ -11,13 +11,12 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // A destination that mirrors a snapshot says so in an extended attribute of its root. A run
 // withdraws the snapshot from that record before it changes anything, and names the new one only
 // when everything is on stable storage. The record is therefore true after any interruption.
-
-const recordXattr = "user.dfs.sync"
 
 // record describes what a destination is a copy of. The zero value means that it has no record.
 type record struct {
@@ -53,7 +52,7 @@ func (s *syncJob) recordFor(of client.Snapshot) record {
 		Source:   fmt.Sprintf("%d-%d", s.sh.FS.Inodes().LiveInode(of.Info.Attr.Inode), of.Info.Attr.Btime.UnixNano()),
 		Snapshot: snapshotKey(of),
 		Last:     snapshotKey(of),
-		Options:  digestOf("%t %q", s.keep.owner, patterns),
+		Options:  digestOf("%t %q", s.Keep.Owner, patterns),
 	}
 	if len(patterns) > 0 {
 		r.Excluded = digestOf("%q", patterns)
@@ -77,17 +76,17 @@ func digestOf(format string, args ...any) string {
 }
 
 // readRecord returns the record of dst. A damaged one counts as none.
-func readRecord(ctx context.Context, dst destEntry) (r record, err error) {
+func readRecord(ctx context.Context, dst transfer.DestEntry) (r record, err error) {
 	if !isDir(dst) {
 		return r, nil
 	}
-	dir, err := dst.openDir()
+	dir, err := dst.OpenDir()
 	if err != nil {
 		return r, cli.WithPath(dst.Shown(), err)
 	}
-	defer dir.close()
-	found, err := dir.self().xattrs(ctx, func(name string) bool { return name == recordXattr })
-	if json.Unmarshal([]byte(found[recordXattr]), &r) != nil {
+	defer dir.Close()
+	found, err := dir.Self().Xattrs(ctx, func(name string) bool { return name == transfer.RecordXattr })
+	if json.Unmarshal([]byte(found[transfer.RecordXattr]), &r) != nil {
 		r = record{}
 	}
 	r.Last = cmp.Or(r.Last, r.Snapshot) // release 0.4.0 does not write it
@@ -95,52 +94,52 @@ func readRecord(ctx context.Context, dst destEntry) (r record, err error) {
 }
 
 // writeRecord replaces or removes the record of dst, on stable storage.
-func (s *syncJob) writeRecord(ctx context.Context, dst destEntry, r record) error {
+func (s *syncJob) writeRecord(ctx context.Context, dst transfer.DestEntry, r record) error {
 	if r == s.recorded {
 		return nil
 	}
 	if err := setRecord(ctx, dst, r); err != nil {
-		return xattrError(dst, "write", recordXattr, err)
+		return transfer.XattrError(dst, "write", transfer.RecordXattr, err)
 	}
 	s.recorded = r
 	return flushDestination(dst)
 }
 
-func setRecord(ctx context.Context, dst destEntry, r record) error {
-	dst, err := dst.refreshed(ctx)
+func setRecord(ctx context.Context, dst transfer.DestEntry, r record) error {
+	dst, err := dst.Refreshed(ctx)
 	if err != nil || !isDir(dst) {
 		return cmp.Or(err, client.ErrNotDir)
 	}
-	dir, err := dst.openDir()
+	dir, err := dst.OpenDir()
 	if err != nil {
 		return err
 	}
-	defer dir.close()
-	root := dir.self()
+	defer dir.Close()
+	root := dir.Self()
 	unlocked := makeWritable(ctx, root) // user attributes need write permission
 	if r == (record{}) {
-		err = root.removeXattr(ctx, recordXattr)
+		err = root.RemoveXattr(ctx, transfer.RecordXattr)
 	} else {
 		value, _ := json.Marshal(r) // strings cannot fail
-		err = root.setXattr(ctx, recordXattr, value)
+		err = root.SetXattr(ctx, transfer.RecordXattr, value)
 	}
 	if unlocked {
-		err = cmp.Or(err, root.chmod(ctx, root.Info().mode))
+		err = cmp.Or(err, root.Chmod(ctx, root.Info().Mode))
 	}
 	return err
 }
 
 // flushDestination puts a local destination on stable storage. Changes in the cluster itself are
 // durable when they return.
-func flushDestination(dst destEntry) error {
-	if _, local := dst.(localDest); !local {
+func flushDestination(dst transfer.DestEntry) error {
+	if _, local := dst.(transfer.LocalDest); !local {
 		return nil
 	}
-	return flushTree(dst.Shown())
+	return transfer.FlushTree(dst.Shown())
 }
 
 // openRecord withdraws what this run may make untrue from the record of dst.
-func (s *syncJob) openRecord(ctx context.Context, dst destEntry) error {
+func (s *syncJob) openRecord(ctx context.Context, dst transfer.DestEntry) error {
 	switch {
 	case s.plan:
 		return nil
@@ -151,7 +150,7 @@ func (s *syncJob) openRecord(ctx context.Context, dst destEntry) error {
 }
 
 // closeRecord records what a run without failures has achieved and flushed.
-func (s *syncJob) closeRecord(ctx context.Context, dst destEntry) error {
+func (s *syncJob) closeRecord(ctx context.Context, dst transfer.DestEntry) error {
 	reached := s.targetRecord
 	switch {
 	case s.plan || reached == record{}:

@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // Sync merges the listings of a source directory and its destination, which are in byte order. It
@@ -20,7 +21,7 @@ const ownerAccess fs.FileMode = 0o700
 
 // syncedDir is a destination directory that is in progress. The parent of the root is nil.
 type syncedDir struct {
-	destDir
+	transfer.DestDir
 	path    []string       // the names that lead to it from the root
 	pending sync.WaitGroup // the work on its entries
 	changes *change        // if the run follows a diff
@@ -34,8 +35,8 @@ type syncedDir struct {
 }
 
 // subdir returns the syncedDir for an entry of d, or for the root if d is nil.
-func (d *syncedDir) subdir(name string, dir destDir) *syncedDir {
-	sub := &syncedDir{destDir: dir, path: d.pathOf(name)}
+func (d *syncedDir) subdir(name string, dir transfer.DestDir) *syncedDir {
+	sub := &syncedDir{DestDir: dir, path: d.pathOf(name)}
 	if d != nil {
 		sub.mountPoint = d.mountPoint
 	}
@@ -60,7 +61,7 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 		if dir != nil {
 			dir.unlock.Do(func() {
 				dir.changed = true
-				makeWritable(ctx, dir.self())
+				makeWritable(ctx, dir.Self())
 			})
 		}
 		if err := do(); err != nil {
@@ -73,9 +74,9 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 
 // makeWritable lets the owner change a directory, and reports whether that took a new mode. If it
 // fails and that matters, the change fails and says why.
-func makeWritable(ctx context.Context, e destEntry) bool {
-	mode := e.Info().mode
-	return mode.IsDir() && mode&ownerAccess != ownerAccess && e.chmod(ctx, mode|ownerAccess) == nil
+func makeWritable(ctx context.Context, e transfer.DestEntry) bool {
+	mode := e.Info().Mode
+	return mode.IsDir() && mode&ownerAccess != ownerAccess && e.Chmod(ctx, mode|ownerAccess) == nil
 }
 
 // start runs the work on one entry of dir concurrently. A plan is sequential, so that it prints in
@@ -86,7 +87,7 @@ func (s *syncJob) start(ctx context.Context, dir *syncedDir, one func() error) {
 		return
 	}
 	dir.pending.Add(1)
-	s.spawn(func() error {
+	s.Spawn(func() error {
 		defer dir.pending.Done()
 		s.fail(ctx, one())
 		return nil
@@ -105,56 +106,56 @@ func (s *syncJob) fail(ctx context.Context, err error) {
 		return
 	}
 	s.totals.failed.Add(1)
-	if Fatal(err) {
+	if transfer.Fatal(err) {
 		s.abort(err)
 	} else if !s.silent || s.rollback {
 		s.sh.Fail(err)
 	}
 }
 
-func isDir(e destEntry) bool { return e.exists() && e.Info().mode.IsDir() }
+func isDir(e transfer.DestEntry) bool { return e.Exists() && e.Info().Mode.IsDir() }
 
 // isSpecial reports whether a mode is that of a fifo, a socket or a device.
 func isSpecial(mode fs.FileMode) bool { return mode.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 }
 
 // open opens and lists an existing destination directory.
-func (s *syncJob) open(ctx context.Context, parent *syncedDir, dst destEntry) (*syncedDir, []destEntry, error) {
-	if s.from.Lineage[dst.id()] {
+func (s *syncJob) open(ctx context.Context, parent *syncedDir, dst transfer.DestEntry) (*syncedDir, []transfer.DestEntry, error) {
+	if s.from.Lineage[dst.ID()] {
 		return nil, nil, cli.Failuref(dst.Shown(), "skipped because it contains the source")
 	}
-	opened, err := dst.openDir()
+	opened, err := dst.OpenDir()
 	if err != nil {
 		return nil, nil, cli.WithPath(dst.Shown(), err)
 	}
 	dir := parent.subdir(dst.Base(), opened)
 	if parent == nil {
-		s.rootMount = dir.mount()
-	} else if dir.mountPoint == "" && !s.rootMount.MayDeleteOn(dir.mount()) {
+		s.rootMount = dir.Mount()
+	} else if dir.mountPoint == "" && !s.rootMount.MayDeleteOn(dir.Mount()) {
 		dir.mountPoint = dst.Shown()
 	}
-	entries, err := dir.list(ctx, excludedIn(s.excluded, dir.path), func(name string, err error) {
+	entries, err := dir.Entries(ctx, transfer.ExcludedIn(s.excluded, dir.path), func(name string, err error) {
 		if dir.broken = append(dir.broken, name); !s.retrying {
 			s.fail(ctx, err)
 		}
 	})
 	if err != nil {
-		dir.close()
+		dir.Close()
 		return nil, nil, cli.WithPath(dst.Shown(), err)
 	}
 	if len(s.hidden) > 0 {
-		entries = slices.DeleteFunc(entries, func(e destEntry) bool { return s.hidden[entryID{dst.id(), e.Base()}] })
+		entries = slices.DeleteFunc(entries, func(e transfer.DestEntry) bool { return s.hidden[entryID{dst.ID(), e.Base()}] })
 	}
 	return dir, entries, nil
 }
 
 // syncTree makes the root dst a copy of the directory src.
-func (s *syncJob) syncTree(ctx context.Context, src source, dst destEntry) (err error) {
+func (s *syncJob) syncTree(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (err error) {
 	if s.root = dst; len(s.renames) > 0 {
 		defer func() { err = cmp.Or(err, s.removeLot(ctx, src, s.root)) }()
 		if err := s.park(ctx, dst); err != nil {
 			return cli.WithPath(dst.Shown(), err)
 		}
-		if dst, err = dst.refreshed(ctx); err != nil {
+		if dst, err = dst.Refreshed(ctx); err != nil {
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
@@ -164,13 +165,13 @@ func (s *syncJob) syncTree(ctx context.Context, src source, dst destEntry) (err 
 }
 
 // syncDir makes dst, which is an entry of parent, a copy of the directory src.
-func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, dst destEntry) error {
+func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
 	if s.to.Lineage[s.idOf(src)] {
 		return cli.Failuref(src.Shown(), "skipped because it contains the destination")
 	}
 	var (
 		dir     *syncedDir
-		there   []destEntry
+		there   []transfer.DestEntry
 		dstErr  error
 		listing sync.WaitGroup
 	)
@@ -182,7 +183,7 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, ds
 		only = parent.only[dst.Base()]
 	}
 	complete := true
-	items, err := listSource(ctx, src, excludedIn(s.excluded, parent.pathOf(dst.Base())), func(err error) {
+	items, err := transfer.ListSource(ctx, src, transfer.ExcludedIn(s.excluded, parent.pathOf(dst.Base())), func(err error) {
 		if complete = false; only == nil {
 			s.fail(ctx, err)
 		}
@@ -190,7 +191,7 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, ds
 	listing.Wait()
 	defer func() {
 		if dir != nil {
-			dir.close()
+			dir.Close()
 		}
 	}()
 	if err = cmp.Or(cli.WithPath(src.Shown(), err), dstErr); err == nil && parent == nil && complete && !s.retrying {
@@ -206,7 +207,7 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, ds
 		dir.changes = parent.changes.entry(src.Base())
 	}
 	dir.only = only
-	if !s.plan && dir.mountPoint != "" && isDir(dst) && !dst.id().SharesFileSystem(parent.self().id()) {
+	if !s.plan && dir.mountPoint != "" && isDir(dst) && !dst.ID().SharesFileSystem(parent.Self().ID()) {
 		s.noteMount(dst.Shown())
 	}
 	pairs, extra := s.merge(dir, items, there)
@@ -231,22 +232,22 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src source, ds
 	case s.onlyDeletes, s.plan && !isDir(dst):
 		return nil
 	case dir.changed || !isDir(dst):
-		return cli.WithPath(dst.Shown(), dir.self().update(ctx, src))
+		return cli.WithPath(dst.Shown(), dir.Self().Update(ctx, src))
 	}
-	_, err = s.syncAttributes(ctx, src, dir.self())
+	_, err = s.syncAttributes(ctx, src, dir.Self())
 	return err
 }
 
 // createDir creates dst, in place of a file or link if there is one.
-func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src source, dst destEntry) (*syncedDir, error) {
-	dir := parent.subdir(dst.Base(), dst.removed().plannedDir())
-	if dst.exists() {
+func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src transfer.Source, dst transfer.DestEntry) (*syncedDir, error) {
+	dir := parent.subdir(dst.Base(), dst.Removed().PlannedDir())
+	if dst.Exists() {
 		if err := s.deleteOne(ctx, parent, dst); err != nil {
 			return nil, err
 		}
 	}
 	err := s.change(ctx, parent, action{Action: "mkdir", Path: dst.Shown()}, func() (err error) {
-		dir.destDir, err = dst.removed().makeDir(ctx, src.Info().mode.Perm()|ownerAccess)
+		dir.DestDir, err = dst.Removed().MakeDir(ctx, src.Info().Mode.Perm()|ownerAccess)
 		return err
 	})
 	if err != nil {
@@ -257,26 +258,26 @@ func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src source, 
 
 // pair is a source and the name that it is copied to.
 type pair struct {
-	src source
-	dst destEntry
+	src transfer.Source
+	dst transfer.DestEntry
 }
 
 // merge pairs the sources that are not excluded with their destinations. extra holds the entries of
 // the destination that have no source.
-func (s *syncJob) merge(dir *syncedDir, items []source, there []destEntry) (pairs []pair, extra []destEntry) {
+func (s *syncJob) merge(dir *syncedDir, items []transfer.Source, there []transfer.DestEntry) (pairs []pair, extra []transfer.DestEntry) {
 	for _, src := range items {
 		name := src.Base()
 		for len(there) > 0 && there[0].Base() < name {
 			extra, there = append(extra, there[0]), there[1:]
 		}
-		var dst destEntry
+		var dst transfer.DestEntry
 		if len(there) > 0 && there[0].Base() == name {
 			dst, there = there[0], there[1:]
 		} else {
-			dst = dir.within(name)
+			dst = dir.Within(name)
 		}
 		_, retried := dir.only[name]
-		if (retried || dir.only == nil) && !s.excluded.Match(dir.path, name, src.Info().mode.IsDir()) && !slices.Contains(dir.broken, name) {
+		if (retried || dir.only == nil) && !s.excluded.Match(dir.path, name, src.Info().Mode.IsDir()) && !slices.Contains(dir.broken, name) {
 			pairs = append(pairs, pair{src, dst})
 		}
 	}
@@ -284,8 +285,8 @@ func (s *syncJob) merge(dir *syncedDir, items []source, there []destEntry) (pair
 }
 
 // syncEntry starts the work on one entry of dir.
-func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst destEntry) {
-	if (isDir(dst) || src.Info().mode.IsDir()) && s.isTrash(ctx, dir.pathOf(dst.Base())) {
+func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) {
+	if (isDir(dst) || src.Info().Mode.IsDir()) && s.isTrash(ctx, dir.pathOf(dst.Base())) {
 		if !s.rollback {
 			s.notify(dst.Shown(), "skipped because it is a trash; -f includes it")
 		}
@@ -293,7 +294,7 @@ func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst
 	}
 	if s.changes != nil {
 		switch c := dir.changes.entry(src.Base()); {
-		case c == nil && src.Info().mode.IsDir() && isDir(dst) && !s.retrying:
+		case c == nil && src.Info().Mode.IsDir() && isDir(dst) && !s.retrying:
 			return
 		case c != nil && c.move != nil && !c.move.arrived:
 			arrived, done, err := s.arrive(ctx, dir, c.move, dst)
@@ -305,9 +306,9 @@ func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst
 			dst = arrived
 		}
 	}
-	switch mode := src.Info().mode; {
+	switch mode := src.Info().Mode; {
 	case s.onlyDeletes && !s.plan && mode.IsDir() && !isDir(dst):
-		if dst.exists() {
+		if dst.Exists() {
 			s.fail(ctx, s.deleteOne(ctx, dir, dst))
 		}
 	case mode.IsDir():
@@ -320,39 +321,39 @@ func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src source, dst
 			s.fail(ctx, err)
 			return
 		}
-		s.start(ctx, dir, func() error { return s.postpone(dir, src, s.syncFile(ctx, dir, src, dst.removed())) })
+		s.start(ctx, dir, func() error { return s.postpone(dir, src, s.syncFile(ctx, dir, src, dst.Removed())) })
 	default:
 		s.start(ctx, dir, func() error { return s.postpone(dir, src, s.syncFile(ctx, dir, src, dst)) })
 	}
 }
 
 // syncFile makes dst, which is no directory, a copy of the file or symbolic link src.
-func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src source, dst destEntry) error {
-	if isSpecial(src.Info().mode) { // a rollback restores it by other means
+func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
+	if isSpecial(src.Info().Mode) { // a rollback restores it by other means
 		return nil
 	}
-	if dst.exists() && isSpecial(dst.Info().mode) {
+	if dst.Exists() && isSpecial(dst.Info().Mode) {
 		if err := s.deleteOne(ctx, dir, dst); err != nil {
 			return err
 		}
-		dst = dst.removed()
+		dst = dst.Removed()
 	}
 	if err := s.checkRestorable(ctx, src, dst); err != nil || s.onlyDeletes {
 		return err
 	}
 	a := action{Action: "link", Path: dst.Shown()}
-	if info := src.Info(); info.mode.IsRegular() {
-		a.Action, a.Bytes = "copy", info.size
+	if info := src.Info(); info.Mode.IsRegular() {
+		a.Action, a.Bytes = "copy", info.Size
 	}
 	same, err := s.sameContents(ctx, dir, src, dst)
-	if same && err == nil && dst.Info().linked { // new attributes would also go to its other names
+	if same && err == nil && dst.Info().Linked { // new attributes would also go to its other names
 		same, err = s.sameAttributes(ctx, src, dst)
 	}
 	if err != nil {
 		return err
 	}
 	if same {
-		s.progress.skipped(a.Bytes)
+		s.Progress.Skipped(a.Bytes)
 		if same, err = s.syncAttributes(ctx, src, dst); same {
 			s.totals.skipped.Add(1)
 		}
@@ -363,19 +364,19 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src source, dst 
 }
 
 // syncAttributes gives dst the attributes of src, and reports whether it had them already.
-func (s *syncJob) syncAttributes(ctx context.Context, src source, dst destEntry) (same bool, err error) {
+func (s *syncJob) syncAttributes(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (same bool, err error) {
 	if same, err = s.sameAttributes(ctx, src, dst); same || err != nil {
 		return err == nil, err
 	}
-	return false, s.change(ctx, nil, action{Action: "update", Path: dst.Shown()}, func() error { return dst.update(ctx, src) })
+	return false, s.change(ctx, nil, action{Action: "update", Path: dst.Shown()}, func() error { return dst.Update(ctx, src) })
 }
 
 // temporaryEnd matches the end of a name from TemporaryName.
-var temporaryEnd = regexp.MustCompile(regexp.QuoteMeta(TemporaryMark) + `[0-9a-f]{12}$`)
+var temporaryEnd = regexp.MustCompile(regexp.QuoteMeta(transfer.TemporaryMark) + `[0-9a-f]{12}$`)
 
 // noteLeftovers notes the entries of dir that have no source, and points out the temporary files
 // among them. It leaves those, because another process may still be writing them.
-func (s *syncJob) noteLeftovers(dir *syncedDir, entries []destEntry) {
+func (s *syncJob) noteLeftovers(dir *syncedDir, entries []transfer.DestEntry) {
 	for _, e := range entries {
 		if !s.excluded.Match(dir.path, e.Base(), isDir(e)) {
 			s.totals.extra.Store(true)

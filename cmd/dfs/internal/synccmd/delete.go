@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -8,17 +8,18 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // checkDeletion refuses --delete where it is probably a mistake. items and there are the entries of
 // the two roots.
-func (s *syncJob) checkDeletion(src source, items []source, there []destEntry) error {
+func (s *syncJob) checkDeletion(src transfer.Source, items []transfer.Source, there []transfer.DestEntry) error {
 	if !s.deletes || s.mirrors || s.rollback || s.forced {
 		return nil
 	}
 	var names []string
 	for _, item := range items {
-		if !s.excluded.Match(nil, item.Base(), item.Info().mode.IsDir()) {
+		if !s.excluded.Match(nil, item.Base(), item.Info().Mode.IsDir()) {
 			names = append(names, item.Base())
 		}
 	}
@@ -27,8 +28,8 @@ func (s *syncJob) checkDeletion(src source, items []source, there []destEntry) e
 	}
 	// Without a trailing slash, rsync and put would copy SRC to DST/NAME.
 	name := src.Base()
-	nested := slices.IndexFunc(there, func(e destEntry) bool { return e.Base() == name && isDir(e) })
-	if !strings.HasSuffix(s.src, "/") && nested >= 0 && !slices.ContainsFunc(items, func(i source) bool { return i.Base() == name }) {
+	nested := slices.IndexFunc(there, func(e transfer.DestEntry) bool { return e.Base() == name && isDir(e) })
+	if !strings.HasSuffix(s.src, "/") && nested >= 0 && !slices.ContainsFunc(items, func(i transfer.Source) bool { return i.Base() == name }) {
 		return cli.Failuref(there[nested].Shown(),
 			"would be deleted, because sync copies the contents of the source; specify it as the destination, or end the source with a slash")
 	}
@@ -38,11 +39,11 @@ func (s *syncJob) checkDeletion(src source, items []source, there []destEntry) e
 // isTrash reports whether a directory with these names below the root is a trash that the run must
 // neither fill nor empty.
 func (s *syncJob) isTrash(ctx context.Context, names []string) bool {
-	return (s.deletes || s.incremental) && (!s.forced || s.toTrash) && s.guard.IsTrash(ctx, s.to, names)
+	return (s.deletes || s.incremental) && (!s.forced || s.toTrash) && s.Guard.IsTrash(ctx, s.to, names)
 }
 
 // spares reports whether an entry of dir is protected from deletion.
-func (s *syncJob) spares(ctx context.Context, dir *syncedDir, e destEntry) bool {
+func (s *syncJob) spares(ctx context.Context, dir *syncedDir, e transfer.DestEntry) bool {
 	return s.excluded.Match(dir.path, e.Base(), isDir(e)) || isDir(e) && s.isTrash(ctx, dir.pathOf(e.Base()))
 }
 
@@ -53,7 +54,7 @@ func mountedError(mountPoint string) error {
 
 // deleteEntries deletes entries of dir with everything below them, except what is excluded. It
 // reports whether all of them are gone.
-func (s *syncJob) deleteEntries(ctx context.Context, dir *syncedDir, entries []destEntry) (gone bool) {
+func (s *syncJob) deleteEntries(ctx context.Context, dir *syncedDir, entries []transfer.DestEntry) (gone bool) {
 	var deleted atomic.Int64
 	for _, e := range entries {
 		switch {
@@ -85,8 +86,8 @@ func (s *syncJob) deleteEntries(ctx context.Context, dir *syncedDir, entries []d
 
 // deleteDir deletes a directory, unless something in it is excluded or cannot be deleted. Without
 // --delete it deletes only an empty one.
-func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e destEntry) (gone bool, err error) {
-	if !e.id().SharesFileSystem(parent.self().id()) { // this includes a subvolume of btrfs
+func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e transfer.DestEntry) (gone bool, err error) {
+	if !e.ID().SharesFileSystem(parent.Self().ID()) { // this includes a subvolume of btrfs
 		return false, mountedError(e.Shown())
 	}
 	if err := s.checkKeepsQuota(ctx, e); err != nil {
@@ -96,7 +97,7 @@ func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e destEntry)
 	if err != nil {
 		return false, err
 	}
-	defer dir.close()
+	defer dir.Close()
 	if dir.mountPoint != "" {
 		return false, mountedError(dir.mountPoint)
 	}
@@ -104,14 +105,14 @@ func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e destEntry)
 		err := s.deleteOne(ctx, parent, e)
 		return err == nil, err
 	}
-	if mode := e.Info().mode; dir.changed && mode&ownerAccess != ownerAccess {
-		err = cli.WithPath(e.Shown(), dir.self().chmod(ctx, mode))
+	if mode := e.Info().Mode; dir.changed && mode&ownerAccess != ownerAccess {
+		err = cli.WithPath(e.Shown(), dir.Self().Chmod(ctx, mode))
 	}
 	return false, err
 }
 
 // clearDir deletes a directory whose name a file or a symbolic link needs.
-func (s *syncJob) clearDir(ctx context.Context, parent *syncedDir, e destEntry) error {
+func (s *syncJob) clearDir(ctx context.Context, parent *syncedDir, e transfer.DestEntry) error {
 	if s.spares(ctx, parent, e) {
 		return cli.Failuref(e.Shown(), "is an excluded directory, so it is not replaced")
 	}
@@ -124,7 +125,7 @@ func (s *syncJob) clearDir(ctx context.Context, parent *syncedDir, e destEntry) 
 	return cli.Failuref(e.Shown(), "is a directory that is not empty, and the source is not a directory; use --delete to replace it")
 }
 
-func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e destEntry) error {
+func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e transfer.DestEntry) error {
 	if dir != nil && dir.mountPoint != "" {
 		return mountedError(dir.mountPoint)
 	}
@@ -135,8 +136,8 @@ func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e destEntry) er
 		return err
 	}
 	a := action{Action: "delete", Path: e.Shown()}
-	if info := e.Info(); info.mode.IsRegular() {
-		a.Bytes = info.size
+	if info := e.Info(); info.Mode.IsRegular() {
+		a.Bytes = info.Size
 	}
 	return s.change(ctx, dir, a, func() error {
 		if err := s.discardEntry(ctx, e); !cli.IsGone(err) {
@@ -163,14 +164,14 @@ func (s *syncJob) openTrash(ctx context.Context) error {
 
 // discardEntry removes e or, with --trash, moves it there. Empty directories and incomplete copies
 // are not worth keeping.
-func (s *syncJob) discardEntry(ctx context.Context, e destEntry) error {
-	if d, ok := e.(remoteDest); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
-		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, d.o), d.o.Path); {
+func (s *syncJob) discardEntry(ctx context.Context, e transfer.DestEntry) error {
+	if d, ok := e.(transfer.RemoteDest); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
+		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, d.Operand), d.Operand.Path); {
 		case err != nil:
 			return &cli.OperandError{Path: e.Shown(), Text: "cannot be moved to the trash: " + cli.Describe(err), Err: err}
 		case to != "":
 			return nil
 		}
 	}
-	return e.remove(ctx)
+	return e.Remove(ctx)
 }

@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfserr"
 )
 
@@ -37,7 +38,7 @@ func checkOneCluster(sh *shell.Shell, args []string) error {
 
 // operands looks up SRC and DST. It follows symbolic links in both. The caller must call closeDst
 // when it no longer needs dst.
-func (s *syncJob) operands(ctx context.Context, from, to string) (src source, dst destEntry, closeDst func(), err error) {
+func (s *syncJob) operands(ctx context.Context, from, to string) (src transfer.Source, dst transfer.DestEntry, closeDst func(), err error) {
 	if src, s.from, err = s.findSource(ctx, from); err != nil {
 		return nil, nil, nil, err
 	}
@@ -45,27 +46,27 @@ func (s *syncJob) operands(ctx context.Context, from, to string) (src source, ds
 		return nil, nil, nil, err
 	}
 	closeDst = func() {}
-	switch mode := src.Info().mode; {
-	case mode.IsDir() && dst.exists() && !isDir(dst):
+	switch mode := src.Info().Mode; {
+	case mode.IsDir() && dst.Exists() && !isDir(dst):
 		err = cli.Failure(dst.Shown(), dfserr.ErrNotDir)
 	case mode.IsDir():
 	case !mode.IsRegular():
-		err = kindError(src)
+		err = transfer.KindError(src)
 	case isDir(dst):
 		dst, closeDst, err = s.entryIn(ctx, dst, src.Base())
 	case strings.HasSuffix(to, "/"):
 		err = cli.Failure(dst.Shown(), dfserr.ErrNotDir)
-	case dst.exists() && isSpecial(dst.Info().mode):
-		err = cli.Failuref(dst.Shown(), "is a %s, and cannot be overwritten", cli.TypeText(dst.Info().mode))
+	case dst.Exists() && isSpecial(dst.Info().Mode):
+		err = cli.Failuref(dst.Shown(), "is a %s, and cannot be overwritten", cli.TypeText(dst.Info().Mode))
 	}
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	s.from.Shown, s.to.Shown, s.to.ID = src.Shown(), dst.Shown(), guard.ID{}
-	if dst.exists() {
-		s.to.ID = dst.id()
+	if dst.Exists() {
+		s.to.ID = dst.ID()
 	}
-	intent := guard.Intent{Deletes: (s.deletes || s.incremental) && src.Info().mode.IsDir(), Forced: s.forced}
+	intent := guard.Intent{Deletes: (s.deletes || s.incremental) && src.Info().Mode.IsDir(), Forced: s.forced}
 	if err := guard.CheckCopy(s.from, s.to, intent); err != nil {
 		closeDst()
 		return nil, nil, nil, err
@@ -73,15 +74,15 @@ func (s *syncJob) operands(ctx context.Context, from, to string) (src source, ds
 	return src, dst, closeDst, nil
 }
 
-func (s *syncJob) idOf(src source) guard.ID {
-	if local, ok := src.(localSource); ok {
-		return s.guard.LocalID(local.info)
+func (s *syncJob) idOf(src transfer.Source) guard.ID {
+	if local, ok := src.(transfer.LocalSource); ok {
+		return s.Guard.LocalID(local.Stat)
 	}
-	return guard.ClusterInode(src.(remoteSource).o.Info.Inode)
+	return guard.ClusterInode(src.(transfer.RemoteSource).Operand.Info.Inode)
 }
 
 // findSource returns SRC, and the directories at and above it.
-func (s *syncJob) findSource(ctx context.Context, arg string) (source, guard.Place, error) {
+func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, guard.Place, error) {
 	if strings.HasPrefix(arg, localScheme) {
 		path := cli.LocalPath(arg)
 		if strings.Contains(path, "..") { // listing joins paths lexically, which is wrong for link/..
@@ -89,12 +90,12 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (source, guard.Pla
 				path = real
 			}
 		}
-		src, err := openLocal(path, true)
+		src, err := transfer.OpenLocal(path, true)
 		if err != nil {
 			return nil, guard.Place{}, err
 		}
-		src.keepLinks = src.info.IsDir()
-		return src, s.guard.Local(ctx, path), nil
+		src.KeepLinks = src.Stat.IsDir()
+		return src, s.Guard.Local(ctx, path), nil
 	}
 	items, err := guard.Expand(ctx, s.sh, arg, true)
 	switch {
@@ -109,19 +110,19 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (source, guard.Pla
 			return nil, guard.Place{}, err
 		}
 	}
-	place, err := s.guard.InCluster(ctx, items[0])
-	return remoteSource{s.sh, items[0]}, place, err
+	place, err := s.Guard.InCluster(ctx, items[0])
+	return transfer.RemoteSource{Shell: s.sh, Operand: items[0]}, place, err
 }
 
 // findDest returns DST, and the directories at and above it. Only its last name may be missing.
-func (s *syncJob) findDest(ctx context.Context, arg string) (destEntry, guard.Place, error) {
+func (s *syncJob) findDest(ctx context.Context, arg string) (transfer.DestEntry, guard.Place, error) {
 	if strings.HasPrefix(arg, localScheme) {
 		path, err := guard.LocalDestination(arg)
 		if err != nil {
 			return nil, guard.Place{}, err
 		}
 		dst, err := s.findLocalDest(path)
-		return dst, s.guard.Local(ctx, path), cli.WithPath(path, err)
+		return dst, s.Guard.Local(ctx, path), cli.WithPath(path, err)
 	}
 	o, err := guard.Destination(ctx, s.sh, arg)
 	if err == nil && !o.IsDir() { // a symbolic link is followed only to a directory
@@ -131,19 +132,19 @@ func (s *syncJob) findDest(ctx context.Context, arg string) (destEntry, guard.Pl
 	if err != nil {
 		return nil, guard.Place{}, err
 	}
-	place, err := s.guard.InCluster(ctx, o)
+	place, err := s.Guard.InCluster(ctx, o)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = missingInCluster(shell.ParentOf(o.Path), filepath.Dir(arg))
 	}
-	return remoteDest{remoteSource{s.sh, o}, s.copyJob}, place, err
+	return transfer.RemoteDest{RemoteSource: transfer.RemoteSource{Shell: s.sh, Operand: o}, Job: s.Job}, place, err
 }
 
-func (s *syncJob) findLocalDest(path string) (dst localDest, err error) {
-	dst = localDest{at: entryForPath(path), c: s.copyJob}
-	if dst.info, err = os.Stat(path); err == nil && !dst.info.Mode().IsRegular() {
+func (s *syncJob) findLocalDest(path string) (dst transfer.LocalDest, err error) {
+	dst = transfer.LocalDest{Entry: transfer.EntryForPath(path), Job: s.Job}
+	if dst.Stat, err = os.Stat(path); err == nil && !dst.Stat.Mode().IsRegular() {
 		return dst, nil
 	}
-	if dst.info, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+	if dst.Stat, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(filepath.Dir(path))
 	}
 	return dst, err
@@ -159,18 +160,18 @@ func missingInCluster(shown, local string) error {
 }
 
 // entryIn returns the entry of a directory to which a single file is copied.
-func (s *syncJob) entryIn(ctx context.Context, parent destEntry, name string) (dst destEntry, closeDir func(), err error) {
-	dir, err := parent.openDir()
+func (s *syncJob) entryIn(ctx context.Context, parent transfer.DestEntry, name string) (dst transfer.DestEntry, closeDir func(), err error) {
+	dir, err := parent.OpenDir()
 	if err != nil {
 		return nil, nil, cli.WithPath(parent.Shown(), err)
 	}
-	dst, err = dir.within(name).refreshed(ctx)
+	dst, err = dir.Within(name).Refreshed(ctx)
 	if err == nil && isDir(dst) {
 		err = dfserr.ErrIsDir
 	}
 	if err != nil {
-		dir.close()
+		dir.Close()
 		return nil, nil, cli.WithPath(dst.Shown(), err)
 	}
-	return dst, dir.close, nil
+	return dst, dir.Close, nil
 }

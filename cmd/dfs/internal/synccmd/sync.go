@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/async"
 )
 
@@ -17,8 +18,9 @@ import (
 
 // syncJob is one run of sync.
 type syncJob struct {
-	*copyJob
+	*transfer.Job
 	syncOptions
+	sh *shell.Shell
 
 	// These describe a source that is a snapshot. They do not change during the walk.
 	targetRecord record  // of a complete copy; zero for any other source
@@ -28,8 +30,8 @@ type syncJob struct {
 	expiry       string  // the directory of a rule that deletes files in the destination of an incremental run
 	changes      *change // of the root; nil unless the run follows a diff
 	renames      []*move
-	root         destEntry
-	stagingDir   destDir          // holds the parked entries; nil if there are none
+	root         transfer.DestEntry
+	stagingDir   transfer.DestDir // holds the parked entries; nil if there are none
 	hidden       map[entryID]bool // the names that listings of the destination omit
 
 	from, to  guard.Place // the roots. A mount can lead the walk of one side into the other's lineage.
@@ -40,6 +42,7 @@ type syncJob struct {
 	retrying bool    // the first walk is over
 	retries  pathSet // what the present walk visits; nil for the first
 
+	mu          sync.Mutex
 	refused     []refusal // guarded by mu
 	mountPoints []string  // guarded by mu: the other file systems that the walk has entered
 
@@ -78,7 +81,7 @@ func (o syncOptions) run(ctx context.Context, sh *shell.Shell) (*syncJob, error)
 			return nil, cli.Failuref(o.dst, "nothing was changed, because the rollback could not restore everything")
 		}
 	}
-	s := &syncJob{syncOptions: o, hidden: map[entryID]bool{}}
+	s := &syncJob{syncOptions: o, sh: sh, hidden: map[entryID]bool{}}
 	if err := s.execute(ctx, sh); err != nil {
 		return nil, err
 	}
@@ -90,38 +93,38 @@ func (o syncOptions) run(ctx context.Context, sh *shell.Shell) (*syncJob, error)
 
 func (s *syncJob) execute(ctx context.Context, sh *shell.Shell) error {
 	all := s.preserves
-	keep := preserved{times: true, mode: true, owner: all, xattrs: all, acl: all, basic: !all}
-	c, work, err := startCopying(ctx, sh, keep, !strings.HasPrefix(s.dst, localScheme))
+	keep := transfer.Preserved{Times: true, Mode: true, Owner: all, Xattrs: all, ACL: all, Basic: !all}
+	c, work, err := transfer.Start(ctx, sh, keep, !strings.HasPrefix(s.dst, localScheme))
 	if err != nil {
 		return err
 	}
-	c.force, c.durable = true, true // -f means something else here
-	if s.copyJob = c; !s.plan {
-		s.walkers = make(async.Slots, 2*cap(c.large))
+	c.Force, c.Durable = true, true // -f means something else here
+	if s.Job = c; !s.plan {
+		s.walkers = make(async.Slots, 2*c.Threads())
 	}
 	work, s.abort = context.WithCancelCause(work)
 	defer s.abort(nil)
 	src, dst, closeDst, err := s.operands(work, s.src, s.dst)
 	if err != nil {
-		return cmp.Or(c.wait(ctx), err)
+		return cmp.Or(c.Wait(ctx), err)
 	}
 	defer closeDst()
 	if err = s.openTrash(work); err == nil {
 		err = s.prepare(work, src, dst)
 	}
 	if err != nil {
-		return cmp.Or(c.wait(ctx), err)
+		return cmp.Or(c.Wait(ctx), err)
 	}
 
 	stop := s.showSyncProgress(work, src)
-	if src.Info().mode.IsDir() {
+	if src.Info().Mode.IsDir() {
 		s.fail(work, s.syncTree(work, src, dst))
 	} else {
 		s.fail(work, s.syncFile(work, nil, src, dst))
 	}
 	aborted := context.Cause(work)
 	stop()
-	if err := cmp.Or(c.wait(ctx), ctx.Err()); err != nil || s.onlyDeletes {
+	if err := cmp.Or(c.Wait(ctx), ctx.Err()); err != nil || s.onlyDeletes {
 		return cmp.Or(err, aborted)
 	}
 	if sh.Fail(aborted); !s.plan {
@@ -142,28 +145,28 @@ func (s *syncJob) noteMount(shown string) {
 
 // flush makes the destination durable. It does so even if this run has changed nothing, because
 // the previous one may have been killed before its flush.
-func (s *syncJob) flush(dst destEntry) {
+func (s *syncJob) flush(dst transfer.DestEntry) {
 	s.sh.Fail(flushDestination(dst))
 	for _, dir := range s.mountPoints {
-		s.sh.Fail(flushTree(dir))
+		s.sh.Fail(transfer.FlushTree(dir))
 	}
 }
 
 // showSyncProgress is showProgress for a sync. The survey of the source begins with the first copy,
 // so a run that finds no difference lists the source only once.
-func (s *syncJob) showSyncProgress(ctx context.Context, src source) (stop func()) {
+func (s *syncJob) showSyncProgress(ctx context.Context, src transfer.Source) (stop func()) {
 	copying := make(chan struct{})
 	s.firstCopy = sync.OnceFunc(func() { close(copying) })
 	if s.plan || s.onlyDeletes || s.verbose && s.sh.Env.OutIsTerminal { // the bar would overwrite the actions
 		return func() {}
 	}
-	return s.progress.show(ctx, s.sh, func(ctx context.Context) int64 {
+	return s.Progress.Show(ctx, s.sh, func(ctx context.Context) int64 {
 		if s.changes != nil { // a survey would list the whole source
 			return 0
 		}
 		select {
 		case <-copying:
-			return sizeOf(ctx, src, nil, s.excluded)
+			return transfer.SizeOf(ctx, src, nil, s.excluded)
 		case <-ctx.Done():
 			return 0
 		}

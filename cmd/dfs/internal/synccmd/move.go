@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // Renames can form cycles, and can lead out of deleted directories or into new ones. An incremental
@@ -34,19 +35,19 @@ type entryID struct {
 
 // park moves the renamed entries of the destination out of the way, deepest first. A plan only
 // hides them.
-func (s *syncJob) park(ctx context.Context, root destEntry) error {
+func (s *syncJob) park(ctx context.Context, root transfer.DestEntry) error {
 	slices.SortFunc(s.renames, func(a, b *move) int { return strings.Compare(b.from, a.from) })
 	for i, m := range s.renames {
 		if s.excluded.MatchPath(m.from, m.kind.IsDir()) || s.excluded.MatchPath(m.to, m.kind.IsDir()) {
 			continue
 		}
 		// The record says nothing about a trash, because runs skip it and its cluster empties it.
-		if s.guard.MayHoldTrash(ctx, s.to, strings.Split(m.from, "/")) || s.guard.MayHoldTrash(ctx, s.to, strings.Split(m.to, "/")) {
+		if s.Guard.MayHoldTrash(ctx, s.to, strings.Split(m.from, "/")) || s.Guard.MayHoldTrash(ctx, s.to, strings.Split(m.to, "/")) {
 			continue
 		}
 		m.parked = strconv.Itoa(i)
 		switch parked, err := s.parkOne(ctx, root, m); {
-		case ctx.Err() != nil || Fatal(err):
+		case ctx.Err() != nil || transfer.Fatal(err):
 			return err
 		case parked:
 			// Patterns can exclude other entries of a directory under its new path.
@@ -58,20 +59,20 @@ func (s *syncJob) park(ctx context.Context, root destEntry) error {
 	return nil
 }
 
-func (s *syncJob) parkOne(ctx context.Context, root destEntry, m *move) (parked bool, err error) {
+func (s *syncJob) parkOne(ctx context.Context, root transfer.DestEntry, m *move) (parked bool, err error) {
 	dir, e, err := reach(ctx, root, m.from)
 	if err != nil {
 		return false, err
 	}
-	defer dir.close()
-	if !e.exists() || e.Info().mode.Type() != m.kind {
+	defer dir.Close()
+	if !e.Exists() || e.Info().Mode.Type() != m.kind {
 		return false, nil
 	}
 	if s.excluded.DependsOnPlace() && s.holdsExcluded(ctx, e, strings.Split(m.from, "/")) {
 		return false, nil // the new path might not protect those entries from deletion
 	}
 	if m.shown = e.Shown(); s.plan {
-		s.hidden[entryID{dir.self().id(), e.Base()}] = true
+		s.hidden[entryID{dir.Self().ID(), e.Base()}] = true
 		return true, nil
 	}
 	if s.stagingDir == nil {
@@ -80,46 +81,46 @@ func (s *syncJob) parkOne(ctx context.Context, root destEntry, m *move) (parked 
 		}
 	}
 	// The walk visits both directories, and restores their modes.
-	makeWritable(ctx, dir.self())
+	makeWritable(ctx, dir.Self())
 	makeWritable(ctx, e)
-	err = e.moveTo(ctx, s.stagingDir.within(m.parked))
+	err = e.MoveTo(ctx, s.stagingDir.Within(m.parked))
 	return err == nil, err
 }
 
 // holdsExcluded reports whether anything below e, which has these names, may be excluded.
-func (s *syncJob) holdsExcluded(ctx context.Context, e destEntry, names []string) bool {
+func (s *syncJob) holdsExcluded(ctx context.Context, e transfer.DestEntry, names []string) bool {
 	if !isDir(e) {
 		return false
 	}
-	dir, err := e.openDir()
+	dir, err := e.OpenDir()
 	if err != nil {
 		return true
 	}
-	defer dir.close()
+	defer dir.Close()
 	unsure := false
-	entries, err := dir.list(ctx, excludedIn(s.excluded, names), func(string, error) { unsure = true })
-	return err != nil || unsure || slices.ContainsFunc(entries, func(e destEntry) bool {
+	entries, err := dir.Entries(ctx, transfer.ExcludedIn(s.excluded, names), func(string, error) { unsure = true })
+	return err != nil || unsure || slices.ContainsFunc(entries, func(e transfer.DestEntry) bool {
 		return s.excluded.Match(names, e.Base(), isDir(e)) || s.holdsExcluded(ctx, e, append(slices.Clip(names), e.Base()))
 	})
 }
 
 // reach looks up a path below root without following symbolic links. The caller must close dir, the
 // entry's directory, unless there is an error.
-func reach(ctx context.Context, root destEntry, rel string) (dir destDir, e destEntry, err error) {
+func reach(ctx context.Context, root transfer.DestEntry, rel string) (dir transfer.DestDir, e transfer.DestEntry, err error) {
 	e = root
 	for name := range strings.SplitSeq(rel, "/") {
 		parent := dir
 		if err = fs.ErrNotExist; isDir(e) {
-			dir, err = e.openDir()
+			dir, err = e.OpenDir()
 		}
 		if parent != nil {
-			parent.close()
+			parent.Close()
 		}
 		if err != nil {
 			return nil, nil, err
 		}
-		if e, err = dir.within(name).refreshed(ctx); err != nil {
-			dir.close()
+		if e, err = dir.Within(name).Refreshed(ctx); err != nil {
+			dir.Close()
 			return nil, nil, err
 		}
 	}
@@ -127,65 +128,65 @@ func reach(ctx context.Context, root destEntry, rel string) (dir destDir, e dest
 }
 
 // createLot creates the temporary directory in the root, and hides it from the walk.
-func (s *syncJob) createLot(ctx context.Context, root destEntry) error {
-	dir, e, err := reach(ctx, root, TemporaryName(".renamed"))
+func (s *syncJob) createLot(ctx context.Context, root transfer.DestEntry) error {
+	dir, e, err := reach(ctx, root, transfer.TemporaryName(".renamed"))
 	if err != nil {
 		return err
 	}
-	defer dir.close()
-	makeWritable(ctx, dir.self())
-	staging, err := e.makeDir(ctx, ownerAccess)
+	defer dir.Close()
+	makeWritable(ctx, dir.Self())
+	staging, err := e.MakeDir(ctx, ownerAccess)
 	if err == nil {
-		s.stagingDir, s.hidden[entryID{root.id(), e.Base()}] = staging, true
+		s.stagingDir, s.hidden[entryID{root.ID(), e.Base()}] = staging, true
 	}
 	return err
 }
 
 // removeLot removes the temporary directory. After a failure it may have entries; it then stays,
 // and the next run deletes it.
-func (s *syncJob) removeLot(ctx context.Context, src source, root destEntry) error {
+func (s *syncJob) removeLot(ctx context.Context, src transfer.Source, root transfer.DestEntry) error {
 	if s.stagingDir == nil {
 		return nil
 	}
-	defer s.stagingDir.close()
+	defer s.stagingDir.Close()
 	if ctx.Err() != nil || s.totals.failed.Load() > 0 {
 		return nil
 	}
-	dir, e, err := reach(ctx, root, path.Base(s.stagingDir.self().Shown()))
+	dir, e, err := reach(ctx, root, path.Base(s.stagingDir.Self().Shown()))
 	if err != nil {
 		return cli.WithPath(root.Shown(), err)
 	}
-	defer dir.close()
-	makeWritable(ctx, dir.self())
-	if err := e.remove(ctx); err != nil {
+	defer dir.Close()
+	makeWritable(ctx, dir.Self())
+	if err := e.Remove(ctx); err != nil {
 		return cli.WithPath(e.Shown(), err)
 	}
-	return cli.WithPath(root.Shown(), dir.self().update(ctx, src))
+	return cli.WithPath(root.Shown(), dir.Self().Update(ctx, src))
 }
 
 // arrive gives a parked entry its new name dst, in place of what is there, and returns the result.
 // The caller must call done when it has started the work on that.
-func (s *syncJob) arrive(ctx context.Context, dir *syncedDir, m *move, dst destEntry) (_ destEntry, done func(), err error) {
+func (s *syncJob) arrive(ctx context.Context, dir *syncedDir, m *move, dst transfer.DestEntry) (_ transfer.DestEntry, done func(), err error) {
 	switch {
 	case isDir(dst):
 		err = s.clearDir(ctx, dir, dst)
-	case dst.exists():
+	case dst.Exists():
 		err = s.deleteOne(ctx, dir, dst)
 	}
-	if dst = dst.removed(); err == nil {
-		err = s.change(ctx, dir, action{Action: "rename", Path: dst.Shown(), From: m.shown}, func() error { return s.stagingDir.within(m.parked).moveTo(ctx, dst) })
+	if dst = dst.Removed(); err == nil {
+		err = s.change(ctx, dir, action{Action: "rename", Path: dst.Shown(), From: m.shown}, func() error { return s.stagingDir.Within(m.parked).MoveTo(ctx, dst) })
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	if !s.plan {
 		m.arrived = true
-		arrived, err := dst.refreshed(ctx)
+		arrived, err := dst.Refreshed(ctx)
 		return arrived, func() {}, cli.WithPath(dst.Shown(), err)
 	}
 	old, e, err := reach(ctx, s.root, m.from) // a plan is sequential, so the work is done before old closes
 	if err != nil {
 		return nil, nil, cli.WithPath(m.shown, err)
 	}
-	return e.shownAs(dst.Shown()), old.close, nil
+	return e.ShownAs(dst.Shown()), old.Close, nil
 }

@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -44,7 +45,7 @@ func isQuota(err error) bool {
 
 // postpone notes an entry of dir for retryRefused if a quota has refused it. It returns any other
 // error.
-func (s *syncJob) postpone(dir *syncedDir, src source, err error) error {
+func (s *syncJob) postpone(dir *syncedDir, src transfer.Source, err error) error {
 	if !isQuota(err) {
 		return err
 	}
@@ -55,7 +56,7 @@ func (s *syncJob) postpone(dir *syncedDir, src source, err error) error {
 }
 
 // retryRefused follows the first walk, and reports the entries that do not fit in the end.
-func (s *syncJob) retryRefused(ctx context.Context, src source, dst destEntry) {
+func (s *syncJob) retryRefused(ctx context.Context, src transfer.Source, dst transfer.DestEntry) {
 	s.retrying, s.walkers = true, nil
 	for before := int64(-1); len(s.refused) > 0 && s.totals.created.Load() > before; {
 		before, s.retries = s.totals.created.Load(), pathSet{}
@@ -63,7 +64,7 @@ func (s *syncJob) retryRefused(ctx context.Context, src source, dst destEntry) {
 			s.retries.add(r.path)
 		}
 		s.refused = nil
-		root, err := dst.refreshed(ctx)
+		root, err := dst.Refreshed(ctx)
 		if err == nil {
 			err = s.syncDir(ctx, nil, src, root)
 		}
@@ -76,48 +77,48 @@ func (s *syncJob) retryRefused(ctx context.Context, src source, dst destEntry) {
 
 // store copies a file or a symbolic link to dst. If a quota has room for only one of its versions,
 // a mirror removes the old one first, but only on its last attempt and if the source can be read.
-func (s *syncJob) store(ctx context.Context, dir *syncedDir, src source, dst destEntry) error {
-	err := dst.store(ctx, src)
+func (s *syncJob) store(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
+	err := dst.Store(ctx, src)
 	last := dir == nil || s.retrying && dir.mountPoint == ""
-	if !isQuota(err) || !last || !s.deletes || !dst.exists() {
+	if !isQuota(err) || !last || !s.deletes || !dst.Exists() {
 		return err
 	}
 	size := int64(0)
-	if src.Info().mode.IsRegular() {
-		size = src.Info().size
+	if src.Info().Mode.IsRegular() {
+		size = src.Info().Size
 	}
 	if !s.maySetOwner(src.Info()) || !s.fitsInPlace(ctx, dir, dst, size) {
 		return err
 	}
 	if size > 0 {
-		if _, err := src.(inspected).digest(ctx); err != nil {
+		if _, err := src.(transfer.Inspected).Digest(ctx); err != nil {
 			return cli.WithPath(src.Shown(), err)
 		}
 	}
 	s.notify(dst.Shown(), "removing the old version first, because the quota has no room for both")
-	if err := dst.remove(ctx); err != nil {
+	if err := dst.Remove(ctx); err != nil {
 		return err
 	}
-	return dst.removed().store(ctx, src)
+	return dst.Removed().Store(ctx, src)
 }
 
 // maySetOwner reports whether the user can give a copy the owner and group that it needs.
-func (s *syncJob) maySetOwner(src sourceInfo) bool {
+func (s *syncJob) maySetOwner(src transfer.SourceInfo) bool {
 	me := s.sh.FS.IDs
-	inGroup := uint32(src.gid) == me.GID || slices.Contains(me.Groups, uint32(src.gid))
-	return !s.keep.owner || me.UID == 0 || uint32(src.uid) == me.UID && inGroup
+	inGroup := uint32(src.GID) == me.GID || slices.Contains(me.Groups, uint32(src.GID))
+	return !s.Keep.Owner || me.UID == 0 || uint32(src.UID) == me.UID && inGroup
 }
 
 // fitsInPlace reports whether the quotas certainly have room for a file of size bytes once dst is
 // removed. Only the command's own cluster can tell, because a mount does not show replication.
-func (s *syncJob) fitsInPlace(ctx context.Context, dir *syncedDir, dst destEntry, size int64) bool {
+func (s *syncJob) fitsInPlace(ctx context.Context, dir *syncedDir, dst transfer.DestEntry, size int64) bool {
 	old, replication := shell.Operand{}, dfs.DefaultReplication
-	if d, ok := dst.(remoteDest); ok {
-		layout, _ := s.sh.Properties.Layout() // startCopying has checked it
-		old, replication = d.o, cmp.Or(layout.Replication, replication)
+	if d, ok := dst.(transfer.RemoteDest); ok {
+		layout, _ := s.sh.Properties.Layout() // Start has checked it
+		old, replication = d.Operand, cmp.Or(layout.Replication, replication)
 	} else {
-		old.Path = s.guard.PathInOwnCluster(ctx, s.to, dir.pathOf(dst.Base()))
-		if old.Path == "" || s.sh.Fill(ctx, &old, false) != nil || !old.Exists() || guard.ClusterInode(old.Info.Inode) != dst.id() {
+		old.Path = s.Guard.PathInOwnCluster(ctx, s.to, dir.pathOf(dst.Base()))
+		if old.Path == "" || s.sh.Fill(ctx, &old, false) != nil || !old.Exists() || guard.ClusterInode(old.Info.Inode) != dst.ID() {
 			return false
 		}
 	}

@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/cmd/dfs/internal/transfer"
 )
 
 // A rollback deletes with sync's walk, and then restores. What it deletes may be the renamed form
@@ -31,8 +32,8 @@ func DeleteNewer(ctx context.Context, sh *shell.Shell, src, dst string) (deleted
 }
 
 // checkRestorable fails in the plan of a rollback if the user cannot read a file that is missing.
-func (s *syncJob) checkRestorable(ctx context.Context, src source, dst destEntry) error {
-	if !s.rollback || !s.plan || dst.exists() || !src.Info().mode.IsRegular() || s.sh.FS.IDs.UID == 0 {
+func (s *syncJob) checkRestorable(ctx context.Context, src transfer.Source, dst transfer.DestEntry) error {
+	if !s.rollback || !s.plan || dst.Exists() || !src.Info().Mode.IsRegular() || s.sh.FS.IDs.UID == 0 {
 		return nil
 	}
 	f, err := src.Open(ctx)
@@ -44,11 +45,11 @@ func (s *syncJob) checkRestorable(ctx context.Context, src source, dst destEntry
 
 // checkKeepsQuota fails in the plan of a rollback if a directory that would be deleted has a quota,
 // because snapshots have no quotas to restore.
-func (s *syncJob) checkKeepsQuota(ctx context.Context, e destEntry) error {
+func (s *syncJob) checkKeepsQuota(ctx context.Context, e transfer.DestEntry) error {
 	if !s.rollback || !s.plan {
 		return nil
 	}
-	o := e.(remoteDest).o
+	o := e.(transfer.RemoteDest).Operand
 	sums, _, err := s.sh.FS.Sums(s.sh.PinnedContext(ctx, o), o.Path)
 	if err == nil && sums.Quota.IsSet() {
 		return cli.Failuref(e.Shown(), "would be deleted with its quota; move it back to where the snapshot has it, or clear the quota")

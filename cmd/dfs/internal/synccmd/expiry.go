@@ -1,4 +1,4 @@
-package transfer
+package synccmd
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 // knows only the command's own cluster, and the rules that the caller may see. A paused rule
 // counts, because it may have deleted files before its pause.
 func (s *syncJob) findExpiry(ctx context.Context) (string, error) {
-	top := s.guard.PathInOwnCluster(ctx, s.to, nil)
+	top := s.Guard.PathInOwnCluster(ctx, s.to, nil)
 	if top == "" {
 		return "", nil
 	}

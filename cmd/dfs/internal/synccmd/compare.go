@@ -1,0 +1,72 @@
+package synccmd
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"maps"
+	"time"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/transfer"
+)
+
+// sameContents reports whether dst needs no copy of src, which is a file or a symbolic link.
+func (s *syncJob) sameContents(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) (bool, error) {
+	if !dst.Exists() {
+		return false, nil
+	}
+	from, to := src.Info(), dst.Info()
+	switch {
+	case from.Mode.Type() != to.Mode.Type():
+		return false, nil
+	case from.Mode&fs.ModeSymlink != 0:
+		want, srcErr := src.Target()
+		have, dstErr := dst.Target()
+		return want == have, cmp.Or(cli.WithPath(src.Shown(), srcErr), cli.WithPath(dst.Shown(), dstErr))
+	case from.Size != to.Size || from.SizeIsBound || to.SizeIsBound:
+		return false, nil
+	case s.byChecksum:
+	case !s.sameTime(from.Mtime, dst):
+		return false, nil
+	case (from.BeingWritten || to.BeingWritten) && !s.skipEqual:
+	case !s.suspect(dir, src):
+		s.totals.assumed.Store(true)
+		return true, nil
+	}
+	want, err := src.(transfer.Inspected).Digest(ctx)
+	if err != nil {
+		return false, cli.WithPath(src.Shown(), err)
+	}
+	have, err := dst.Digest(ctx)
+	return err == nil && want == have, ctx.Err() // a new copy replaces one that is unreadable
+}
+
+// suspect reports whether the diff says that a file of dir may differ whatever its size and time.
+func (s *syncJob) suspect(dir *syncedDir, src transfer.Source) bool {
+	if s.changes == nil {
+		return false
+	}
+	c := dir.changes.entry(src.Base())
+	return c != nil && (c.modified || c.whole)
+}
+
+// sameAttributes reports whether dst has the attributes that a copy of src would get.
+func (s *syncJob) sameAttributes(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (bool, error) {
+	from, to := src.Info(), dst.Info()
+	switch {
+	case !s.sameTime(from.Mtime, dst),
+		from.Mode&fs.ModeSymlink == 0 && cli.ModeBits(s.Keep.ModeOf(from)) != cli.ModeBits(to.Mode),
+		s.Keep.Owner && (from.UID != to.UID || from.GID != to.GID):
+		return false, nil
+	case !s.Keep.Xattrs:
+		return true, nil
+	}
+	want, srcErr := s.XattrsOf(ctx, src.(transfer.Inspected))
+	have, dstErr := s.XattrsOf(ctx, dst)
+	return maps.Equal(want, have), cmp.Or(srcErr, dstErr)
+}
+
+func (s *syncJob) sameTime(mtime time.Time, dst transfer.DestEntry) bool {
+	return dst.Info().Mtime.Sub(dst.StoredTime(mtime)).Abs() <= s.window
+}
