@@ -9,6 +9,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/cmd/dfs/internal/demo"
+	"dfs/cmd/dfs/internal/expire"
 	"dfs/cmd/dfs/internal/fscmd"
 	"dfs/cmd/dfs/internal/local"
 	"dfs/cmd/dfs/internal/setup"
@@ -48,5 +49,5 @@ func daemonCommands(env *cli.Env) []*cobra.Command {
 
 // shellVerbs returns the file verbs, in the order of the help.
 func shellVerbs() []*shell.Verb {
-	return slices.Concat(fscmd.Verbs(), snapcmd.FileVerbs(), admin.InspectVerbs())
+	return slices.Concat(fscmd.Verbs(), []*shell.Verb{snapcmd.UndeleteVerb(), expire.Verb()}, snapcmd.HadoopVerbs(), admin.InspectVerbs())
 }

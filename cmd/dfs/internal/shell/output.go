@@ -91,3 +91,17 @@ func (sh *Shell) InfoJSON(o Operand) InfoRow {
 	}
 	return row
 }
+
+// Object is a line of --json.
+type Object map[string]any
+
+// WithPath adds a path, and also its bytes if it is not valid UTF-8.
+func (o Object) WithPath(key, path string) Object {
+	if o[key] = path; !utf8.ValidString(path) {
+		o[key+"_base64"] = []byte(path)
+	}
+	return o
+}
+
+// LocalTime formats a time in the user's zone.
+func (sh *Shell) LocalTime(t time.Time) string { return t.In(sh.Env.Zone).Format(time.DateTime) }

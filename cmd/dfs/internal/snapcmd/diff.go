@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/hadoop"
 )
@@ -32,7 +33,7 @@ func compare(ctx context.Context, sh *shell.Shell, args []string) (c comparison,
 		}
 	}
 	c.from, c.to = names[0], names[1]
-	if c.dir, err = directory(ctx, sh, args[0]); err != nil {
+	if c.dir, err = guard.LiveDir(ctx, sh, args[0]); err != nil {
 		return c, err
 	}
 	diff, err := sh.FS.DiffSnapshots(ctx, c.dir.Path, c.from, c.to)
@@ -45,7 +46,7 @@ func compare(ctx context.Context, sh *shell.Shell, args []string) (c comparison,
 		}
 	}
 	c.changes = diff.Changes
-	return c, explain(c.dir.Shown, err)
+	return c, cli.Explain(c.dir.Shown, err)
 }
 
 func runDiff(ctx context.Context, sh *shell.Shell, args []string) error {
@@ -56,9 +57,9 @@ func runDiff(ctx context.Context, sh *shell.Shell, args []string) error {
 			printChange(sh, change, path)
 			continue
 		}
-		line := object{"change": change.Kind.String(), "type": cli.TypeWord(change.Type), "inode": uint64(change.Inode)}.withPath("path", cmp.Or(path, "."))
+		line := shell.Object{"change": change.Kind.String(), "type": cli.TypeWord(change.Type), "inode": uint64(change.Inode)}.WithPath("path", cmp.Or(path, "."))
 		if change.Kind == client.DiffRenamed {
-			line.withPath("old_path", change.OldPath)
+			line.WithPath("old_path", change.OldPath)
 		}
 		sh.PrintJSON(line)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/hadoop"
 )
@@ -36,13 +37,13 @@ func runSnapshotDiff(ctx context.Context, sh *shell.Shell, args []string) error 
 }
 
 func runLsSnapshot(ctx context.Context, sh *shell.Shell, args []string) error {
-	dir, err := directory(ctx, sh, args[0])
+	dir, err := guard.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
 	all, _, err := sh.FS.Snapshots(ctx, dir.Path)
 	if err != nil {
-		return explain(dir.Shown, err)
+		return cli.Explain(dir.Shown, err)
 	}
 	var rows [][]string
 	for _, s := range all {

@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -32,13 +33,13 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 	add("TAKEN", "RETAINS", "FREES", "BY", "OF", "PATH")
 	var totals []string
 	err := sh.EachOperand(ctx, args, true, nil, func(dir shell.Operand) error {
-		if err := checkLiveDir(dir); err != nil {
+		if err := guard.CheckLiveDir(dir); err != nil {
 			return err
 		}
 		all, about, err := sh.FS.Snapshots(ctx, dir.Path)
 		switch {
 		case err != nil:
-			return explain(dir.Shown, err)
+			return cli.Explain(dir.Shown, err)
 		case len(all) == 0 && !sh.JSON:
 			sh.Notify("No snapshot contains %s. Take one with 'dfs snapshot create'.", dir.Shown)
 		case len(all) > 0 && about.Shadowed:
@@ -60,7 +61,7 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 			if s.Every > 0 {
 				by = "every " + wording.Interval(s.Every)
 			}
-			add(localTime(sh, s.Time), wording.Size(s.Retained), m.frees(s), sh.Text(by), sh.Text(cmp.Or(s.Dir, "-")), sh.Text(pathOf(dir.Shown, s.Name)))
+			add(sh.LocalTime(s.Time), wording.Size(s.Retained), m.frees(s), sh.Text(by), sh.Text(cmp.Or(s.Dir, "-")), sh.Text(pathOf(dir.Shown, s.Name)))
 		}
 		return nil
 	})
@@ -73,18 +74,16 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 	return err
 }
 
-func localTime(sh *shell.Shell, t time.Time) string { return t.In(sh.Env.Zone).Format(time.DateTime) }
-
 func warnOfShadow(sh *shell.Shell, entry string) {
 	sh.Notify("%s: warning: %s is a real entry and hides the snapshots; rename it to reach them", sh.As, entry)
 }
 
 // snapshotJSON returns what --json prints about a snapshot that contains dir; a documented format.
-func snapshotJSON(sh *shell.Shell, dir shell.Operand, s client.Snapshot) object {
-	return object{
+func snapshotJSON(sh *shell.Shell, dir shell.Operand, s client.Snapshot) shell.Object {
+	return shell.Object{
 		"name": s.Name, "id": s.ID, "time": s.Time.UTC().Format(time.RFC3339Nano), "creator": sh.Env.Names.User(s.Creator),
 		"every_seconds": int64(s.Every / time.Second), "protected": s.Protected, "retained_bytes": s.Retained,
-	}.withPath("path", pathOf(dir.Path, s.Name)).withPath("directory", s.Dir)
+	}.WithPath("path", pathOf(dir.Path, s.Name)).WithPath("directory", s.Dir)
 }
 
 // sortedDirectories returns the directories with snapshots that the user may see, by path.
@@ -106,7 +105,7 @@ func listDirectories(ctx context.Context, sh *shell.Shell) error {
 			warnOfShadow(sh, shell.Operand{Shown: d.Path, Path: d.Path}.Within(client.SnapshotDirName).Shown)
 		}
 		var texts []string
-		var rules []object
+		var rules []shell.Object
 		for _, r := range d.Rules {
 			text := strconv.Itoa(r.Keep) + " × " + wording.Interval(r.Every)
 			if r.Failure != "" {
@@ -115,7 +114,7 @@ func listDirectories(ctx context.Context, sh *shell.Shell) error {
 			texts, rules = append(texts, text), append(rules, ruleJSON(r))
 		}
 		if sh.JSON {
-			sh.PrintJSON(object{"snapshots": d.Snapshots, "allowed": d.Allowed, "schedules": rules}.withPath("path", d.Path))
+			sh.PrintJSON(shell.Object{"snapshots": d.Snapshots, "allowed": d.Allowed, "schedules": rules}.WithPath("path", d.Path))
 			continue
 		}
 		may := "administrators"

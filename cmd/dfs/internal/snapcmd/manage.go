@@ -9,6 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -19,7 +20,7 @@ func runCreate(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := directory(ctx, sh, args[0])
+	dir, err := guard.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -32,7 +33,7 @@ func runCreate(ctx context.Context, sh *shell.Shell, args []string) error {
 	case errors.Is(err, fs.ErrExist):
 		return cli.Failuref(dir.Shown, "Failed to add snapshot: there is already a snapshot with the same name %q", name)
 	case err != nil:
-		return explain(dir.Shown, err)
+		return cli.Explain(dir.Shown, err)
 	case sh.JSON:
 		sh.PrintJSON(snapshotJSON(sh, dir, s))
 	default:
@@ -76,7 +77,7 @@ func runDeleteSnapshot(ctx context.Context, sh *shell.Shell, args []string) erro
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := directory(ctx, sh, args[0])
+	dir, err := guard.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func removeAll(ctx context.Context, sh *shell.Shell, all []client.SnapshotPath) 
 		if listed[s.Dir] == nil {
 			var err error
 			if listed[s.Dir], _, err = sh.FS.Snapshots(ctx, s.Dir); err != nil {
-				return explain(s.Dir, err)
+				return cli.Explain(s.Dir, err)
 			}
 		}
 		switch i := slices.IndexFunc(listed[s.Dir], func(x client.Snapshot) bool { return x.Name == s.Name }); {
@@ -123,7 +124,7 @@ func removeAll(ctx context.Context, sh *shell.Shell, all []client.SnapshotPath) 
 func remove(ctx context.Context, sh *shell.Shell, dir shell.Operand, name string) error {
 	plan := sh.Opts.On("plan")
 	freed, err := sh.FS.Admin().DeleteSnapshot(ctx, dir.Path, name, client.DeleteSnapshotOptions{DryRun: plan})
-	switch line := (object{"plan": plan}).withPath("path", pathOf(dir.Path, name)); {
+	switch line := (shell.Object{"plan": plan}).WithPath("path", pathOf(dir.Path, name)); {
 	case err != nil:
 		return explainMissing(dir, name, err)
 	case sh.JSON:
@@ -143,7 +144,7 @@ func runRename(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := directory(ctx, sh, args[0])
+	dir, err := guard.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -176,7 +177,7 @@ func explainMissing(dir shell.Operand, name string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return cli.Failuref(dir.Shown, "The snapshot %s does not exist; 'dfs snapshot ls' lists the names", name)
 	}
-	return explain(dir.Shown, err)
+	return cli.Explain(dir.Shown, err)
 }
 
 func runAllow(allow bool) runner {
@@ -184,12 +185,12 @@ func runAllow(allow bool) runner {
 		if err := sh.RequireSuperuser(); err != nil {
 			return err
 		}
-		dir, err := directory(ctx, sh, args[0])
+		dir, err := guard.LiveDir(ctx, sh, args[0])
 		if err != nil {
 			return err
 		}
 		if err := sh.FS.Admin().AllowSnapshots(ctx, dir.Path, allow); err != nil {
-			return explain(dir.Shown, err)
+			return cli.Explain(dir.Shown, err)
 		}
 		done := "Disallowing"
 		if allow {

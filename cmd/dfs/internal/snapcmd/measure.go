@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -21,7 +22,7 @@ func measure(ctx context.Context, sh *shell.Shell, dir shell.Operand, about clie
 	}
 	usage, err := sh.FS.Admin().MeasureSnapshots(ctx, dir.Path)
 	if err != nil {
-		return nil, explain(dir.Shown, err)
+		return nil, cli.Explain(dir.Shown, err)
 	}
 	if usage.Unmeasured > 0 {
 		sh.Notify("%s: warning: %d of the chunks that the snapshots of %s retain could not be measured, and count as whole. "+
@@ -54,7 +55,7 @@ func (m *measurement) total(sh *shell.Shell, dir shell.Operand) []string {
 }
 
 // addTo adds the figures to a snapshot's line of --json; a documented format.
-func (m *measurement) addTo(line object, s client.Snapshot) object {
+func (m *measurement) addTo(line shell.Object, s client.Snapshot) shell.Object {
 	if m != nil && !s.Inherited {
 		line["frees_bytes"], line["frees_is_bound"] = m.Frees[s.ID].Bytes, m.Frees[s.ID].IsBound
 		line["together_bytes"], line["together_is_bound"], line["unmeasured_chunks"] = m.Together.Bytes, m.Together.IsBound, m.Unmeasured

@@ -81,7 +81,7 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	missing := errors.Is(err, fs.ErrNotExist)
 	hiding, err := sh.FS.Admin().ShadowingEntries(ctx, o.Path)
 	if err != nil {
-		return "", explain(o.Shown, err)
+		return "", cli.Explain(o.Shown, err)
 	}
 	for _, entry := range hiding { // a hidden snapshot may also have a newer version than the others
 		warnOfShadow(sh, entry)
@@ -92,7 +92,7 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	}
 	for v, err := range sh.FS.Versions(ctx, o.Path, at) {
 		if err != nil {
-			return "", explain(o.Shown, err)
+			return "", cli.Explain(o.Shown, err)
 		}
 		if trashed != "" {
 			sh.Notify("%s: %s is also in the trash, which may have a newer version: %s", sh.As, o.Shown, wording.QuoteOperand(trashed))
@@ -111,7 +111,7 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	case shell.HasMeta(o.Shown):
 		return "", cli.Failuref(o.Shown, "No snapshot has this path; undelete does not expand patterns, but 'dfs snapshot restore' does")
 	case !at.IsZero():
-		return "", cli.Failuref(o.Shown, "No snapshot that was taken up to %s has this path", localTime(sh, at))
+		return "", cli.Failuref(o.Shown, "No snapshot that was taken up to %s has this path", sh.LocalTime(at))
 	}
 	return "", cli.Failuref(o.Shown, "No snapshot has this path")
 }
@@ -170,7 +170,7 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	if totals.Incomplete > 0 {
 		sh.Notify("%s: warning: only root can restore the owner, group, flags or some attributes of %s", sh.As, wording.Count(totals.Incomplete, "file"))
 	}
-	line, text := object{
+	line, text := shell.Object{
 		"files": totals.Files, "directories": totals.Directories, "kept": totals.Kept, "unchanged": totals.Unchanged, "failed": failed,
 		"incomplete": totals.Incomplete, "reused_bytes": totals.Adopted, "copied_bytes": totals.Copied,
 	}, summaryOf(totals, failed)
@@ -178,7 +178,7 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 		line["deleted"], text = r.deleted, fmt.Sprintf("%s; deleted %d", text, r.deleted)
 	}
 	if sh.JSON {
-		sh.PrintJSON(line.withPath("path", shown).withPath("source", src))
+		sh.PrintJSON(line.WithPath("path", shown).WithPath("source", src))
 		return nil
 	}
 	sh.Printf("Restored %s from %s: %s\n", shown, src, text)

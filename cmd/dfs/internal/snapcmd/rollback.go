@@ -22,7 +22,7 @@ func runRollback(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	dir, err := guard.Destination(ctx, sh, args[0])
 	if err == nil {
-		err = checkLiveDir(dir)
+		err = guard.CheckLiveDir(dir)
 	}
 	if err != nil {
 		return err

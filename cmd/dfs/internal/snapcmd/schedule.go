@@ -9,6 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -18,7 +19,7 @@ func runSchedule(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	dir, err := directory(ctx, sh, args[0])
+	dir, err := guard.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -29,7 +30,7 @@ func runSchedule(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	_, about, err := sh.FS.Snapshots(ctx, dir.Path)
 	if err != nil {
-		return explain(dir.Shown, err)
+		return cli.Explain(dir.Shown, err)
 	}
 	printRules(sh, dir, about.Rules)
 	return nil
@@ -69,7 +70,7 @@ func setRule(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule clien
 			return cli.Failuref(dir.Shown, "has no schedule with the interval %s", wording.Interval(rule.Every))
 		}
 	}
-	return explain(dir.Shown, sh.FS.Admin().ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
+	return cli.Explain(dir.Shown, sh.FS.Admin().ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
 }
 
 func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule) {
@@ -78,10 +79,10 @@ func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule)
 	for _, r := range rules {
 		state := "ok"
 		if r.Failure != "" {
-			state = "failing since " + localTime(sh, r.FailingSince) + ": " + sh.Text(r.Failure)
+			state = "failing since " + sh.LocalTime(r.FailingSince) + ": " + sh.Text(r.Failure)
 		}
 		if t.Add(wording.Interval(r.Every), strconv.Itoa(r.Keep), state); sh.JSON {
-			sh.PrintJSON(ruleJSON(r).withPath("path", dir.Path))
+			sh.PrintJSON(ruleJSON(r).WithPath("path", dir.Path))
 		}
 	}
 	switch {
@@ -94,8 +95,8 @@ func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule)
 }
 
 // ruleJSON returns what --json prints about a schedule; a documented format.
-func ruleJSON(r client.SnapshotRule) object {
-	line := object{"every_seconds": int64(r.Every / time.Second), "keep": r.Keep}
+func ruleJSON(r client.SnapshotRule) shell.Object {
+	line := shell.Object{"every_seconds": int64(r.Every / time.Second), "keep": r.Keep}
 	if r.Failure != "" {
 		line["failure"], line["failing_since"] = r.Failure, r.FailingSince.UTC().Format(time.RFC3339Nano)
 	}

@@ -50,14 +50,6 @@ Examples:
   dfs undelete /projects/site
   dfs undelete -f --at '2026-03-31 09:00' /projects/orders.db`
 
-const expireHelp = `A file's age counts from its last change or move, or from a later move of a directory above it. Expired files go into the trash if that is on. Open and immutable files, directories and symbolic links stay.
-Only the directory's owner and root can change its rule, which then acts as that user, unless the change only removes a clause. Without options, the command shows the directory's rule, or all your rules.
-
-Examples:
-  dfs expire --after 30d --plan /data/logs
-  dfs expire --after 30d /data/logs
-  dfs expire --after 12h --prefix tmp/ /data/logs`
-
 // Verbs returns the verbs of `dfs snapshot`.
 func Verbs() []*shell.Verb {
 	return below("snapshot", []*shell.Verb{
@@ -115,28 +107,18 @@ func Verbs() []*shell.Verb {
 	})
 }
 
-// FileVerbs returns the top-level verbs: undelete, expire, and the snapshot commands of `hdfs dfs`
-// and `hdfs`.
-func FileVerbs() []*shell.Verb {
+// UndeleteVerb returns `dfs undelete`.
+func UndeleteVerb() *shell.Verb {
+	return &shell.Verb{
+		Name: "undelete", Usage: "[-f] [--at <time>] <path> ...", Short: "Get deleted files and directories back from snapshots", Long: undeleteHelp,
+		Flags: []shell.Flag{replaceFlag(), {Name: "at", Value: "time", Help: "ignore the snapshots that were taken after this time"}},
+		Min:   1, PrintsJSON: true, PrefersAdmin: true, Run: runUndelete,
+	}
+}
+
+// HadoopVerbs returns the snapshot commands of `hdfs dfs` and `hdfs`.
+func HadoopVerbs() []*shell.Verb {
 	return below("", []*shell.Verb{
-		{
-			Name: "undelete", Usage: "[-f] [--at <time>] <path> ...", Short: "Get deleted files and directories back from snapshots", Long: undeleteHelp,
-			Flags: []shell.Flag{replaceFlag(), {Name: "at", Value: "time", Help: "ignore the snapshots that were taken after this time"}},
-			Min:   1, PrintsJSON: true, Run: runUndelete,
-		},
-		{
-			Name: "expire", Usage: "[--after <age> | --remove | --resume] [--prefix <text>] [--plan] [-f] [<dir> ...]",
-			Short: "Have the cluster delete a directory's old files, or list such rules", Long: expireHelp,
-			Flags: []shell.Flag{
-				{Name: "after", Value: "age", Help: "delete the files that have not changed for this long, such as 12h or 30d"},
-				{Name: "prefix", Value: "text", Help: "with --after or --remove: only for the paths below the directory that begin with this text"},
-				{Name: "remove", Help: "remove the rule"},
-				{Name: "resume", Help: "end the pause of one or more rules, with your login if theirs has ended or the owner has changed"},
-				{Name: "plan", Help: "list the files that would go now, and change nothing"},
-				{Name: "f", Long: "force", Help: "change the rule even if files would go at once, or if it would get another user"},
-			},
-			PrintsJSON: true, Report: true, Run: runExpire,
-		},
 		{Name: "createSnapshot", Usage: "<snapshotDir> [<snapshotName>]", Short: like("create"), Min: 1, Max: 2, Run: runCreate},
 		{Name: "deleteSnapshot", Usage: "<snapshotDir> <snapshotName>", Short: like("rm"), Min: 2, Max: 2, Run: runDeleteSnapshot},
 		{Name: "renameSnapshot", Usage: "<snapshotDir> <oldName> <newName>", Short: like("rename"), Min: 3, Max: 3, Run: runRename},

@@ -1,4 +1,4 @@
-package snapcmd
+package expire
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/internal/trash"
@@ -33,7 +34,7 @@ func runExpire(ctx context.Context, sh *shell.Shell, args []string) error {
 	var rules []client.ExpiryRule
 	none := ""
 	for _, arg := range args {
-		dir, err := directory(ctx, sh, arg)
+		dir, err := guard.LiveDir(ctx, sh, arg)
 		var rule client.ExpiryRule
 		if err == nil {
 			rule, err = expireDir(ctx, sh, dir, age)
@@ -52,7 +53,7 @@ func runExpire(ctx context.Context, sh *shell.Shell, args []string) error {
 func expireDir(ctx context.Context, sh *shell.Shell, dir shell.Operand, age time.Duration) (client.ExpiryRule, error) {
 	old, err := sh.FS.Admin().ExpiryRule(ctx, dir.Path)
 	if err != nil {
-		return old, explain(dir.Shown, err)
+		return old, cli.Explain(dir.Shown, err)
 	}
 	clauses, err := editClauses(sh.Opts, dir, old.Clauses, age)
 	switch {
@@ -68,11 +69,11 @@ func expireDir(ctx context.Context, sh *shell.Shell, dir shell.Operand, age time
 		return old, nil
 	}
 	if err != nil {
-		return old, explain(dir.Shown, err)
+		return old, cli.Explain(dir.Shown, err)
 	}
 	rule, err := sh.FS.Admin().ExpiryRule(ctx, dir.Path)
 	if err != nil || len(old.Clauses) == 0 || len(rule.Clauses) == 0 {
-		return rule, explain(dir.Shown, err)
+		return rule, cli.Explain(dir.Shown, err)
 	}
 	if rule.UID != old.UID {
 		sh.Notify("The rule of %s now acts as %s instead of %s.", dir.Shown, sh.Env.Names.User(rule.UID), sh.Env.Names.User(old.UID))
@@ -217,18 +218,18 @@ func planExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clauses
 		}
 		switch {
 		case sh.JSON:
-			line := object{"size": f.Size, "since": f.Since.UTC().Format(time.RFC3339Nano), "spared": f.Spared}
-			sh.PrintJSON(line.withPath("path", path.Join(dir.Path, f.Path)))
+			line := shell.Object{"size": f.Size, "since": f.Since.UTC().Format(time.RFC3339Nano), "spared": f.Spared}
+			sh.PrintJSON(line.WithPath("path", path.Join(dir.Path, f.Path)))
 		case f.Spared == "":
-			sh.Printf("expire  %s  %s\n", localTime(sh, f.Since), path.Join(dir.Shown, f.Path))
+			sh.Printf("expire  %s  %s\n", sh.LocalTime(f.Since), path.Join(dir.Shown, f.Path))
 		default:
-			sh.Printf("spare   %s  %s (%s)\n", localTime(sh, f.Since), path.Join(dir.Shown, f.Path), f.Spared)
+			sh.Printf("spare   %s  %s (%s)\n", sh.LocalTime(f.Since), path.Join(dir.Shown, f.Path), f.Spared)
 		}
 		return true
 	}
 	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, Due: due})
 	if err != nil || sh.JSON {
-		return explain(dir.Shown, err)
+		return cli.Explain(dir.Shown, err)
 	}
 	interval, err := sh.FS.Admin().TrashInterval(ctx)
 	fate := "be deleted"
@@ -259,10 +260,10 @@ func printExpiry(sh *shell.Shell, none string, rules ...client.ExpiryRule) {
 			}
 			t.Add(sh.Text(r.Path), cmp.Or(sh.Text(c.Prefix), "-"), wording.Interval(c.Age), sh.Env.Names.User(r.UID), sh.Text(state))
 			if lines++; sh.JSON {
-				sh.PrintJSON(object{
+				sh.PrintJSON(shell.Object{
 					"name": c.Name, "after_seconds": int64(c.Age / time.Second), "disabled": c.Disabled, "uid": r.UID,
 					"set": r.Set.UTC().Format(time.RFC3339Nano), "paused": r.Paused, "failure": r.Failure,
-				}.withPath("path", r.Path).withPath("prefix", c.Prefix))
+				}.WithPath("path", r.Path).WithPath("prefix", c.Prefix))
 			}
 		}
 	}
