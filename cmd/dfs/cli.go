@@ -20,6 +20,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/daemon"
+	"dfs/cmd/dfs/internal/manual"
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
@@ -216,7 +217,8 @@ File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs 
 		snapshot.AddCommand(verbCommand(env, v, ""))
 	}
 	root.AddCommand(quota, snapshot, key, verbCommand(env, admin.WebVerb(), "web"))
-	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env), manCommand(env))
+	root.AddCommand(adminGroup, usageCommand(env), versionCommand(env))
+	root.AddCommand(manual.Command(env, manual.Program{Version: version, Day: buildDay(), VerbOf: verbOf}))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"
 		root.AddCommand(c)
@@ -417,4 +419,12 @@ func printVersion(w io.Writer, asJSON bool) {
 		return
 	}
 	fmt.Fprintf(w, "dfs %s (commit %s, %s, %s)\n", b.Version, b.Commit, b.Date, b.Go)
+}
+
+// buildDay returns the day of the binary's commit, or "" if it is unknown.
+func buildDay() string {
+	if day, _, known := strings.Cut(thisBuild().Date, "T"); known {
+		return day
+	}
+	return ""
 }

@@ -9,8 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/manual"
 	"dfs/cmd/dfs/internal/mount"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 // readRoff returns the words of a page as man(1) shows them. It accepts only the markup that our
@@ -41,8 +44,8 @@ func readRoff(t *testing.T, page string) string {
 func TestManual(t *testing.T) {
 	r := newRig(t)
 	pages := map[string]string{}
-	for _, page := range manPages() {
-		name := page.name
+	for _, page := range manual.Pages() {
+		name := page.Name
 		source := r.ok("man", name)
 		pages[name] = readRoff(t, source)
 		if groff, err := exec.LookPath("groff"); err == nil {
@@ -106,9 +109,14 @@ func TestManual(t *testing.T) {
 // TestRoff checks the escaping of text that man(1) could mistake for markup.
 func TestRoff(t *testing.T) {
 	const text = `.PP 'dfs ls' "a\nb" --fs x^y~z ` + "`id`" + ` \fB …`
-	d := document{page: manPage{name: "x.1"}}
-	d.text(text + "\n\n" + strings.Repeat("word .B ", 40) + "\n  .so x  .so y\n\n  .so z")
-	source := d.roff("1", "")
+	var page strings.Builder
+	man := manual.Command(&cli.Env{Out: &page}, manual.Program{VerbOf: func(*cobra.Command) *shell.Verb { return nil }})
+	root := &cobra.Command{Use: "dfs", Long: text + "\n\n" + strings.Repeat("word .B ", 40) + "\n  .so x  .so y\n\n  .so z"}
+	root.AddCommand(man)
+	if err := man.RunE(man, []string{"dfs.1"}); err != nil {
+		t.Fatal(err)
+	}
+	source, _, _ := strings.Cut(page.String(), `.SH "GENERIC OPTIONS"`) // which follows the description
 	reads := strings.ReplaceAll(text, "…", "...")
 	if got := readRoff(t, source); !strings.Contains(got, reads+" word .B word") || !strings.HasSuffix(got, "word .B .so x .so y .so z") {
 		t.Errorf("read back as %s", got)
@@ -123,5 +131,48 @@ func TestRoff(t *testing.T) {
 	if shown := strings.Join(strings.Fields(string(out)), " "); err != nil || !strings.Contains(shown, reads) ||
 		strings.Count(shown, "word .B") != 40 || !strings.Contains(shown, ".so x .so y .so z") {
 		t.Errorf("%v, groff shows:\n%s", err, out)
+	}
+}
+
+// TestMarkdownPages checks that the pages cover every command, key and mount option, and that they
+// do not depend on who generates them.
+func TestMarkdownPages(t *testing.T) {
+	r, other := newRig(t), newRig(t)
+	other.env.User, other.env.IDs.UID, other.env.Version, other.env.Columns = "other", 1234, "9.9.9", 40
+	other.env.ConfigDir, other.env.RunDir, other.env.DaemonDir = "/other/config", "/other/run", "/other/etc"
+	other.env.Lookup = func(string) (string, bool) { return "other", true }
+	pages := map[string]string{}
+	for _, p := range manual.Pages() {
+		text := r.ok("man", "--markdown", p.Name)
+		pages[p.File] = text
+		if other.ok("man", "--markdown", p.Name) != text {
+			t.Errorf("%s depends on the environment", p.File)
+		}
+		if strings.Contains(text, "dfs "+version) {
+			t.Errorf("%s contains the version", p.File)
+		}
+		if row := regexp.MustCompile("(?m)^\\| `.*\\|  \\|$").FindString(text); row != "" {
+			t.Errorf("%s has a row without a description: %s", p.File, row)
+		}
+	}
+	has := func(file, text string) {
+		t.Helper()
+		if !strings.Contains(pages[file], text) {
+			t.Errorf("%s lacks %q", file, text)
+		}
+	}
+	eachCommand(newRoot(r.env), func(c *cobra.Command, _ []string) {
+		if !c.Hidden {
+			has("commands.md", "\n### "+c.CommandPath()+"\n")
+			has("commands.md", "- ["+c.CommandPath()+"](#")
+		}
+	})
+	for _, l := range config.DaemonSettings() {
+		for _, k := range l.Settings() {
+			has("configuration.md", "`"+l.Variable(k.Name)+"` | `"+config.TOMLText(k)+"` |")
+		}
+	}
+	for _, o := range mount.MountOptionHelp {
+		has("mount-options.md", "| `"+o.Name+"` |")
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package manual
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ const markdownLine = 120
 // but the document, so that it can be committed and compared.
 func (d *document) markdown() string {
 	var m markdown
-	fmt.Fprintf(&m.b, "<!-- Generated from the help texts by `dfs man --markdown %s`. Do not edit: run `make gen`. -->\n", d.page.name)
+	fmt.Fprintf(&m.b, "<!-- Generated from the help texts by `dfs man --markdown %s`. Do not edit: run `make gen`. -->\n", d.page.Name)
 	m.lines("# " + escapeMarkdown(d.page.title))
 	paragraph(d.summary + ".").writeMarkdown(&m)
 	m.contents(d)
@@ -152,12 +152,12 @@ func markdownWords(text string) []string {
 	words := proseWord.FindAllString(text, -1)
 	for i, word := range words {
 		before, core, after := cutPunctuation(word)
-		page := slices.IndexFunc(manPages(), func(p manPage) bool { return p.reference() == core })
+		page := slices.IndexFunc(Pages(), func(p Page) bool { return p.reference() == core })
 		switch {
 		case len(core) > 2 && core[0] == '\'' && strings.HasSuffix(core, "'"):
 			core = codeSpan(strings.Trim(core, "'"))
 		case page >= 0:
-			core = fmt.Sprintf("[%s](%s)", manPages()[page].title, manPages()[page].file)
+			core = fmt.Sprintf("[%s](%s)", Pages()[page].title, Pages()[page].File)
 		case manualPath.MatchString(core):
 			core = manualPath.ReplaceAllString(core, "[$0](../$1)")
 		case literalWord.MatchString(core):

@@ -1,14 +1,8 @@
-package main
+package manual
 
 import (
-	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/spf13/cobra"
-
-	"dfs/cmd/dfs/internal/config"
-	"dfs/cmd/dfs/internal/mount"
 )
 
 // backticks lets raw strings write a backtick as ´.
@@ -49,7 +43,7 @@ func TestMarkdownWraps(t *testing.T) {
 }
 
 func TestMarkdownDocument(t *testing.T) {
-	d := document{page: manPage{name: "x.1", title: "Title"}, summary: "Do things"}
+	d := document{page: Page{Name: "x.1", title: "Title"}, summary: "Do things"}
 	d.section("Same name")
 	d.add(heading{title: "dfs moveTo", sub: true, summary: "Move with -f"}, synopsis("dfs moveTo <a>"))
 	d.text(backticks("One sentence\non two lines.\nA list:\n  %a  this\n  %b  that\nExamples:\n  a  # note\n    ´´´\n"))
@@ -101,48 +95,5 @@ a  # note
 `)
 	if got := d.markdown(); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
-	}
-}
-
-// TestMarkdownPages checks that the pages cover every command, key and mount option, and that they
-// do not depend on who generates them.
-func TestMarkdownPages(t *testing.T) {
-	r, other := newRig(t), newRig(t)
-	other.env.User, other.env.IDs.UID, other.env.Version, other.env.Columns = "other", 1234, "9.9.9", 40
-	other.env.ConfigDir, other.env.RunDir, other.env.DaemonDir = "/other/config", "/other/run", "/other/etc"
-	other.env.Lookup = func(string) (string, bool) { return "other", true }
-	pages := map[string]string{}
-	for _, p := range manPages() {
-		text := r.ok("man", "--markdown", p.name)
-		pages[p.file] = text
-		if other.ok("man", "--markdown", p.name) != text {
-			t.Errorf("%s depends on the environment", p.file)
-		}
-		if strings.Contains(text, "dfs "+version) {
-			t.Errorf("%s contains the version", p.file)
-		}
-		if row := regexp.MustCompile("(?m)^\\| `.*\\|  \\|$").FindString(text); row != "" {
-			t.Errorf("%s has a row without a description: %s", p.file, row)
-		}
-	}
-	has := func(file, text string) {
-		t.Helper()
-		if !strings.Contains(pages[file], text) {
-			t.Errorf("%s lacks %q", file, text)
-		}
-	}
-	eachCommand(newRoot(r.env), func(c *cobra.Command, _ []string) {
-		if !c.Hidden {
-			has("commands.md", "\n### "+c.CommandPath()+"\n")
-			has("commands.md", "- ["+c.CommandPath()+"](#")
-		}
-	})
-	for _, l := range config.DaemonSettings() {
-		for _, k := range l.Settings() {
-			has("configuration.md", "`"+l.Variable(k.Name)+"` | `"+config.TOMLText(k)+"` |")
-		}
-	}
-	for _, o := range mount.MountOptionHelp {
-		has("mount-options.md", "| `"+o.Name+"` |")
 	}
 }

@@ -1,16 +1,20 @@
-package main
+package manual
 
 import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 )
 
 // document is a reference page, independent of its output format. All its text is plain, as in the
 // output of --help. The renderers in roff.go and markdown.go add the markup.
 type document struct {
-	page    manPage
+	page    Page
+	verbOf  func(*cobra.Command) *shell.Verb
 	summary string // one line, without a period
 	blocks  []block
 }

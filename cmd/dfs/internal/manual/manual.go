@@ -1,4 +1,9 @@
-package main
+// Package manual generates the reference pages from the help texts, for man(1) and as Markdown.
+// The Markdown depends on nothing but the commands, so that it can be committed and compared.
+//
+// The package has no locks or goroutines. It is implementation of the dfs command, and has no
+// stable API.
+package manual
 
 import (
 	"cmp"
@@ -20,17 +25,18 @@ import (
 	"dfs/master/settings"
 )
 
-// manPage is a generated reference page. It takes all text about commands, options and keys from
+// Page is a generated reference page. It takes all text about commands, options and keys from
 // the help texts.
-type manPage struct {
-	name  string // of the man page's file
-	file  string // of the Markdown page, in docs/reference
+type Page struct {
+	Name  string // of the man page's file
+	File  string // of the Markdown page, in docs/reference
 	title string // of the Markdown page
 	build func(d *document, root *cobra.Command)
 }
 
-func manPages() []manPage {
-	return []manPage{
+// Pages returns all reference pages.
+func Pages() []Page {
+	return []Page{
 		{"dfs.1", "commands.md", "Command reference", manOfCommands},
 		{"dfs.toml.5", "configuration.md", "Configuration reference", manOfKeys},
 		{"mount.dfs.8", "mount-options.md", "Mount options", manOfMount},
@@ -38,22 +44,29 @@ func manPages() []manPage {
 }
 
 // topic splits the page's name: dfs.toml.5 gives dfs.toml and 5.
-func (p manPage) topic() (topic, section string) {
-	ext := filepath.Ext(p.name)
-	return strings.TrimSuffix(p.name, ext), ext[1:]
+func (p Page) topic() (topic, section string) {
+	ext := filepath.Ext(p.Name)
+	return strings.TrimSuffix(p.Name, ext), ext[1:]
 }
 
 // reference returns the form in which texts refer to the page, such as dfs.toml(5).
-func (p manPage) reference() string {
+func (p Page) reference() string {
 	topic, section := p.topic()
 	return topic + "(" + section + ")"
 }
 
-// manCommand prints a reference page, much as the completion command prints its scripts.
-func manCommand(env *cli.Env) *cobra.Command {
+// Program is what the pages say about the binary, beyond its tree of commands.
+type Program struct {
+	Version string
+	Day     string                           // of its commit; may be empty
+	VerbOf  func(*cobra.Command) *shell.Verb // returns nil for a command that is not a verb
+}
+
+// Command prints a reference page, much as the completion command prints its scripts.
+func Command(env *cli.Env, program Program) *cobra.Command {
 	var names []string
-	for _, p := range manPages() {
-		names = append(names, p.name)
+	for _, p := range Pages() {
+		names = append(names, p.Name)
 	}
 	var asMarkdown bool
 	c := &cobra.Command{
@@ -64,13 +77,13 @@ func manCommand(env *cli.Env) *cobra.Command {
 Example:
   dfs man dfs.1 | man -l -`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			d := &document{page: manPages()[slices.Index(names, args[0])]}
+			d := &document{page: Pages()[slices.Index(names, args[0])], verbOf: program.VerbOf}
 			d.page.build(d, cmd.Root())
 			var text string
 			if asMarkdown {
 				text = d.markdown()
 			} else {
-				text = d.roff(version, buildDay())
+				text = d.roff(program.Version, program.Day)
 			}
 			_, err := fmt.Fprint(env.Out, text)
 			return err
@@ -78,14 +91,6 @@ Example:
 	}
 	c.Flags().BoolVar(&asMarkdown, "markdown", false, "print the page as Markdown")
 	return c
-}
-
-// buildDay returns the day of the binary's commit, or "" if it is unknown.
-func buildDay() string {
-	if day, _, known := strings.Cut(thisBuild().Date, "T"); known {
-		return day
-	}
-	return ""
 }
 
 // manOfCommands builds dfs(1), which covers every command.
@@ -135,7 +140,7 @@ func manOfCommand(d *document, c *cobra.Command) {
 		return
 	}
 	call, text := c.UseLine(), cmp.Or(c.Long, c.Short+".")
-	v := verbOf(c)
+	v := d.verbOf(c)
 	switch {
 	case v != nil:
 		call, text = "dfs [generic options] "+strings.TrimPrefix(call, "dfs "), v.Description()
@@ -194,7 +199,7 @@ func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 
 // manOfMount builds mount.dfs(8), the reference for -o and /etc/fstab.
 func manOfMount(d *document, root *cobra.Command) {
-	c := childNamed(root, "mount")
+	c := root.Commands()[slices.IndexFunc(root.Commands(), func(c *cobra.Command) bool { return c.Name() == "mount" })]
 	d.summary = c.Short
 	d.section("Synopsis")
 	d.add(synopsis(c.UseLine()), synopsis("mount -t dfs [-o OPTIONS] MASTERS[:/DIR] DIR"))
