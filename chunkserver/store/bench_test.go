@@ -87,11 +87,11 @@ func BenchmarkOpen(b *testing.B) {
 			must(b, r.Sync())
 			for b.Loop() {
 				r.openMu.Lock()
-				must(b, r.st.shutdown(clean, dfs.CheckName([]byte("closed"))))
+				must(b, r.open.shutdown(clean, dfs.CheckName([]byte("closed"))))
 				r.s.mu.Lock()
 				r.s.open = nil
 				r.s.mu.Unlock()
-				r.st = nil
+				r.open = nil
 				r.openMu.Unlock()
 				state(b, r)
 			}

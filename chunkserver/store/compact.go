@@ -44,7 +44,7 @@ func (s *Store) CompactIdle() {
 	s.mu.Unlock()
 	for _, r := range open {
 		r.openMu.Lock()
-		st := r.st
+		st := r.open
 		r.openMu.Unlock()
 		if st == nil {
 			continue
@@ -218,11 +218,11 @@ type rewriteOptions struct {
 var errUncommitted = errors.New("merged mutations are not committed")
 
 func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return err
 	}
-	defer r.unpin()
+	defer r.release()
 	if !st.compactMu.TryLock() {
 		return dfserr.Errorf(dfserr.ErrBusy, "chunk %v is being compacted", r.id)
 	}

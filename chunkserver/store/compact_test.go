@@ -62,7 +62,7 @@ func TestCompactIdle(t *testing.T) {
 	if got := base(); got != last {
 		t.Errorf("compacted up to %d, want %d", got, last)
 	}
-	if n := r.st.x.extents.count; n != frames {
+	if n := r.open.x.extents.count; n != frames {
 		t.Errorf("%d extents are left, want %d", n, frames)
 	}
 	if got := readRange(t, r, 0, dfs.BlockSize); !bytes.Equal(got, piece) {
@@ -109,7 +109,7 @@ func TestCompactIdleDamaged(t *testing.T) {
 	must(t, r.Sync())
 	compactions(s)
 	var end extent
-	for e := range r.st.x.extents.all() {
+	for e := range r.open.x.extents.all() {
 		end = *e
 	}
 	f, err := fs.OpenFile(chunkFile(testChunk), os.O_RDWR, 0)

@@ -68,8 +68,8 @@ func replaceLog(t testing.TB, s *Store, file []byte) {
 	t.Helper()
 	if old, err := s.Replica(testChunk); err == nil {
 		s.forget(old)
-		if old.st != nil {
-			must(t, old.st.shutdown(false, dfserr.ErrClosed))
+		if old.open != nil {
+			must(t, old.open.shutdown(false, dfserr.ErrClosed))
 		}
 	}
 	f, err := s.disks[0].FS.OpenFile(chunkFile(testChunk), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
@@ -294,7 +294,7 @@ func TestRepair(t *testing.T) {
 		}
 		must(t, r.Sync())
 		must(t, r.SetCommitted(30))
-		extents := slices.Collect(r.st.x.extents.all())
+		extents := slices.Collect(r.open.x.extents.all())
 		if len(extents) == 0 { // everything was truncated
 			continue
 		}

@@ -51,7 +51,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	if s.refreshGarbage(r, maxVersion, keep) {
 		return nil
 	}
-	st, err := r.pin()
+	st, err := r.acquire()
 	if errors.Is(err, dfserr.ErrDiskFailed) && r.OnFailedDisk() {
 		r.abandon()
 		return nil
@@ -59,7 +59,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	if err != nil {
 		return err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.appendMu.Lock() // keeps the version from changing
 	defer st.appendMu.Unlock()
 	if err := st.usable(); err != nil {
@@ -225,7 +225,7 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 		if g != nil && (now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until)) {
 			return nil // all later entries are younger
 		}
-		if g.current() && g.round == s.garbageRound && g.r.pins == 0 && !d.packs.has(g.r.id) {
+		if g.current() && g.round == s.garbageRound && g.r.users == 0 && !d.packs.has(g.r.id) {
 			g.r.gone = true
 			g.r.unmarkGarbageLocked()
 			return g

@@ -85,11 +85,11 @@ func (s *source) isPresent(e *extent, off, end int64) bool {
 // CheckAsOf returns ErrStateLost if the log lacks the chunk's state in the snapshot with index
 // asOf, or a part of it. It reads only the pieces that have the checksum of a lost one.
 func (r *Replica) CheckAsOf(asOf dfs.Index) error {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return err
 	}
-	defer r.unpin()
+	defer r.release()
 	at, err := st.locate(asOf, 0, dfs.MaxChunkSize, nil)
 	if err != nil {
 		return err

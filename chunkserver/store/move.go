@@ -104,8 +104,8 @@ func (s *Store) resolveDuplicates() {
 	s.duplicated = s.duplicated[n:]
 	s.mu.Unlock()
 	for _, r := range some {
-		if _, err := r.pin(); err == nil {
-			r.unpin()
+		if _, err := r.acquire(); err == nil {
+			r.release()
 		}
 	}
 }

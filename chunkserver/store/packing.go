@@ -64,7 +64,7 @@ func (s *Store) takeIdle(d *disk) []*Replica {
 		if r.disk != d || r.bytes.Load() > maxPacked || r.packed.Load() != nil {
 			return
 		}
-		if !r.recent && r.pins == 0 && r.garbage == nil {
+		if !r.recent && r.users == 0 && r.garbage == nil {
 			idle = append(idle, r)
 		}
 		r.recent = false
@@ -299,7 +299,7 @@ func (w *packWriter) seal(header, table []byte) error {
 func (r *Replica) idle() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	return !r.gone && r.garbage == nil && r.pins == 0 && !r.disk.packs.has(r.id)
+	return !r.gone && r.garbage == nil && r.users == 0 && !r.disk.packs.has(r.id)
 }
 
 func (r *Replica) deleted() bool {
@@ -313,14 +313,14 @@ func (r *Replica) closeUnused() {
 	if r.durable() {
 		return
 	}
-	if _, err := r.pin(); err != nil { // it may have to be recovered first
+	if _, err := r.acquire(); err != nil { // it may have to be recovered first
 		return
 	}
 	s := r.s
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
-		r.unpin()
+		r.release()
 		return
 	}
 	s.open = slices.DeleteFunc(s.open, func(o *Replica) bool { return o == r })
@@ -334,7 +334,7 @@ func (r *Replica) closeUnused() {
 func (r *Replica) closedLog(buf []byte) []byte {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	if r.st != nil || !r.closedClean || r.disk.failed() != nil {
+	if r.open != nil || !r.closedClean || r.disk.failed() != nil {
 		return nil
 	}
 	f, err := r.disk.FS.OpenFile(chunkFile(r.id), os.O_RDONLY, 0)

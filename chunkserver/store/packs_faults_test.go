@@ -20,7 +20,7 @@ func waitPins(t *testing.T, r *Replica, n int) {
 	t.Helper()
 	for range 5000 {
 		r.s.mu.Lock()
-		pins := r.pins
+		pins := r.users
 		r.s.mu.Unlock()
 		if int(pins) == n {
 			return

@@ -102,11 +102,11 @@ func (st *openLog) releaseLog(log *logFile) {
 // LengthAsOf returns the chunk's length in the snapshot with index asOf, including mutations that
 // are not known to be committed. It returns ErrStateLost if the log no longer has that state.
 func (r *Replica) LengthAsOf(asOf dfs.Index) (int64, error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer r.unpin()
+	defer r.release()
 	at, err := st.locate(asOf, 0, 0, nil)
 	if err != nil {
 		return 0, err

@@ -137,7 +137,7 @@ func (h *history) step() {
 		must(t, h.r.Compact(t.Context()))
 	case 8:
 		compactAll(t, h.r)
-		if n := h.r.st.x.garbage(); n > recordHeaderSize {
+		if n := h.r.open.x.garbage(); n > recordHeaderSize {
 			t.Fatalf("%d bytes of garbage right after a compaction", n)
 		}
 	case 9:
@@ -477,7 +477,7 @@ func TestGoldenLayers(t *testing.T) {
 	// Once its pins are gone, a copy has only records that earlier releases know.
 	r = replica(t, openStore(t, fsys, testOptions()), testChunk)
 	must(t, r.SetVersion(9))
-	src, err := r.st.newSource(0, true, false)
+	src, err := r.open.newSource(0, true, false)
 	must(t, err)
 	defer src.close()
 	for rec, _, err := src.next(); err != io.EOF; rec, _, err = src.next() {

@@ -45,11 +45,11 @@ func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
 	}
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return nil, err
 	}
-	defer r.unpin()
+	defer r.release()
 	at, err := st.locate(asOf, off, n, nil)
 	if err != nil {
 		return nil, err
@@ -94,11 +94,11 @@ func (p *Plan) Trim(off, n int64) {
 
 // log returns the bytes of the replica's log.
 func (r *Replica) log() ([]byte, error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return nil, err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
 	if err := st.usable(); err != nil {

@@ -49,9 +49,9 @@ func TestReleasedSpaceReturnsAfterTheLogWasBusy(t *testing.T) {
 	fsys, opts := smallDisk(t)
 	s := openStore(t, fsys, opts)
 	r, _ := addLayers(t, s, testChunk, 2)
-	st, err := r.pin()
+	st, err := r.acquire()
 	must(t, err)
-	defer r.unpin()
+	defer r.release()
 	st.compactMu.Lock() // as by a repair that then fails
 	must(t, r.SetVersion(100))
 	s.wg.Wait()

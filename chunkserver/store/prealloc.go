@@ -123,7 +123,7 @@ func (s *Store) trimPrealloc(list []*Replica) {
 // trimPrealloc frees the preallocation of an open log. Closing a log has already done so.
 func (r *Replica) trimPrealloc() error {
 	r.openMu.Lock()
-	st := r.st
+	st := r.open
 	r.openMu.Unlock()
 	if st == nil {
 		return nil

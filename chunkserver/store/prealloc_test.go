@@ -12,7 +12,7 @@ import (
 	"dfs/internal/vfs/vfstest"
 )
 
-func hasPrealloc(r *Replica) bool { return r.st.preallocEnd > r.st.x.end }
+func hasPrealloc(r *Replica) bool { return r.open.preallocEnd > r.open.x.end }
 
 // syncedAppends appends n records of 1,000 bytes, each of them synced.
 func syncedAppends(t testing.TB, r *Replica, n int) {
@@ -48,7 +48,7 @@ func TestPrealloc(t *testing.T) {
 		if used := s.Usage()[0].Used; used != size || state(t, r).DiskBytes != size {
 			t.Fatalf("sync %d: the file has %d bytes, %d are counted", i, size, used)
 		}
-		if end := r.st.x.end; size > end+min(end, maxPrealloc)+zeroPage {
+		if end := r.open.x.end; size > end+min(end, maxPrealloc)+zeroPage {
 			t.Fatalf("sync %d: the log has %d bytes, the file %d", i, end, size)
 		}
 	}
@@ -60,8 +60,8 @@ func TestPrealloc(t *testing.T) {
 	must(t, s.Close())
 	s = openStore(t, fsys, testOptions())
 	r = replica(t, s, testChunk)
-	if got := readAll(t, r); !bytes.Equal(got, want) || !r.st.footer {
-		t.Errorf("after closing: %d bytes of %d, footer %v", len(got), len(want), r.st.footer)
+	if got := readAll(t, r); !bytes.Equal(got, want) || !r.open.footer {
+		t.Errorf("after closing: %d bytes of %d, footer %v", len(got), len(want), r.open.footer)
 	}
 }
 
@@ -86,8 +86,8 @@ func TestNoPrealloc(t *testing.T) {
 			r, err := openStore(t, fsys, testOptions()).Create(testChunk, 1)
 			must(t, err)
 			write(r)
-			if size := fileSize(t, fsys); size != r.st.x.end {
-				t.Errorf("the log has %d bytes, the file %d", r.st.x.end, size)
+			if size := fileSize(t, fsys); size != r.open.x.end {
+				t.Errorf("the log has %d bytes, the file %d", r.open.x.end, size)
 			}
 		})
 	}
@@ -111,8 +111,8 @@ func TestTrimIdlePrealloc(t *testing.T) {
 		}
 		s.TrimIdlePrealloc()
 		s.TrimIdlePrealloc()
-		if size := fileSize(t, fsys); hasPrealloc(r) || size != r.st.x.end || s.Usage()[0].Used != size {
-			t.Fatalf("the idle log has %d bytes, its file %d, of which %d are counted", r.st.x.end, size, s.Usage()[0].Used)
+		if size := fileSize(t, fsys); hasPrealloc(r) || size != r.open.x.end || s.Usage()[0].Used != size {
+			t.Fatalf("the idle log has %d bytes, its file %d, of which %d are counted", r.open.x.end, size, s.Usage()[0].Used)
 		}
 	}
 }
@@ -129,8 +129,8 @@ func TestNoSpaceForPrealloc(t *testing.T) {
 	must(t, err)
 	fsys.SetCapacity(1<<40 - free + 30_000) // what is used, and less than a log of this length gets
 	syncedAppends(t, r, 3*preallocAfterSyncs)
-	if size := fileSize(t, fsys); size != r.st.x.end {
-		t.Errorf("the log has %d bytes, the file %d", r.st.x.end, size)
+	if size := fileSize(t, fsys); size != r.open.x.end {
+		t.Errorf("the log has %d bytes, the file %d", r.open.x.end, size)
 	}
 	if u := s.Usage()[0]; u.Failed != nil {
 		t.Errorf("disk condemned: %v", u.Failed)
@@ -180,8 +180,8 @@ func TestCrashInPrealloc(t *testing.T) {
 			if st.Corrupt || st.LastSeq < synced || int(st.LastSeq) >= len(m.history) || !bytes.Equal(readAll(t, r), m.history[st.LastSeq]) {
 				t.Fatalf("seed %d: %d mutations were synced; afterwards: %+v", seed, synced, st)
 			}
-			if size := fileSize(t, fsys); size != r.st.x.end {
-				t.Fatalf("seed %d: the log has %d bytes, the file %d", seed, r.st.x.end, size)
+			if size := fileSize(t, fsys); size != r.open.x.end {
+				t.Fatalf("seed %d: the log has %d bytes, the file %d", seed, r.open.x.end, size)
 			}
 			m.drop(st.LastSeq)
 		}

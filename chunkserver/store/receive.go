@@ -192,11 +192,11 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 // appendTail appends a mutation unless the replica already has it. Its version may be lower than
 // the replica's.
 func (rc *Receiver) appendTail(rec *record, payload []byte) error {
-	st, err := rc.r.pin()
+	st, err := rc.r.acquire()
 	if err != nil {
 		return err
 	}
-	defer rc.r.unpin()
+	defer rc.r.release()
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
 	if err := st.checkIntact(); err != nil {
@@ -242,11 +242,11 @@ func (rc *Receiver) Commit() (*Replica, error) {
 }
 
 func (rc *Receiver) commitTail() error {
-	st, err := rc.r.pin()
+	st, err := rc.r.acquire()
 	if err != nil {
 		return err
 	}
-	defer rc.r.unpin()
+	defer rc.r.release()
 	if err := rc.r.SetCommitted(rc.end.committed); err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func (rc *Receiver) commitWhole() error {
 	if rc.r == nil {
 		return rc.commitNew()
 	}
-	st, err := rc.r.pin()
+	st, err := rc.r.acquire()
 	if errors.Is(err, dfserr.ErrNotExist) {
 		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was deleted in the meantime", rc.id)
 	}
@@ -272,7 +272,7 @@ func (rc *Receiver) commitWhole() error {
 	if err != nil {
 		return err
 	}
-	defer rc.r.unpin()
+	defer rc.r.release()
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
 	if err := st.usable(); err != nil {
@@ -305,11 +305,11 @@ func (rc *Receiver) commitNew() error {
 	defer r.openMu.Unlock()
 	s := rc.s
 	s.mu.Lock()
-	closed, changed := s.closed, r.gone || r.st != nil
-	r.pins++
+	closed, changed := s.closed, r.gone || r.open != nil
+	r.users++
 	r.recent = true
 	s.mu.Unlock()
-	defer r.unpin()
+	defer r.release()
 	if closed {
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
@@ -342,7 +342,7 @@ func (rc *Receiver) commitNew() error {
 		st.shutdownLocked(dfserr.ErrClosed)
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
-	r.st = st
+	r.open = st
 	s.putLocked(r) // copying[id] has kept other calls from creating one
 	s.open = append(s.open, r)
 	rc.r = r

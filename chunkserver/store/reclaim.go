@@ -158,8 +158,8 @@ func (s *Store) learnOverwritten(d *disk) bool {
 	work := pace{began: time.Now()}
 	for _, c := range unknown {
 		d.toLearn.pop()
-		if _, err := c.r.pin(); err == nil { // this opens the log
-			c.r.unpin()
+		if _, err := c.r.acquire(); err == nil { // this opens the log
+			c.r.release()
 		}
 		c.r.overwritten.CompareAndSwap(0, 1) // still 0 if the log cannot be opened
 		work.step(s.background)

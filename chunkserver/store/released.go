@@ -46,11 +46,11 @@ func (r *Replica) Release(v dfs.Version, pins []dfs.Index) error {
 	if !r.onDisk().hasHadPins() { // so the log need not be opened
 		return nil
 	}
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
 	if err := st.checkIntact(); err != nil {
@@ -118,8 +118,8 @@ func (r *Replica) checkReleased() {
 	if r.onDisk().failed() != nil || r.Discarded() {
 		return
 	}
-	if st, err := r.pin(); err == nil { // otherwise it is deleted, or the scrubber reports it
+	if st, err := r.acquire(); err == nil { // otherwise it is deleted, or the scrubber reports it
 		st.compactIfReleased()
-		r.unpin()
+		r.release()
 	}
 }

@@ -39,7 +39,7 @@ type Replica struct {
 	caughtUp atomic.Uint64 // see SetCaughtUp
 
 	openMu     sync.Mutex // serialises opening and closing the log
-	st         *openLog   // nil while closed; guarded by openMu
+	open       *openLog   // nil while closed; guarded by openMu
 	duplicates []place    // logs of the same chunk on other disks; guarded by openMu
 	// unreadableSince is when read errors began to prevent opening the log, or nil. Guarded by
 	// openMu.
@@ -55,7 +55,7 @@ type Replica struct {
 	released      bool // a pin has gone since the last queued compaction began
 	preallocTicks int8 // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
 	garbage       *garbage
-	pins          int32 // calls in progress
+	users         int32 // calls in progress
 
 	allocated atomic.Bool // the log may have blocks beyond the end of its file (allocate.go)
 }
@@ -131,8 +131,8 @@ func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
 	return st
 }
 
-// pin keeps the replica's log open until unpin, and opens it first when it is closed.
-func (r *Replica) pin() (*openLog, error) {
+// acquire keeps the replica's log open until release, and opens it first when it is closed.
+func (r *Replica) acquire() (*openLog, error) {
 	r.s.mu.Lock()
 	var err error
 	switch {
@@ -141,7 +141,7 @@ func (r *Replica) pin() (*openLog, error) {
 	case r.gone:
 		err = dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)
 	default:
-		r.pins++
+		r.users++
 		r.used, r.recent = true, true
 	}
 	r.s.mu.Unlock()
@@ -149,20 +149,20 @@ func (r *Replica) pin() (*openLog, error) {
 		return nil, err
 	}
 	r.openMu.Lock()
-	st := r.st
+	st := r.open
 	if st == nil {
 		r.closedClean = false
 		if st, err = r.openLocked(); err == nil {
-			r.st = st
+			r.open = st
 			if !r.s.opened(r) {
-				r.st = nil
+				r.open = nil
 				err = errors.Join(dfserr.Errorf(dfserr.ErrClosed, "store"), st.shutdown(false, dfserr.ErrClosed))
 			}
 		}
 	}
 	r.openMu.Unlock()
 	if err != nil {
-		r.unpin()
+		r.release()
 		return nil, err
 	}
 	r.s.evict()
@@ -173,13 +173,13 @@ func (r *Replica) pin() (*openLog, error) {
 func (r *Replica) durable() bool {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	return r.st == nil && r.closedClean && r.disk.failed() == nil
+	return r.open == nil && r.closedClean && r.disk.failed() == nil
 }
 
-func (r *Replica) unpin() {
+func (r *Replica) release() {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	r.pins--
+	r.users--
 }
 
 // opened lists a replica as open. It returns false when the store has been closed meanwhile.
@@ -247,7 +247,7 @@ func (s *Store) closeEarly(limit int) {
 	}
 }
 
-// victimLocked takes a replica that was not used lately off the list of open ones and pins it; nil
+// victimLocked takes a replica that was not used lately off the list of open ones and acquires it; nil
 // when no more than limit are open or all are in use.
 func (s *Store) victimLocked(limit int) *Replica {
 	if s.closed || len(s.open) <= limit {
@@ -257,14 +257,14 @@ func (s *Store) victimLocked(limit int) *Replica {
 		s.hand = (s.hand + 1) % len(s.open)
 		r := s.open[s.hand]
 		switch {
-		case r.pins > 0:
+		case r.users > 0:
 		case r.used:
 			r.used = false
 		default:
 			s.open[s.hand] = s.open[len(s.open)-1]
 			s.open = s.open[:len(s.open)-1]
 			s.hand = max(0, s.hand-1)
-			r.pins++
+			r.users++
 			s.wg.Add(1)
 			return r
 		}
@@ -275,14 +275,14 @@ func (s *Store) victimLocked(limit int) *Replica {
 // closeIdle closes a replica that victimLocked chose, unless it has come into use since.
 func (r *Replica) closeIdle() {
 	defer r.s.wg.Done()
-	defer r.unpin()
+	defer r.release()
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	if r.st == nil {
+	if r.open == nil {
 		return
 	}
 	r.s.mu.Lock()
-	busy, clean := r.pins > 1 && !r.s.closed, !r.s.killed
+	busy, clean := r.users > 1 && !r.s.closed, !r.s.killed
 	if busy {
 		r.s.open = append(r.s.open, r)
 	}
@@ -290,10 +290,10 @@ func (r *Replica) closeIdle() {
 	if busy {
 		return
 	}
-	if err := r.st.shutdown(clean, dfserr.Errorf(dfserr.ErrClosed, "log of chunk %v", r.id)); err != nil {
+	if err := r.open.shutdown(clean, dfserr.Errorf(dfserr.ErrClosed, "log of chunk %v", r.id)); err != nil {
 		r.s.logger.Warn("cannot close replica", "chunk", r.id, "error", err)
 	}
-	r.st, r.closedClean = nil, r.st.closedClean
+	r.open, r.closedClean = nil, r.open.closedClean
 }
 
 // openLocked opens and recovers the log; openMu is held.
@@ -527,11 +527,11 @@ func (st *openLog) markCorrupt(log *logFile, err error, structural bool) {
 
 // State describes the replica. For a corrupt one it describes the intact part of the log.
 func (r *Replica) State() (State, error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return State{}, err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
 	if err := st.usable(); err != nil {
@@ -553,11 +553,11 @@ func (r *Replica) State() (State, error) {
 // LookupRequest reports whether a writer's request is in the log, and returns its offset in the
 // chunk and its seq. It returns ErrDuplicate if the request is too old to be known (WriterWindow).
 func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq, found bool, err error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return 0, 0, false, err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
 	if err := st.checkIntactLocked(); err != nil {
@@ -573,11 +573,11 @@ func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq,
 // Lacks reports whether a writer's request is certainly not in the log. If in doubt it returns
 // false.
 func (r *Replica) Lacks(writer, request uint64) bool {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return false
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
 	return st.checkIntactLocked() == nil && st.x.writers.lacks(writer, request)
@@ -586,11 +586,11 @@ func (r *Replica) Lacks(writer, request uint64) bool {
 // SetCommitted records that every replica of the configuration has the mutations up to seq. The
 // commit point never decreases, and never passes the end of the log.
 func (r *Replica) SetCommitted(seq dfs.Seq) error {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if err := st.usable(); err != nil {
@@ -605,11 +605,11 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 // not known to be committed, 0 when there is none. A read that must not see uncommitted bytes uses
 // ReadResult.DirtyUpTo, which belongs to the same instant as the bytes.
 func (r *Replica) DirtyUpTo(off, n int64) (dfs.Seq, error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
 	if err := st.checkIntactLocked(); err != nil {

@@ -24,11 +24,11 @@ type Retention struct {
 // Retained measures what the pins of the last SetVersion keep. It scans the log at most once, and
 // shares that scan with reads of snapshots. Its errors are those of ReadAt.
 func (r *Replica) Retained() (Retention, error) {
-	st, err := r.pin()
+	st, err := r.acquire()
 	if err != nil {
 		return Retention{}, err
 	}
-	defer r.unpin()
+	defer r.release()
 	st.mu.RLock()
 	if err := st.checkIntactLocked(); err != nil {
 		st.mu.RUnlock()

@@ -18,7 +18,7 @@ func storedWith(t *testing.T, r *Replica, pins []dfs.Index) int64 {
 	must(t, err)
 	must(t, c.SetVersion(state(t, c).Version+1, pins...))
 	compactAll(t, c)
-	return c.st.x.extents.live + c.st.x.retained
+	return c.open.x.extents.live + c.open.x.retained
 }
 
 // TestRetainedIsWhatAReleaseFrees compares Retained with real compactions of random histories.

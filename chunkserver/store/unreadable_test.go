@@ -72,7 +72,7 @@ func TestUnreadableAfterLog(t *testing.T) {
 			}
 			must(t, r.Verify(t.Context(), nil))
 			last := fileSize(t, in) - 1
-			if last < r.st.x.end {
+			if last < r.open.x.end {
 				t.Fatalf("the log has no %s", what)
 			}
 			in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
