@@ -62,7 +62,7 @@ func TestBackupIsTheStateOfOneMoment(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		info, err := kv.ReadSnapshot(t.Context(), f.State(), func(kv.SnapshotInfo, []byte, []byte) error { return nil })
+		info, err := kv.ReadStream(t.Context(), f.State(), func(kv.StreamInfo, []byte, []byte) error { return nil })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -51,11 +51,11 @@ func fill(ctx context.Context, path string, s shape) (version uint64, err error)
 		stream, w := io.Pipe()
 		encoded := make(chan error)
 		go func() {
-			_, err := kv.EncodeSnapshot(io.MultiWriter(w, checkpoint), dir.Identity.Cluster, loadedAt, r.each)
+			_, err := kv.EncodeStream(io.MultiWriter(w, checkpoint), dir.Identity.Cluster, loadedAt, r.each)
 			w.CloseWithError(err)
 			encoded <- err
 		}()
-		err := db.InstallSnapshot(ctx, stream)
+		err := db.InstallStream(ctx, stream)
 		stream.CloseWithError(err)
 		return errors.Join(err, <-encoded)
 	}
@@ -71,7 +71,7 @@ func fill(ctx context.Context, path string, s shape) (version uint64, err error)
 		if err := deleteTree(ctx, db, r); err != nil {
 			return err
 		}
-		_, err := kv.EncodeSnapshot(checkpoint, dir.Identity.Cluster, index, r.each)
+		_, err := kv.EncodeStream(checkpoint, dir.Identity.Cluster, index, r.each)
 		return err
 	}
 	if s.files > maxCheckpointFiles {

@@ -76,7 +76,7 @@ func (a *Service) writeBackup(ctx context.Context, w io.Writer, compressed bool)
 	defer a.DB.Unpin(index)
 	h := a.backupHeader(index)
 	h.Uncompressed = !compressed
-	return backup.Write(w, h, func(w io.Writer) error { return a.DB.WriteSnapshot(ctx, index, w) })
+	return backup.Write(w, h, func(w io.Writer) error { return a.DB.WriteStream(ctx, index, w) })
 }
 
 // pinState pins the state with everything that was acknowledged before the call.
@@ -162,7 +162,7 @@ func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Durati
 		check = func() error { return errors.Join(a.Space.Check(), progress()) } // a backup must not fill the master's disk
 	}
 	made, err := keeper.Add(a.backupHeader(index), func(w io.Writer) error {
-		return a.DB.WriteSnapshot(ctx, index, checkingWriter{w, check})
+		return a.DB.WriteStream(ctx, index, checkingWriter{w, check})
 	})
 	if made.Name != "" {
 		a.Log.Info("backup created", "file", filepath.Join(dir, made.Name))

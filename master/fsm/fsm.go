@@ -252,7 +252,7 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.cache.Store(nil)
 	f.rules = nil
-	err := f.db.InstallSnapshot(context.Background(), r)
+	err := f.db.InstallStream(context.Background(), r)
 	f.cache.Store(newCache(f.cfg.CacheBytes, f.db.Applied()))
 	if err != nil {
 		return err

@@ -369,7 +369,7 @@ func TestSnapshotRestore(t *testing.T) {
 	}
 	a.mkfile("/d", "later")
 	var stream bytes.Buffer
-	if err := a.db.WriteSnapshot(t.Context(), index, &stream); err != nil {
+	if err := a.db.WriteStream(t.Context(), index, &stream); err != nil {
 		t.Fatal(err)
 	}
 	a.db.Unpin(index)

@@ -243,7 +243,7 @@ func TestNewerState(t *testing.T) {
 	}
 	mustRefuse(m.fsm.CheckLevel())
 	s := new(bytes.Buffer)
-	if err := m.db.WriteSnapshot(t.Context(), m.db.Applied(), s); err != nil {
+	if err := m.db.WriteStream(t.Context(), m.db.Applied(), s); err != nil {
 		t.Fatal(err)
 	}
 	mustRefuse(newEmptyMachine(t).fsm.Restore(io.NopCloser(s)))

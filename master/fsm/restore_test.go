@@ -20,11 +20,11 @@ import (
 func (m *machine) pairs() rebuild.Pairs {
 	m.t.Helper()
 	var b bytes.Buffer
-	if err := m.db.WriteSnapshot(m.t.Context(), m.db.Applied(), &b); err != nil {
+	if err := m.db.WriteStream(m.t.Context(), m.db.Applied(), &b); err != nil {
 		m.t.Fatal(err)
 	}
 	return func(fn func(key, value []byte) error) error {
-		_, err := kv.ReadSnapshot(m.t.Context(), bytes.NewReader(b.Bytes()), func(_ kv.SnapshotInfo, k, v []byte) error { return fn(k, v) })
+		_, err := kv.ReadStream(m.t.Context(), bytes.NewReader(b.Bytes()), func(_ kv.StreamInfo, k, v []byte) error { return fn(k, v) })
 		return err
 	}
 }
@@ -37,7 +37,7 @@ func restoredFrom(t *testing.T, m *machine, r *rebuild.Restoration) *machine {
 		t.Fatal(err)
 	}
 	var stream bytes.Buffer
-	if _, err := kv.EncodeSnapshot(&stream, testCluster, r.Index, state); err != nil {
+	if _, err := kv.EncodeStream(&stream, testCluster, r.Index, state); err != nil {
 		t.Fatal(err)
 	}
 	next := newEmptyMachine(t)

@@ -8,7 +8,7 @@ import (
 )
 
 // internalPrefix starts this package's own keys; callers' keys must not start with it. Internal
-// keys are not part of the state: hashes, iterations and snapshots skip them.
+// keys are not part of the state: hashes, iterations and state streams skip them.
 const internalPrefix = 0x00
 
 // appliedKey holds the applied record. Each transaction writes a version of it.

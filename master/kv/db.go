@@ -44,7 +44,7 @@ type DB struct {
 	prefetch prefetchCache
 	checks   checkRequests
 
-	tidyAfter time.Duration // the constant tidyAfter, except in tests
+	firstRenewalAfter time.Duration // the constant firstRenewalAfter, except in tests
 
 	installMu sync.Mutex // serialises generation replacement, SyncTo and Close
 
@@ -117,7 +117,7 @@ func open(dir string, opts Options) (_ *DB, err error) {
 	if err != nil {
 		return nil, err
 	}
-	db := &DB{dir: dir, lock: lock, tidyAfter: tidyAfter, pins: make(map[dfs.Index]int)}
+	db := &DB{dir: dir, lock: lock, firstRenewalAfter: firstRenewalAfter, pins: make(map[dfs.Index]int)}
 	opts.fail = func(err error) { _ = db.fail(err) } // the callers of the DB get the error
 	db.stalled = make(chan struct{})
 	opts.stall, opts.checkSoon = sync.OnceFunc(func() { close(db.stalled) }), db.CheckSoon

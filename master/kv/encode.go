@@ -7,13 +7,13 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// EncodeSnapshot writes a snapshot stream, like WriteSnapshot, from pairs that are not in a DB.
+// EncodeStream writes a state stream, like WriteStream, from pairs that are not in a DB.
 // pairs must call emit for each pair in ascending key order. It is called twice and must produce
 // the same pairs both times, because the stream begins with their count and hash. Errors are those
 // of pairs and w, or report pairs that are invalid, too big or out of order.
-func EncodeSnapshot(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs func(emit func(key, value []byte) error) error) (SnapshotInfo, error) {
-	info := SnapshotInfo{Cluster: cluster, Index: index}
-	measure := snapshotCheck{}
+func EncodeStream(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs func(emit func(key, value []byte) error) error) (StreamInfo, error) {
+	info := StreamInfo{Cluster: cluster, Index: index}
+	measure := streamCheck{}
 	err := pairs(func(key, value []byte) error {
 		if err := checkKey(key); err != nil {
 			return err
@@ -31,7 +31,7 @@ func EncodeSnapshot(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs f
 	if err != nil {
 		return info, err
 	}
-	again := snapshotCheck{info: info}
+	again := streamCheck{info: info}
 	err = pairs(func(key, value []byte) error {
 		if err := again.pair(key, value); err != nil {
 			return err

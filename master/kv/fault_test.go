@@ -368,7 +368,7 @@ func TestGoldenBytes(t *testing.T) {
 		},
 		{"CURRENT", vfs.WithCRC([]byte(currentMagic + " gen-0000000000000001")), "6466736b76637572312067656e2d30303030303030303030303030303031e9557612"},
 		{
-			"snapshot info", SnapshotInfo{Cluster: 1, Index: 2, Keys: 3, Hash: Hash{4, 5}}.encode(),
+			"snapshot info", StreamInfo{Cluster: 1, Index: 2, Keys: 3, Hash: Hash{4, 5}}.encode(),
 			"00000000000000010000000000000002000000000000000300000000000000040000000000000005",
 		},
 		{"pair hash", new(pairHasher).sum([]byte("k"), []byte("v")).Bytes(), "dcebe451747903d86e81a0c6769287a2"},

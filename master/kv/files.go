@@ -26,7 +26,7 @@ const (
 	cleanFile    = "CLEAN"   // in a generation: the clean-shutdown marker; removed by Open
 	statusFile   = "STATUS"  // in a generation: whether it may be damaged
 	damagedFile  = "DAMAGED" // in a generation: how releases up to 0.4.0 recorded damage
-	sizeFile     = "SIZE"    // in a generation: the size of the state's snapshot stream; optional
+	sizeFile     = "SIZE"    // in a generation: the size of the state stream; optional
 	statusMagic  = "dfskvsta1"
 	sizeMagic    = "dfskvsiz1"
 	currentMagic = "dfskvcur1"

@@ -141,8 +141,8 @@ const (
 	renewRetryDelay = time.Minute
 )
 
-// tidyAfter delays the first renewal, because a cluster that has just started needs the CPU.
-const tidyAfter = 10 * time.Second
+// firstRenewalAfter delays the first renewal, because a cluster that has just started needs the CPU.
+const firstRenewalAfter = 10 * time.Second
 
 // RenewLoop keeps the size on disk proportional to the state until ctx ends: it calls Renew when
 // old versions and tombstones outweigh the state. Once it runs, only the newest state, pinned
@@ -154,7 +154,7 @@ func (db *DB) RenewLoop(ctx context.Context, repin func(context.Context)) {
 	defer tick.Stop()
 	seen := dfs.Index(0) // the applied index at the last check
 	var deleted shrinkDetector
-	after := time.Now().Add(db.tidyAfter) // earliest time of the next renewal
+	after := time.Now().Add(db.firstRenewalAfter) // earliest time of the next renewal
 	for {
 		select {
 		case <-tick.C:

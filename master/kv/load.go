@@ -30,7 +30,7 @@ type loader struct {
 	opts   Options
 	layout badger.Options
 	rec    appliedRecord // the state that is being loaded
-	size   int64         // of its pairs in a snapshot stream
+	size   int64         // of its pairs in a state stream
 	pool   *z.AllocatorPool
 
 	builder *table.Builder // nil between two tables

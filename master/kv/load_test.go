@@ -16,11 +16,11 @@ import (
 	"dfs/internal/suite"
 )
 
-// streamOf returns a snapshot as of index 9 with keys numbered from 0, and values of one size.
+// streamOf returns a state stream as of index 9 with keys numbered from 0, and values of one size.
 func streamOf(t testing.TB, keys, valueBytes int) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	_, err := EncodeSnapshot(&b, 0, 9, func(emit func(key, value []byte) error) error {
+	_, err := EncodeStream(&b, 0, 9, func(emit func(key, value []byte) error) error {
 		value := make([]byte, valueBytes)
 		for i := range keys {
 			if err := emit(numbered("k/", i), value); err != nil {
@@ -46,7 +46,7 @@ func TestBulkLoadNeedsNoCompaction(t *testing.T) {
 	suite.Long(t)
 	dir := t.TempDir()
 	db := mustOpen(t, dir, small)
-	must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(streamOf(t, threeTables, 1<<10))))
+	must(t, db.InstallStream(t.Context(), bytes.NewReader(streamOf(t, threeTables, 1<<10))))
 	levels := db.gen.bdb.Levels()
 	if all, last := len(db.gen.bdb.Tables()), levels[len(levels)-1].NumTables; all != 3 || last != 3 {
 		t.Errorf("%d tables, %d of them in the last level, want 3", all, last)
@@ -86,7 +86,7 @@ func TestDiskFillsDuringBulkLoad(t *testing.T) {
 			db := mustOpen(t, dir, opts)
 			defer db.Close()
 			put(t, db, 1, "old", "1")
-			err := db.InstallSnapshot(t.Context(), bytes.NewReader(stream))
+			err := db.InstallStream(t.Context(), bytes.NewReader(stream))
 			if !errors.Is(err, dfserr.ErrNoSpace) || !strings.Contains(err.Error(), "free some space") {
 				t.Fatalf("got %v, want advice about the full disk", err)
 			}
@@ -94,7 +94,7 @@ func TestDiskFillsDuringBulkLoad(t *testing.T) {
 			if gens, state := generations(t, dir), dump(t, db, 2); len(gens) != 1 || len(state) != 2 {
 				t.Fatalf("left generations %v and state %v", gens, state)
 			}
-			must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(stream)))
+			must(t, db.InstallStream(t.Context(), bytes.NewReader(stream)))
 		})
 	}
 }
@@ -105,13 +105,13 @@ func TestStagedSnapshot(t *testing.T) {
 	db := mustOpen(t, dir, small)
 	defer db.Close()
 	for i, install := range []bool{false, true} {
-		index, s, err := db.StageSnapshot(t.Context(), bytes.NewReader(streamOf(t, 10, 1)))
+		index, s, err := db.StageStream(t.Context(), bytes.NewReader(streamOf(t, 10, 1)))
 		must(t, err)
 		if index != 9 || db.Applied() != 0 {
 			t.Fatalf("staged index %d, and the state is at %d", index, db.Applied())
 		}
 		if install {
-			must(t, db.InstallSnapshot(t.Context(), s))
+			must(t, db.InstallStream(t.Context(), s))
 		}
 		must(t, s.Close())
 		db.retiring.Wait()
@@ -121,29 +121,29 @@ func TestStagedSnapshot(t *testing.T) {
 	}
 }
 
-// TestSameSnapshotTwiceKeepsItsPins installs a snapshot again, as a follower does whose answer the
+// TestSameSnapshotTwiceKeepsItsPins installs a state stream again, as a follower does whose answer the
 // leader has missed. The follower pins the index again and then undoes its first pin, which used to
 // leave the state unpinned.
 func TestSameSnapshotTwiceKeepsItsPins(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
 	for range 2 {
-		must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(streamOf(t, 10, 1))))
+		must(t, db.InstallStream(t.Context(), bytes.NewReader(streamOf(t, 10, 1))))
 		must(t, db.Pin(9))
 	}
 	db.Unpin(9)
 	put(t, db, 10, "later", "1")
 	must(t, db.Renew(t.Context()))
-	must(t, db.WriteSnapshot(t.Context(), 9, io.Discard))
+	must(t, db.WriteStream(t.Context(), 9, io.Discard))
 }
 
-// BenchmarkBulkLoad installs a snapshot of one key per iteration.
+// BenchmarkBulkLoad installs a state stream of one key per iteration.
 func BenchmarkBulkLoad(b *testing.B) {
 	stream := streamOf(b, b.N, 32)
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()
 	b.ReportAllocs()
 	b.ResetTimer()
-	must(b, db.InstallSnapshot(b.Context(), bytes.NewReader(stream)))
+	must(b, db.InstallStream(b.Context(), bytes.NewReader(stream)))
 	b.StopTimer()
 }

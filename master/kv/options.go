@@ -16,7 +16,7 @@ type Options struct {
 	// takes 1.3 times this much memory. It also bounds one transaction, at 15 % of it. 0 means
 	// 12 MiB, the least is 8 MiB. All masters of a cluster must use the same value.
 	MemtableBytes int64
-	// Cluster is written to snapshots and compared when one is restored. 0 means that it is not
+	// Cluster is written to state streams and compared when one is restored. 0 means that it is not
 	// checked.
 	Cluster dfs.ClusterID
 	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block, and

@@ -52,7 +52,7 @@ const (
 	maxReplays  = 1000
 )
 
-// errReplaced says that a snapshot from the leader has replaced the state meanwhile.
+// errReplaced says that a state stream from the leader has replaced the state meanwhile.
 var errReplaced = errors.New("the state was replaced in the meantime")
 
 // Renew copies the state into a new generation without history, except for pinned states, and
@@ -105,7 +105,7 @@ func (db *DB) copyBytes(gen *generation) int64 {
 
 // makeDir creates the directory of the new generation. It fails if old is no longer current.
 func (r *renewal) makeDir() (string, error) {
-	r.db.installMu.Lock() // staging a snapshot also allocates a generation name
+	r.db.installMu.Lock() // staging a state stream also allocates a generation name
 	defer r.db.installMu.Unlock()
 	if !r.db.isCurrent(r.old) {
 		return "", errReplaced

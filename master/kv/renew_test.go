@@ -258,7 +258,7 @@ func TestRenewalFindsDamage(t *testing.T) {
 func TestTidyKeepsTheDiskSmall(t *testing.T) {
 	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
-	db.tidyAfter = 0
+	db.firstRenewalAfter = 0
 	const others = 100
 	for i := range others {
 		set(t, db, dfs.Index(i+1), fmt.Sprint("other", i), "v")

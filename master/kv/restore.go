@@ -11,11 +11,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// InstallSnapshot atomically replaces the state of an open DB with a snapshot stream, or with the
-// result of StageSnapshot. Only the writer's goroutine may call it, between batches. Views opened
+// InstallStream atomically replaces the state of an open DB with a state stream, or with the
+// result of StageStream. Only the writer's goroutine may call it, between batches. Views opened
 // earlier keep the old state, which is removed when they are closed. After an error of
-// StageSnapshot the old state is untouched.
-func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
+// StageStream the old state is untouched.
+func (db *DB) InstallStream(ctx context.Context, r io.Reader) error {
 	if err := db.Flush(); err != nil {
 		return err
 	}
@@ -47,12 +47,12 @@ func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	return nil
 }
 
-// StageSnapshot loads a snapshot stream beside the current state, which stays in use, and returns
-// the stream's index. The result takes the place of the stream in a call to InstallSnapshot. It
+// StageStream loads a state stream beside the current state, which stays in use, and returns
+// the stream's index. The result takes the place of the stream in a call to InstallStream. It
 // must be closed before the DB is, which removes it unless it was installed. A restart removes it
 // too. Errors wrap ErrCorrupt or ErrFormat for a bad stream, ErrWrongCluster for another cluster's,
 // or ErrNoSpace, and leave nothing behind.
-func (db *DB) StageSnapshot(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
+func (db *DB) StageStream(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
 	s, err := db.stage(ctx, r)
 	if err != nil {
 		return 0, nil, err
@@ -67,7 +67,7 @@ func (db *DB) stage(ctx context.Context, r io.Reader) (*staged, error) {
 	if err != nil {
 		return nil, err
 	}
-	gen, rec, err := loadSnapshot(ctx, path, db.opts, r)
+	gen, rec, err := loadStream(ctx, path, db.opts, r)
 	if err != nil {
 		return nil, fmt.Errorf("load a snapshot of the metadata: %w", err)
 	}
@@ -80,7 +80,7 @@ type staged struct {
 	rec appliedRecord
 }
 
-// Read fails. The method exists because Raft passes a snapshot to the state machine as a reader.
+// Read fails. The method exists because Raft passes a Raft snapshot to the state machine as a reader.
 func (s *staged) Read([]byte) (int, error) {
 	return 0, dfserr.Errorf(dfserr.ErrInvalid, "a staged snapshot can only be installed")
 }
@@ -95,10 +95,10 @@ func (s *staged) Close() error {
 	return errors.Join(gen.close(), os.RemoveAll(gen.path))
 }
 
-// loadSnapshot is loadGeneration with the pairs of a stream, all as of the stream's index.
-func loadSnapshot(ctx context.Context, path string, opts Options, r io.Reader) (*generation, appliedRecord, error) {
+// loadStream is loadGeneration with the pairs of a stream, all as of the stream's index.
+func loadStream(ctx context.Context, path string, opts Options, r io.Reader) (*generation, appliedRecord, error) {
 	return loadGeneration(path, opts, func(l *loader) error {
-		begin := func(info SnapshotInfo) error {
+		begin := func(info StreamInfo) error {
 			if opts.Cluster != 0 && info.Cluster != 0 && info.Cluster != opts.Cluster {
 				return dfserr.Errorf(dfserr.ErrWrongCluster, "snapshot belongs to cluster %s, but this is cluster %s",
 					info.Cluster, opts.Cluster)
@@ -108,7 +108,7 @@ func loadSnapshot(ctx context.Context, path string, opts Options, r io.Reader) (
 			}
 			return l.begin(appliedRecord{index: info.Index, floor: info.Index, keys: info.Keys, hash: info.Hash})
 		}
-		info, err := ReadSnapshot(ctx, r, func(info SnapshotInfo, key, value []byte) error {
+		info, err := ReadStream(ctx, r, func(info StreamInfo, key, value []byte) error {
 			if l.rec.index == 0 {
 				if err := begin(info); err != nil {
 					return err

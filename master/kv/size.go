@@ -10,8 +10,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// sizeTracker knows how many bytes the pairs take in a snapshot stream. Raft announces the size of
-// a snapshot before it sends it, and measuring it would read the whole state once more.
+// sizeTracker knows how many bytes the pairs take in a state stream. Raft announces the size of
+// a state stream before it sends it, and measuring it would read the whole state once more.
 //
 // The writer counts how much the size changes. The size itself comes from the SIZE file, which a
 // bulk load and Close write, or else from the first hash check or measurement. It is guarded by
@@ -29,11 +29,11 @@ func pairBytes(key, value []byte) int64 {
 	return int64(withLength(len(key)) + withLength(len(value)))
 }
 
-// SnapshotSize returns an upper bound on the size of the stream that WriteSnapshot writes for
+// StreamSize returns an upper bound on the size of the stream that WriteStream writes for
 // index, which is too large by at most a few bytes per frame. Readers ignore what follows a stream,
 // so a sender can pad it. It usually reads nothing if index is the newest or was pinned as the
 // newest, and otherwise scans the state. Errors are those of ReadAt and of ctx.
-func (db *DB) SnapshotSize(ctx context.Context, index dfs.Index) (int64, error) {
+func (db *DB) StreamSize(ctx context.Context, index dfs.Index) (int64, error) {
 	view, err := db.ReadAt(index)
 	if err != nil {
 		return 0, err
@@ -50,7 +50,7 @@ func (db *DB) SnapshotSize(ctx context.Context, index dfs.Index) (int64, error) 
 		view.measured(size)
 	}
 	frames := 2 + size/frameTarget + 1 // header and trailer, full data frames, and the last one
-	return int64(len(snapshotMagic)) + frames*frameHeadBytes + 2*snapshotInfoBytes + size, nil
+	return int64(len(streamMagic)) + frames*frameHeadBytes + 2*streamInfoBytes + size, nil
 }
 
 // grownLocked returns the change in size up to index, if it is known.

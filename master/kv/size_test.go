@@ -34,7 +34,7 @@ func TestSnapshotSizeNeedsNoScan(t *testing.T) {
 		must(t, err)
 		defer db.Unpin(index)
 		churn()
-		size, err := db.SnapshotSize(ended, index)
+		size, err := db.StreamSize(ended, index)
 		stream := snapshotOf(t, db, index)
 		padding := int(size) - len(stream)
 		if err != nil || padding < 0 || padding > 2*frameHeadBytes {
@@ -52,11 +52,11 @@ func TestSnapshotSizeNeedsNoScan(t *testing.T) {
 	must(t, db.Close())
 	must(t, os.Remove(sizePath))
 	db = mustOpen(t, dir, small)
-	if _, err := db.SnapshotSize(ended, db.Applied()); err == nil {
+	if _, err := db.StreamSize(ended, db.Applied()); err == nil {
 		t.Fatal("the size is known without the file")
 	}
 	churn()
 	must(t, db.VerifyHash(t.Context()))
-	must(t, db.InstallSnapshot(t.Context(), bytes.NewReader(check("after a hash check"))))
+	must(t, db.InstallStream(t.Context(), bytes.NewReader(check("after a hash check"))))
 	check("after an installation")
 }

@@ -43,7 +43,7 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 	return db.Err()
 }
 
-// sumPairs computes the hash, the number of keys and the size in a snapshot stream of the pairs
+// sumPairs computes the hash, the number of keys and the size in a state stream of the pairs
 // that txn sees.
 func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, size int64, err error) {
 	var (

@@ -22,7 +22,7 @@ const firstTerm = 1
 
 // Begin initializes an empty directory so that Open starts from a state that has no log, such as a
 // restored backup. It writes a checkpoint of the state and a snapshot record with this node as the
-// only voter. state writes the state's stream as of index, like State.WriteSnapshot. The result is
+// only voter. state writes the state's stream as of index, like State.WriteStream. The result is
 // durable on return. After a crash or an error, the caller must empty the directory and call Begin
 // again.
 func Begin(ctx context.Context, fsys vfs.FS, dir, id string, index dfs.Index, state func(w io.Writer) error) error {

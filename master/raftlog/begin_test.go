@@ -16,7 +16,7 @@ func TestBegin(t *testing.T) {
 	const index = 1 << 48
 	before := newListState()
 	before.list = []applied{{index: index, data: "what was before"}}
-	state := func(w io.Writer) error { return before.WriteSnapshot(context.Background(), index, w) }
+	state := func(w io.Writer) error { return before.WriteStream(context.Background(), index, w) }
 	for i := 0; ; i++ {
 		disk := vfstest.NewCrashable()
 		in := vfstest.NewInject(disk)

@@ -151,7 +151,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 		}
 	}}
 	buf := bufio.NewWriterSize(w, 256<<10)
-	err = s.state.WriteSnapshot(s.ctx, index, buf)
+	err = s.state.WriteStream(s.ctx, index, buf)
 	if err == nil {
 		err = buf.Flush()
 	}

@@ -30,18 +30,18 @@ type State interface {
 	// SyncTo makes the state durable and returns up to which index: at least Applied at the time of
 	// the call.
 	SyncTo() (dfs.Index, error)
-	// Pin keeps the state as of index for WriteSnapshot until Unpin.
+	// Pin keeps the state as of index for WriteStream until Unpin.
 	Pin(index dfs.Index) error
 	Unpin(index dfs.Index)
-	// WriteSnapshot streams the state as of index. The same index always gives the same bytes. The
+	// WriteStream streams the state as of index. The same index always gives the same bytes. The
 	// stream verifies itself when read back.
-	WriteSnapshot(ctx context.Context, index dfs.Index, w io.Writer) error
-	// SnapshotSize returns the size of that stream. It may return slightly more if readers ignore
+	WriteStream(ctx context.Context, index dfs.Index, w io.Writer) error
+	// StreamSize returns the size of that stream. It may return slightly more if readers ignore
 	// what follows the stream.
-	SnapshotSize(ctx context.Context, index dfs.Index) (int64, error)
-	// StageSnapshot loads and verifies a stream without changing the state, and returns its index.
+	StreamSize(ctx context.Context, index dfs.Index) (int64, error)
+	// StageStream loads and verifies a stream without changing the state, and returns its index.
 	// FSM.Restore accepts the result in place of the stream. Closing it discards it.
-	StageSnapshot(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error)
+	StageStream(ctx context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error)
 }
 
 // FSM applies entries to a State.

@@ -6,6 +6,9 @@
 // include. The state machine keeps its state on disk (package kv), so Raft never restores it at
 // startup, and replays only the entries that it has not applied.
 //
+// A snapshot, in this package, is always a Raft snapshot: a record of an index, whose contents are
+// the state stream that package kv writes for it. The snapshots of directories do not occur here.
+//
 // # Failure model
 //
 // Disks may fail, flip bits or lose power, but they do not invent data with a valid checksum. The

@@ -22,7 +22,7 @@ import (
 // newestOnly is a state whose snapshots hold only the newest entry, so they stay small.
 type newestOnly struct{ *listState }
 
-func (s newestOnly) WriteSnapshot(_ context.Context, index dfs.Index, w io.Writer) error {
+func (s newestOnly) WriteStream(_ context.Context, index dfs.Index, w io.Writer) error {
 	list := s.upTo(index)
 	_, err := io.WriteString(w, list[len(list)-1].data)
 	return err
@@ -155,7 +155,7 @@ type slowState struct {
 	begun chan struct{}
 }
 
-func (s slowState) WriteSnapshot(ctx context.Context, _ dfs.Index, _ io.Writer) error {
+func (s slowState) WriteStream(ctx context.Context, _ dfs.Index, _ io.Writer) error {
 	close(s.begun)
 	<-ctx.Done()
 	return ctx.Err()

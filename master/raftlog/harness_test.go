@@ -53,7 +53,7 @@ type listState struct {
 	syncErr error
 	failAt  string // the entry with these bytes cannot be applied, nor what follows
 
-	staging atomic.Int32 // calls of StageSnapshot in progress
+	staging atomic.Int32 // calls of StageStream in progress
 	streams atomic.Int32 // those that a pausingState has begun to send
 }
 
@@ -107,7 +107,7 @@ func (s *listState) upTo(index dfs.Index) []applied {
 	return slices.Clone(s.list[:n])
 }
 
-func (s *listState) WriteSnapshot(_ context.Context, index dfs.Index, w io.Writer) error {
+func (s *listState) WriteStream(_ context.Context, index dfs.Index, w io.Writer) error {
 	var b []byte
 	for _, a := range s.upTo(index) {
 		b = binary.BigEndian.AppendUint64(b, uint64(a.index))
@@ -117,13 +117,13 @@ func (s *listState) WriteSnapshot(_ context.Context, index dfs.Index, w io.Write
 	return err
 }
 
-func (s *listState) SnapshotSize(ctx context.Context, index dfs.Index) (int64, error) {
+func (s *listState) StreamSize(ctx context.Context, index dfs.Index) (int64, error) {
 	var size counter
-	err := s.WriteSnapshot(ctx, index, &size)
+	err := s.WriteStream(ctx, index, &size)
 	return size.n, err
 }
 
-func (s *listState) StageSnapshot(_ context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
+func (s *listState) StageStream(_ context.Context, r io.Reader) (dfs.Index, io.ReadCloser, error) {
 	s.staging.Add(1)
 	defer s.staging.Add(-1)
 	var stream bytes.Buffer

@@ -48,7 +48,7 @@ func (s *setter) ApplyBatch(logs []*raft.Log) []any {
 }
 
 func (s *setter) Restore(r io.ReadCloser) error {
-	return errors.Join(s.db.InstallSnapshot(context.Background(), r), r.Close())
+	return errors.Join(s.db.InstallStream(context.Background(), r), r.Close())
 }
 
 type loopback struct{}

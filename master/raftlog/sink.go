@@ -23,7 +23,7 @@ type sink struct {
 	done  bool
 }
 
-// staging is a call of State.StageSnapshot that reads from a pipe.
+// staging is a call of State.StageStream that reads from a pipe.
 type staging struct {
 	pipe  *io.PipeWriter
 	ended chan struct{} // closed when the fields below are set
@@ -39,7 +39,7 @@ func (s *snapshotStore) stage() *staging {
 	in := &staging{pipe: w, ended: make(chan struct{})}
 	go func() {
 		defer close(in.ended)
-		if in.index, in.staged, in.err = s.state.StageSnapshot(s.ctx, r); in.err != nil {
+		if in.index, in.staged, in.err = s.state.StageStream(s.ctx, r); in.err != nil {
 			s.logger.Warn("cannot load the leader's snapshot; this master keeps its old state, and the leader will retry", "error", in.err)
 			_ = r.CloseWithError(in.err) // always nil
 			return

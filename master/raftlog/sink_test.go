@@ -19,7 +19,7 @@ func TestRestartDuringSnapshotFromTheLeader(t *testing.T) {
 	leader := newListState()
 	leader.list = []applied{{99, "from the leader"}}
 	var b bytes.Buffer
-	must(t, leader.WriteSnapshot(t.Context(), 99, &b))
+	must(t, leader.WriteStream(t.Context(), 99, &b))
 	stream := b.Bytes()
 	receive := func(k raft.SnapshotSink, stream []byte) error {
 		_, err := k.Write(stream)
@@ -83,7 +83,7 @@ func TestRestartAfterFailedSwitchToSnapshot(t *testing.T) {
 	leader := newListState()
 	leader.list = []applied{{99, "from the leader"}}
 	var stream bytes.Buffer
-	must(t, leader.WriteSnapshot(t.Context(), 99, &stream))
+	must(t, leader.WriteStream(t.Context(), 99, &stream))
 	for _, switched := range []bool{false, true} {
 		disk, state := vfstest.NewMem(), newListState()
 		cfg := config(disk, state, newPipes().host("a"))

@@ -447,7 +447,7 @@ func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, err
 		return nil, nil, dfserr.Errorf(dfserr.ErrNotExist, "snapshot of index %d has no state", r.index)
 	}
 	var err error
-	if r.size, err = s.state.SnapshotSize(s.ctx, r.state); err != nil {
+	if r.size, err = s.state.StreamSize(s.ctx, r.state); err != nil {
 		return nil, nil, fmt.Errorf("measure snapshot of index %d: %w", r.index, err)
 	}
 	pr, pw := io.Pipe()
@@ -455,7 +455,7 @@ func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, err
 	go func() {
 		defer s.wg.Done()
 		var sent counter
-		err := s.state.WriteSnapshot(s.ctx, r.state, io.MultiWriter(pw, &sent))
+		err := s.state.WriteStream(s.ctx, r.state, io.MultiWriter(pw, &sent))
 		if err == nil && sent.n < r.size {
 			_, err = pw.Write(make([]byte, r.size-sent.n))
 		}

@@ -21,10 +21,10 @@ type pausingState struct {
 	pause func(context.Context)
 }
 
-func (p pausingState) WriteSnapshot(ctx context.Context, index dfs.Index, w io.Writer) error {
+func (p pausingState) WriteStream(ctx context.Context, index dfs.Index, w io.Writer) error {
 	p.streams.Add(1)
 	var stream bytes.Buffer
-	if err := p.listState.WriteSnapshot(ctx, index, &stream); err != nil {
+	if err := p.listState.WriteStream(ctx, index, &stream); err != nil {
 		return err
 	}
 	if _, err := w.Write(stream.Next(stream.Len() / 2)); err != nil {

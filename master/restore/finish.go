@@ -82,7 +82,7 @@ func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
 // pairs returns the backup's key-value pairs. Iterating verifies them.
 func (b *openedBackup) pairs(ctx context.Context) rebuild.Pairs {
 	return func(fn func(key, value []byte) error) error {
-		_, err := kv.ReadSnapshot(ctx, b.State(), func(_ kv.SnapshotInfo, key, value []byte) error { return fn(key, value) })
+		_, err := kv.ReadStream(ctx, b.State(), func(_ kv.StreamInfo, key, value []byte) error { return fn(key, value) })
 		return err
 	}
 }
@@ -166,7 +166,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 		return err
 	}
 	err = raftlog.Begin(ctx, logFS, datadir.LogDir, fmt.Sprintf("%016x", dir.Identity.Node), how.Index, func(w io.Writer) error {
-		_, err := kv.EncodeSnapshot(w, b.Cluster, how.Index, state)
+		_, err := kv.EncodeStream(w, b.Cluster, how.Index, state)
 		return err
 	})
 	if err != nil {

@@ -70,7 +70,7 @@ func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
 	if err = db.VerifyHash(ctx); err == nil {
 		r, w := io.Pipe()
 		var wg sync.WaitGroup
-		wg.Go(func() { w.CloseWithError(db.WriteSnapshot(ctx, db.Applied(), w)) })
+		wg.Go(func() { w.CloseWithError(db.WriteStream(ctx, db.Applied(), w)) })
 		err = to.Restore(r)
 		wg.Wait()
 	}
@@ -125,5 +125,5 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 		return nil, fmt.Errorf("master data directory %s: nothing in it can be used; restore the latest backup: %w",
 			dir, errors.Join(err, lacks))
 	}
-	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
+	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteStream(ctx, h.Index, w) })
 }

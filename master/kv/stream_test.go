@@ -17,7 +17,7 @@ import (
 func snapshotOf(t testing.TB, db *DB, index dfs.Index) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	must(t, db.WriteSnapshot(context.Background(), index, &b))
+	must(t, db.WriteStream(context.Background(), index, &b))
 	return b.Bytes()
 }
 
@@ -79,7 +79,7 @@ func TestSnapshotOfNothing(t *testing.T) {
 	}
 }
 
-// TestPinDoesNotOutliveItsState checks that an index pinned before a snapshot was installed reads
+// TestPinDoesNotOutliveItsState checks that an index pinned before a state stream was installed reads
 // as gone, rather than as empty.
 func TestPinDoesNotOutliveItsState(t *testing.T) {
 	from, to := mustOpen(t, t.TempDir(), small), mustOpen(t, t.TempDir(), small)
@@ -89,8 +89,8 @@ func TestPinDoesNotOutliveItsState(t *testing.T) {
 	fill(t, to, 1, 5)
 	index, err := to.PinApplied()
 	must(t, err)
-	must(t, to.InstallSnapshot(t.Context(), bytes.NewReader(snapshotOf(t, from, 10))))
-	if err := to.WriteSnapshot(t.Context(), index, io.Discard); !errors.Is(err, dfserr.ErrNotExist) {
+	must(t, to.InstallStream(t.Context(), bytes.NewReader(snapshotOf(t, from, 10))))
+	if err := to.WriteStream(t.Context(), index, io.Discard); !errors.Is(err, dfserr.ErrNotExist) {
 		t.Errorf("write the state as of %d: %v", index, err)
 	}
 	to.Unpin(index)
@@ -106,13 +106,13 @@ func TestInstallSnapshotReplacesAnOpenState(t *testing.T) {
 	view, err := to.Read()
 	must(t, err)
 	stream := snapshotOf(t, from, 500)
-	if err := to.InstallSnapshot(context.Background(), bytes.NewReader(stream[:len(stream)-9])); !errors.Is(err, dfserr.ErrCorrupt) {
+	if err := to.InstallStream(context.Background(), bytes.NewReader(stream[:len(stream)-9])); !errors.Is(err, dfserr.ErrCorrupt) {
 		t.Fatalf("cut stream: %v", err)
 	}
 	if err := to.Err(); err != nil || to.Applied() != 3 {
 		t.Fatalf("a bad stream left %v at %d", err, to.Applied())
 	}
-	must(t, to.InstallSnapshot(context.Background(), bytes.NewReader(stream))) // while the view is still open
+	must(t, to.InstallStream(context.Background(), bytes.NewReader(stream))) // while the view is still open
 	if to.Applied() != 500 {
 		t.Fatalf("applied is %d", to.Applied())
 	}
@@ -143,7 +143,7 @@ func TestDamagedStreamIsRefused(t *testing.T) {
 	must(t, db.Flush())
 	stream := snapshotOf(t, db, 40)
 	read := func(b []byte) error {
-		_, err := ReadSnapshot(context.Background(), bytes.NewReader(b), func(SnapshotInfo, []byte, []byte) error { return nil })
+		_, err := ReadStream(context.Background(), bytes.NewReader(b), func(StreamInfo, []byte, []byte) error { return nil })
 		return err
 	}
 	must(t, read(stream))
@@ -168,7 +168,7 @@ func TestDamagedStreamIsRefused(t *testing.T) {
 		t.Fatalf("%d frames", len(frames))
 	}
 	join := func(order ...int) []byte {
-		out := []byte(snapshotMagic)
+		out := []byte(streamMagic)
 		for _, i := range order {
 			out = append(out, frames[i]...)
 		}
@@ -185,7 +185,7 @@ func TestDamagedStreamIsRefused(t *testing.T) {
 }
 
 func splitFrames(t *testing.T, stream []byte) (frames [][]byte) {
-	b := stream[len(snapshotMagic):]
+	b := stream[len(streamMagic):]
 	for len(b) > 0 {
 		r := bytes.NewReader(b)
 		fr := frameReader{r: r, n: uint64(len(frames))}
@@ -205,10 +205,10 @@ func FuzzReadSnapshot(f *testing.F) {
 	put(f, db, 1, "a", "1", "b", "2")
 	must(f, db.Flush())
 	f.Add(snapshotOf(f, db, 1))
-	f.Add([]byte(snapshotMagic))
+	f.Add([]byte(streamMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		pairs := uint64(0)
-		info, err := ReadSnapshot(context.Background(), bytes.NewReader(b), func(SnapshotInfo, []byte, []byte) error {
+		info, err := ReadStream(context.Background(), bytes.NewReader(b), func(StreamInfo, []byte, []byte) error {
 			pairs++
 			return nil
 		})
@@ -237,14 +237,14 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// restoreClosed opens dir, installs a snapshot stream, and closes it again.
-func restoreClosed(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
+// restoreClosed opens dir, installs a state stream, and closes it again.
+func restoreClosed(ctx context.Context, dir string, opts Options, r io.Reader) (StreamInfo, error) {
 	db, err := Open(dir, opts)
 	if err != nil {
-		return SnapshotInfo{}, err
+		return StreamInfo{}, err
 	}
-	err = db.InstallSnapshot(ctx, r)
-	info := SnapshotInfo{Cluster: opts.Cluster}
+	err = db.InstallStream(ctx, r)
+	info := StreamInfo{Cluster: opts.Cluster}
 	info.Index, info.Hash, info.Keys = db.State()
 	return info, errors.Join(err, db.Close())
 }

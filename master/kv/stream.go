@@ -11,12 +11,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A snapshot stream is the magic followed by frames {type byte, body length, CRC32C, body}, with
+// A state stream is the magic followed by frames {type byte, body length, CRC32C, body}, with
 // big-endian numbers. The checksum covers the frame's sequence number, type and body, to detect
 // reordered, repeated or missing frames. The frames are a header, any number of data frames with
 // pairs in ascending key order, and a trailer.
 const (
-	snapshotMagic  = "dfskvsnap1\n"
+	streamMagic    = "dfskvsnap1\n"
 	frameHeader    = 'h'
 	frameData      = 'd'
 	frameTrailer   = 't'
@@ -25,32 +25,32 @@ const (
 	frameHeadBytes = 1 + 4 + 4
 )
 
-// SnapshotInfo describes a snapshot stream.
-type SnapshotInfo struct {
+// StreamInfo describes a state stream.
+type StreamInfo struct {
 	Cluster dfs.ClusterID // 0 when the writer did not know it
 	Index   dfs.Index     // newest index in the state
 	Hash    Hash
 	Keys    uint64
 }
 
-// WriteSnapshot writes the state as of index to w. The same index always gives the same bytes.
+// WriteStream writes the state as of index to w. The same index always gives the same bytes.
 // Errors are those of ReadAt, of w, and of ctx.
-func (db *DB) WriteSnapshot(ctx context.Context, index dfs.Index, w io.Writer) error {
+func (db *DB) WriteStream(ctx context.Context, index dfs.Index, w io.Writer) error {
 	_, err := db.writeSnapshot(ctx, index, w)
 	return err
 }
 
-func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (SnapshotInfo, error) {
+func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (StreamInfo, error) {
 	txn, err := db.ReadAt(index)
 	if err != nil {
-		return SnapshotInfo{}, err
+		return StreamInfo{}, err
 	}
 	defer txn.Close()
 	rec, err := txn.record()
 	if err != nil {
-		return SnapshotInfo{}, err
+		return StreamInfo{}, err
 	}
-	info := SnapshotInfo{Cluster: db.opts.Cluster, Index: rec.index, Hash: rec.hash, Keys: rec.keys}
+	info := StreamInfo{Cluster: db.opts.Cluster, Index: rec.index, Hash: rec.hash, Keys: rec.keys}
 	out, err := beginSnapshot(w, info)
 	if err != nil {
 		return info, err
@@ -75,25 +75,25 @@ func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (
 	return info, out.end()
 }
 
-// snapshotWriter writes a snapshot stream: pair is called with each pair in ascending order of key,
+// streamWriter writes a state stream: pair is called with each pair in ascending order of key,
 // then end.
-type snapshotWriter struct {
-	info SnapshotInfo
+type streamWriter struct {
+	info StreamInfo
 	buf  *bufio.Writer
 	fw   frameWriter
 	body []byte // the data frame being filled
 }
 
-func beginSnapshot(w io.Writer, info SnapshotInfo) (*snapshotWriter, error) {
+func beginSnapshot(w io.Writer, info StreamInfo) (*streamWriter, error) {
 	buf := bufio.NewWriterSize(w, 64<<10)
-	if _, err := buf.WriteString(snapshotMagic); err != nil {
+	if _, err := buf.WriteString(streamMagic); err != nil {
 		return nil, fmt.Errorf("write snapshot: %w", err)
 	}
-	s := &snapshotWriter{info: info, buf: buf, fw: frameWriter{w: buf}}
+	s := &streamWriter{info: info, buf: buf, fw: frameWriter{w: buf}}
 	return s, s.fw.write(frameHeader, info.encode())
 }
 
-func (s *snapshotWriter) pair(key, value []byte) error {
+func (s *streamWriter) pair(key, value []byte) error {
 	if s.body = appendPair(s.body, key, value); len(s.body) < frameTarget {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (s *snapshotWriter) pair(key, value []byte) error {
 	return err
 }
 
-func (s *snapshotWriter) end() error {
+func (s *streamWriter) end() error {
 	if len(s.body) > 0 {
 		if err := s.fw.write(frameData, s.body); err != nil {
 			return err
@@ -117,21 +117,21 @@ func (s *snapshotWriter) end() error {
 	return nil
 }
 
-func (i SnapshotInfo) encode() []byte {
+func (i StreamInfo) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(i.Cluster))
 	b = binary.BigEndian.AppendUint64(b, uint64(i.Index))
 	b = binary.BigEndian.AppendUint64(b, i.Keys)
 	return append(b, i.Hash.Bytes()...)
 }
 
-const snapshotInfoBytes = 5 * 8
+const streamInfoBytes = 5 * 8
 
-func decodeInfo(b []byte) (SnapshotInfo, error) {
-	if len(b) != snapshotInfoBytes {
-		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot header of %d bytes, expected %d", len(b), snapshotInfoBytes)
+func decodeInfo(b []byte) (StreamInfo, error) {
+	if len(b) != streamInfoBytes {
+		return StreamInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot header of %d bytes, expected %d", len(b), streamInfoBytes)
 	}
 	u := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	return SnapshotInfo{Cluster: dfs.ClusterID(u(0)), Index: dfs.Index(u(1)), Keys: u(2), Hash: Hash{u(3), u(4)}}, nil
+	return StreamInfo{Cluster: dfs.ClusterID(u(0)), Index: dfs.Index(u(1)), Keys: u(2), Hash: Hash{u(3), u(4)}}, nil
 }
 
 func appendPair(b, key, value []byte) []byte {
@@ -220,31 +220,31 @@ func (f *frameReader) read() (typ byte, body []byte, err error) {
 	return head[0], body, nil
 }
 
-// ReadSnapshot reads and verifies a stream from WriteSnapshot, and calls fn with each pair in
+// ReadStream reads and verifies a stream from WriteStream, and calls fn with each pair in
 // ascending key order. The slices are valid only during the call. The caller may trust the pairs
 // only if the error is nil, because the hash is compared last. Errors wrap ErrCorrupt or ErrFormat,
 // or are fn's or ctx's.
-func ReadSnapshot(ctx context.Context, r io.Reader, fn func(info SnapshotInfo, key, value []byte) error) (SnapshotInfo, error) {
-	magic := make([]byte, len(snapshotMagic))
+func ReadStream(ctx context.Context, r io.Reader, fn func(info StreamInfo, key, value []byte) error) (StreamInfo, error) {
+	magic := make([]byte, len(streamMagic))
 	if _, err := io.ReadFull(r, magic); err != nil {
-		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot ends in its magic (%v)", err)
+		return StreamInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot ends in its magic (%v)", err)
 	}
-	if string(magic) != snapshotMagic {
-		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrFormat, "snapshot begins with %q", magic)
+	if string(magic) != streamMagic {
+		return StreamInfo{}, dfserr.Errorf(dfserr.ErrFormat, "snapshot begins with %q", magic)
 	}
 	fr := frameReader{r: r}
 	typ, body, err := fr.read()
 	if err != nil {
-		return SnapshotInfo{}, err
+		return StreamInfo{}, err
 	}
 	if typ != frameHeader {
-		return SnapshotInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot begins with a frame of type %q", typ)
+		return StreamInfo{}, dfserr.Errorf(dfserr.ErrCorrupt, "snapshot begins with a frame of type %q", typ)
 	}
 	info, err := decodeInfo(body)
 	if err != nil {
-		return SnapshotInfo{}, err
+		return StreamInfo{}, err
 	}
-	check := snapshotCheck{info: info}
+	check := streamCheck{info: info}
 	for {
 		if err := ctx.Err(); err != nil {
 			return info, err
@@ -275,16 +275,16 @@ func ReadSnapshot(ctx context.Context, r io.Reader, fn func(info SnapshotInfo, k
 	}
 }
 
-// snapshotCheck verifies a stream's pairs against its header.
-type snapshotCheck struct {
-	info SnapshotInfo
+// streamCheck verifies a stream's pairs against its header.
+type streamCheck struct {
+	info StreamInfo
 	h    pairHasher
 	sum  Hash
 	keys uint64
 	last []byte
 }
 
-func (c *snapshotCheck) pair(key, value []byte) error {
+func (c *streamCheck) pair(key, value []byte) error {
 	if c.keys > 0 && string(key) <= string(c.last) {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "snapshot key %q follows %q", key, c.last)
 	}
@@ -294,7 +294,7 @@ func (c *snapshotCheck) pair(key, value []byte) error {
 	return nil
 }
 
-func (c *snapshotCheck) trailer(body []byte) error {
+func (c *streamCheck) trailer(body []byte) error {
 	t, err := decodeInfo(body)
 	if err != nil {
 		return err
